@@ -22,22 +22,24 @@ pub enum PeerRequest {
     Ping,
     /// Lines from the sender's users for the receiver's users.
     Relay {
-        /// Epoch of the sender's front. Line numbers restart in each epoch.
+        /// The sender's epoch: a random number that changes when its hub service restarts. Line numbers restart in each
+        /// epoch.
         epoch: u64,
         /// Sequence number of the first line. The receiver skips lines that it already has.
         first: u64,
-        /// Number of the sender's next effect. The receiver delivers the lines only after all earlier effects, so that
-        /// its users know who sent them.
+        /// How far the sender has read the replicated state: the number of its next effect (state change). The receiver
+        /// holds the lines until it has shown all earlier effects to its users, so that they know the lines' authors.
         seen: u64,
         /// Node id of the sender.
         from: u64,
         /// The lines, numbered from `first` on.
         lines: Vec<Relayed>,
     },
-    /// A client has connected to the sender to validate the second IP address of a user of the receiver.
+    /// Asks the receiver to validate the second IP address of one of its dual-stack users. The user's validation
+    /// connection arrived at the sender.
     Prove(Proof),
-    /// A user of the receiver has reconnected to the sender and proved its CID, so the receiver releases the old
-    /// session. The response is [`Reply::Here`]. Older versions know neither this request nor the next one.
+    /// Asks the receiver to release a user's old session, because the user has reconnected to the sender and proved its
+    /// CID. The response is [`Reply::Here`]. Older versions support neither `Release` nor `WrongPassword`.
     Release {
         /// The user whose client has connected again.
         sid: Sid,
@@ -56,7 +58,7 @@ pub struct Guess {
     pub address: IpAddr,
     /// The id of the client that gave the password.
     pub cid: Cid,
-    /// The registered nick that the password was for, folded.
+    /// The registered nick that the password was for, normalized for comparison.
     pub nick: String,
 }
 
@@ -83,7 +85,8 @@ pub struct Relayed {
 /// The response to a [`PeerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The command is applied. If it came from a front, this is the front's new state.
+    /// The command was applied. For a command from a front (a member's client-facing part), holds that front's new
+    /// state.
     Ordered(Option<Front>),
     /// The command was not applied, or the outcome is unknown.
     NotOrdered,
@@ -94,9 +97,9 @@ pub enum Reply {
         /// Sequence number of the next line that the receiver expects.
         next: u64,
     },
-    /// Whether the second address was validated.
+    /// Whether the dual-stack client's second IP address was validated.
     Proved(bool),
-    /// The second address is banned, so the user is removed.
+    /// The dual-stack client's second IP address is banned, so the user is removed.
     Banned {
         /// The reason of the ban.
         reason: String,

@@ -42,7 +42,7 @@ use worker::{TO_HUB_MAX, WorkerHandle, WorkerShared};
 /// Maximum number of worker threads when their number is derived from the CPU count.
 const THREADS_MAX: usize = 8;
 
-/// Options of the service. Numbers are positive, unless 0 is said to have a meaning.
+/// Options of the ADC hub service. Every number must be positive, unless its field documents a meaning for 0.
 #[derive(Debug)]
 pub struct Options {
     /// The TCP address for clients.
@@ -63,8 +63,8 @@ pub struct Options {
     pub connections_per_address_max: u32,
     /// Maximum number of bytes of a line that a client sends. Longer lines are dropped.
     pub line_bytes_max: usize,
-    /// Maximum number of bytes that may wait to be sent to one user. In a large hub the limit is 4 KiB for
-    /// each user of the hub.
+    /// Maximum number of bytes queued for sending to one user. The limit grows to 4 KiB times the hub's user count if
+    /// that is more.
     pub send_queue_bytes_max: usize,
     /// A user that reads nothing for this long is disconnected.
     pub slow_reader_max: Duration,

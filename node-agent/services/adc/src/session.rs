@@ -125,7 +125,8 @@ pub enum Input<'a> {
     Refused(Refusal),
     /// The response to [`Output::Prove`].
     Proved(Result<(), Unproved>),
-    /// The user has validated its second IP address, and may now announce that address's ports and features.
+    /// The user has validated its second IP address (dual-stack), and may now announce that address's ports and
+    /// features.
     Hybrid,
     /// [`Session::deadline`] has passed.
     Deadline,
@@ -148,7 +149,7 @@ pub enum Output {
         /// The client's id, proved by its PID.
         cid: Cid,
     },
-    /// The client gave a wrong password for that nick.
+    /// The client gave a wrong password for the nick that it requested.
     WrongPassword,
     /// Commit the login to the replicated state. The response is [`Input::Admitted`] or [`Input::Refused`].
     Claim(Box<Login>),

@@ -57,7 +57,7 @@ pub struct AdcState {
     next_sid: u64,
     users: BTreeMap<Sid, User>,
     accounts: BTreeMap<String, Account>,
-    /// Folded nicks of the accounts that come from the file of registered users.
+    /// Normalized nicks of the accounts that come from the file of registered users.
     listed: BTreeSet<String>,
     bans: BTreeMap<u64, Ban>,
     last_ban: u64,
@@ -71,8 +71,9 @@ pub struct AdcState {
     orphans: u32,
     /// Number of account changes since this directory was created or restored.
     account_changes: u64,
-    /// Recent effects. A snapshot stores only the next effect's number, so after a restore a front compares the whole
-    /// directory with what its users have been sent.
+    /// Recent effects (numbered state changes) that members still have to send to their users. A snapshot stores only
+    /// the next effect's number. After a restore, a member therefore compares the whole state with what its users were
+    /// sent.
     effects: Effects,
 }
 
@@ -115,13 +116,14 @@ impl AdcState {
         self.users.values()
     }
 
-    /// How many users are orphans.
+    /// Number of orphans: disconnected users whose sessions are kept for a reconnect.
     #[must_use]
     pub const fn orphans(&self) -> u32 {
         self.orphans
     }
 
-    /// The front of that member; `None` if it never opened, or was evicted.
+    /// The state of a member's front (its client-facing part); `None` if the front never opened, or its record was
+    /// evicted.
     #[must_use]
     pub fn front(&self, front: NodeId) -> Option<Front> {
         self.fronts.get(&front).copied()
@@ -229,7 +231,7 @@ impl AdcState {
         }
         self.orphan_all_of(at, front, limits);
         if self.fronts.len() >= FRONTS_MAX && !self.fronts.contains_key(&front) {
-            // Node ids only grow, so the smallest belongs to the oldest member.
+            // Evict the oldest member's record. Node ids only grow, so that member has the smallest id.
             self.fronts.pop_first();
         }
         let next = self

@@ -36,8 +36,8 @@ use cache::{ChunkCache, ChunkKey};
 pub(crate) use writer::WrittenReader;
 pub use writer::{BlobWriter, Sealed};
 
-/// Size of the chunks in which content is cached and sent between members. Large enough to amortize a read on a
-/// blocking thread, and a quarter of the limit of a peer message.
+/// Size of the chunks in which content is cached and sent between members. It is large enough to amortize the cost of a
+/// read on a blocking thread. It is a quarter of the maximum size of a peer message.
 pub const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Maximum number of file handles kept open between reads. Beyond it, files are reopened on demand.
@@ -172,8 +172,9 @@ impl ContentStore {
         BlobWriter::create(self.clone(), None, bytes_max, None).await
     }
 
-    /// Creates a writer that deduplicates against stored content: `likely` if it has this `size`, otherwise any content
-    /// of this size. A client that retries a put then needs no disk space for a second copy.
+    /// Creates a writer that avoids storing a second copy of existing content, so that a retried put needs no extra
+    /// disk space. Incoming data is compared with the content `likely` if that has this `size`, otherwise with any
+    /// stored content of this size.
     ///
     /// # Errors
     /// When the temporary file cannot be created.
@@ -354,7 +355,7 @@ impl ContentStore {
         }
         let store = self.clone();
         blocking(move || {
-            // The blocking task owns the lock, because it keeps running if the caller is cancelled.
+            // Move the lock into the blocking task, because that task keeps running even if the caller is cancelled.
             let _one = one;
             let length = derive::derive(&store, hash)?;
             lock(&store.inner.blobs).insert(key, length);

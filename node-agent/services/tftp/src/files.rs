@@ -54,8 +54,8 @@ pub(crate) use sharing::Sharing;
 #[doc(hidden)]
 pub use crate::compat::files::*;
 
-/// Maximum number of files being received concurrently; further puts wait. TFTP uploads can hold 16 of these permits,
-/// for minutes if their clients are switched off, so the limit leaves room for other puts.
+/// Maximum number of files being received concurrently; further puts wait. TFTP uploads can occupy 16 of these slots,
+/// for minutes if their clients are switched off. The limit is higher so that other puts can still proceed.
 const RECEIVED_MAX: usize = 64;
 
 /// Maximum number of received files being replicated to a quorum concurrently; further puts wait.
@@ -82,7 +82,8 @@ pub struct FileLimits {
     pub content_bytes_max: u64,
 }
 
-/// [`Files`] over any [`Group`].
+/// The file service of one member. It is generic over [`Group`] so that tests can run it without Raft; production code
+/// uses [`Files`].
 #[derive(Debug)]
 pub struct FilesOf<G: Group> {
     inner: Arc<Inner<G>>,
@@ -124,7 +125,7 @@ enum PutMode<'a> {
     Replace,
     /// Keeps the existing file and fails.
     New,
-    /// Replaces the file only if it came from the named source.
+    /// Replaces the file only if it was imported from the named source (a synced directory or URL).
     Of(&'a str),
 }
 

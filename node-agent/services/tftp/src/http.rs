@@ -212,7 +212,7 @@ fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), 
 fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &'static str)> {
     let mut codings = value.rsplit(',').map(str::trim_ascii);
     if is_http_1_0 {
-        Err((Status::BadRequest, "HTTP/1.0 has no Transfer-Encoding"))
+        Err((Status::BadRequest, "Transfer-Encoding is not allowed in HTTP/1.0"))
     } else if !codings
         .next()
         .is_some_and(|last| last.eq_ignore_ascii_case("chunked"))

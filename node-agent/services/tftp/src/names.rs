@@ -16,7 +16,8 @@ use crate::path::FilePath;
 #[doc(hidden)]
 pub use crate::compat::names::*;
 
-/// Maximum number of lookups per request. Rules with several candidates each would otherwise multiply without bound.
+/// Maximum number of file lookups per request. Each rule can turn a name into several alternatives, so without a limit
+/// their number could grow exponentially.
 pub const LOOKUPS_MAX: usize = 64;
 
 /// Placeholder for the client's IP address in the replacements of [`Action::Try`].
@@ -73,7 +74,8 @@ pub struct RuleSettings {
 pub enum Resolution {
     /// The file to serve, with the settings of the matching rules.
     File(FilePath, RuleSettings),
-    /// No candidate exists. Holds the first name that was looked up, or `None` if no candidate was a valid path.
+    /// No file exists under any name that the rules produced. Holds the first name that was looked up, or `None` if
+    /// none was a valid path.
     Missing(Option<FilePath>),
     /// A rule denies the request.
     Refused,
@@ -99,7 +101,8 @@ impl Names {
     }
 
     /// Resolves the path under which the upload `name` is stored. `prefix_of` returns the prefix of the upload rule
-    /// that lets `client` write a path. A name rule that [hides](Self::hides) that prefix does not deny the upload.
+    /// that lets `client` write a path. A name rule that denies that whole prefix only [hides](Self::hides) it from
+    /// downloads, and does not block the upload.
     pub(crate) fn resolve_upload<'a>(
         &self,
         name: &str,
@@ -133,15 +136,16 @@ impl Names {
         }
     }
 
-    /// Whether a single rule denies every name under `prefix` to all clients. If that also applied to uploads, an
-    /// upload rule for the prefix would be useless, so the combination is treated as a write-only prefix.
+    /// Whether a single rule denies every name under `prefix` to all clients. Such a prefix is treated as write-only:
+    /// the denial applies to downloads only, because it would otherwise make an upload rule for the prefix useless.
     pub(crate) fn hides(&self, prefix: &str) -> bool {
         (0..self.rules.len()).any(|rule| self.rule_hides(rule, prefix))
     }
 
     fn rule_hides(&self, index: usize, prefix: &str) -> bool {
         let rule = &self.rules[index];
-        // A match within the prefix also matches all longer names, unless the pattern has an anchor or a word boundary.
+        // A pattern that matches the prefix also matches every name under it, unless the pattern has an anchor or a
+        // word boundary.
         let pattern = rule.pattern.as_str();
         let looks_ahead = ["$", r"\z", r"\b", r"\B", r"\<", r"\>"]
             .iter()
@@ -211,7 +215,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Applies the rules from index `next` on to `name`. Returns `None` if no candidate exists.
+    /// Applies the rules to `name`, starting at rule index `next`. Returns `None` if no file exists under any resulting
+    /// name.
     fn follow(&mut self, name: &str, next: usize, mut terms: RuleSettings) -> Option<Resolution> {
         // Check the limit before applying rules: they can expand one name into a million, each of which costs regex
         // matching.
@@ -257,8 +262,8 @@ impl Search<'_> {
                     let whole = groups.get(0)?;
                     for to in names {
                         let mut changed = name[..whole.start()].to_owned();
-                        // Expand each segment separately: an address inserted right after `$1` would become part of the
-                        // group number.
+                        // Expand the text on each side of `${address}` separately. If the address were inserted first,
+                        // its digits after `$1` would be read as part of the group number.
                         for (position, part) in to.split(ADDRESS).enumerate() {
                             if position > 0 {
                                 changed.push_str(&self.client.to_string());

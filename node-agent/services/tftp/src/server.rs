@@ -87,8 +87,8 @@ pub struct Options {
     pub metrics: Metrics,
 }
 
-/// Returns the message for a client that requests a file which exists upstream but is not cached. Returns `None` if the
-/// file does not exist upstream either.
+/// A callback that explains a miss in an edge cache. It returns the message for the client if the file exists upstream
+/// but is not cached, and `None` if the file does not exist upstream either.
 pub type ExplainCacheMiss = Arc<dyn Fn(&FilePath) -> Option<String> + Send + Sync>;
 
 impl Options {
@@ -199,7 +199,8 @@ fn open(options: &Options, kept: Option<&mut KeptPort<'_>>) -> io::Result<Server
     ServerSocket::new(socket, options.sources())
 }
 
-/// Records the client positions that the leader publishes.
+/// Receives the download positions (last acknowledged blocks) that the leader publishes, and records them for a
+/// failover.
 async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::PeerMessage>>) {
     let Some(mut told) = told else {
         return std::future::pending().await;

@@ -37,8 +37,8 @@ pub struct Sources {
     pending: PendingSources,
 }
 
-/// The sources whose initial import has not finished since this member started. It finishes when all files are
-/// imported, or after [`INITIAL_SCANS_MAX`] scans.
+/// The file sources whose initial import has not finished since this member started. An initial import finishes when
+/// all files are imported, or after [`INITIAL_SCANS_MAX`] scans.
 #[derive(Clone)]
 pub struct PendingSources {
     names: Arc<Mutex<BTreeSet<String>>>,
@@ -46,9 +46,9 @@ pub struct PendingSources {
 }
 
 impl PendingSources {
-    /// The first pending source from which the group has no file yet; the leader is not ready while there is one.
-    /// `None` on followers. A failing source blocks readiness for only [`INITIAL_SCANS_MAX`] scans, so that the other
-    /// files are served.
+    /// The name of a file source that keeps the leader from being ready: its initial import is unfinished, and the
+    /// group has none of its files yet. Always `None` on followers. A failing source blocks readiness for only
+    /// [`INITIAL_SCANS_MAX`] scans, so that the other files get served.
     pub fn first_blocking(&self) -> Option<String> {
         if !leads(&self.replica.leadership().borrow()) {
             return None;
@@ -121,7 +121,8 @@ impl Sources {
         })
     }
 
-    /// Returns a shared handle to the pending sources, which shrink while [`Self::run`] works.
+    /// Returns a live view of the sources whose initial import is unfinished. [`Self::run`] removes each source as it
+    /// finishes.
     pub fn pending(&self) -> PendingSources {
         self.pending.clone()
     }
@@ -166,7 +167,7 @@ impl Source {
     async fn changed(&self) {
         match &self.0 {
             Kind::Directory(directory) => directory.changed().await,
-            // The hash is fixed by the configuration, so only the group's copy can change.
+            // An HTTP source never changes, because the configuration fixes its hash. Only the group's copy can change.
             Kind::Http(_) => std::future::pending().await,
         }
     }
@@ -217,8 +218,8 @@ fn leads(leadership: &Leadership) -> bool {
     matches!(leadership, Leadership::Leader { .. })
 }
 
-/// Waits until this member loses leadership or shuts down. It returns nothing, because the channel's value is a guard
-/// that would keep the channel locked.
+/// Waits until this member loses leadership or shuts down. The new role is not returned, because the read guard on it
+/// would keep the watch channel locked.
 async fn leadership_lost(leadership: &mut watch::Receiver<Leadership>) {
     leadership.wait_for(|leadership| !leads(leadership)).await.ok();
 }

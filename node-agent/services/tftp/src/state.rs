@@ -30,7 +30,7 @@ use origin::Origins;
 
 /// The version byte of a snapshot in which no file came from a source.
 const SNAPSHOT_VERSION: u8 = 1;
-/// The version byte of a snapshot that is followed by the sources of its files.
+/// The version byte of a snapshot that also records which source (synced directory or URL) each file came from.
 const SNAPSHOT_VERSION_SOURCED: u8 = 2;
 
 /// The current version of a file.
@@ -74,7 +74,8 @@ struct Content {
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
-    /// Every referenced blob with its size. A session's own size may be that of the netascii conversion.
+    /// Every referenced blob with its size. The size cannot be taken from a session, which may record the size after
+    /// netascii conversion.
     contents: Vec<(ContentHash, u64)>,
     content_changed: u64,
     files: Vec<(FilePath, FileVersion)>,
@@ -195,7 +196,7 @@ impl TftpState {
         if !new_paths.is_empty() && self.files.len() + new_paths.len() > files_max {
             return Outcome::TooManyFiles;
         }
-        // Replaced content does not count as freed, because it stays on disk next to the new content for a while.
+        // Do not subtract the size of replaced content, because it stays on disk next to the new content for a while.
         let new_contents: BTreeMap<_, _> = files
             .iter()
             .filter(|file| !self.contents.contains_key(&file.content))
@@ -306,8 +307,8 @@ impl TftpState {
         self.release(index, &record.fixed.content, Holder::Session(record.fixed.mode));
     }
 
-    /// Adds a reference to content and returns its size. The first reference determines the size, because a hash has
-    /// only one.
+    /// Adds a reference to content and returns the content's size. Only the first reference records `size`, because
+    /// equal hashes imply equal sizes.
     fn hold(&mut self, index: u64, hash: ContentHash, size: u64, holder: Holder) -> u64 {
         let content = self.contents.entry(hash).or_insert(Content {
             size,
@@ -465,10 +466,11 @@ impl State for TftpState {
         }
         let sizes: BTreeMap<_, _> = snapshot.contents.iter().copied().collect();
         let size_of = |hash: &ContentHash| {
-            sizes
-                .get(hash)
-                .copied()
-                .ok_or_else(|| unreadable(format!("content {hash} is named but not listed")))
+            sizes.get(hash).copied().ok_or_else(|| {
+                unreadable(format!(
+                    "content {hash} is referenced but not listed in the snapshot"
+                ))
+            })
         };
         let mut state = Self::default();
         for (path, version) in snapshot.files {

@@ -66,7 +66,8 @@ pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Resu
     environment.set_fuel(Some(STEPS_MAX));
     let mut output = Output::default();
     let written = output.written.clone();
-    // Check the size in the formatter: the engine adds a line number to its errors, but not to those of the writer.
+    // Check the output size in the formatter, because the engine adds the template's line number to formatter errors
+    // but not to writer errors.
     environment.set_formatter(move |out, state, value| {
         escape_formatter(out, state, value)?;
         check_size(&written)
@@ -94,7 +95,8 @@ impl io::Write for Output {
         if before + bytes.len() <= OUTPUT_BYTES_MAX {
             self.bytes.extend_from_slice(bytes);
         } else if before > 2 * OUTPUT_BYTES_MAX {
-            // A single huge value is being written, and the formatter's size check would run only after it.
+            // Stop in the middle of a single huge value. The formatter's size check would run only after the whole
+            // value was written.
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         Ok(bytes.len())
@@ -116,7 +118,7 @@ fn check_size(written: &AtomicUsize) -> Result<(), Error> {
 fn explain(error: &Error) -> TemplateError {
     let line = match error.line() {
         None => String::new(),
-        // The engine stores line numbers in 16 bits, so later lines are all reported as this one.
+        // The engine stores line numbers in 16 bits, so it reports every later line as line 65,535.
         Some(line) if line == usize::from(u16::MAX) => format!("line {line} or later: "),
         Some(line) => format!("line {line}: "),
     };

@@ -91,13 +91,13 @@ const AMBIGUITY_MAX: u64 = 32_767;
 /// Blocks between two checkpoints: a quarter of [`AMBIGUITY_MAX`], so that a slow commit
 /// rarely stalls the transfer.
 const CHECKPOINT_INTERVAL: u64 = 8_192;
-/// Number of checkpoints that a slow transfer commits per `idle_max`. After a restart of all members, the last
-/// checkpoint is the only record of how long the client has been idle.
+/// Number of times that a slow transfer commits its position to the Raft log per `idle_max`. After a restart of all
+/// members, the last such checkpoint is the only record of how long the client has been idle.
 const CHECKPOINTS_PER_IDLE_TIME: u32 = 4;
-/// Maximum gap between two bursts of a window. Clients wait at least 1 s for the rest of a window and then acknowledge
-/// the part that they have, so a gap that long would cost one such timeout per burst.
+/// Maximum gap between two bursts of one window. It must be far below 1 s: after waiting that long for the rest of a
+/// window, a client may time out and acknowledge only the part that it has.
 const BURST_GAP_MAX: Duration = Duration::from_millis(10);
-/// How often a checkpoint that blocks the transfer is requested again.
+/// Retry interval for committing a checkpoint (the client's position) while the transfer is blocked on it.
 const CHECKPOINT_RETRY: Duration = Duration::from_secs(1);
 /// The 16-bit wire number of a block: block 65,536 wraps to 0.
 #[expect(clippy::cast_possible_truncation, reason = "the wire carries the low 16 bits")]
@@ -125,7 +125,8 @@ pub struct Transfer {
     ceiling: u64,
     /// The highest block that a previous leader may have sent, and that the client may therefore have.
     maybe_sent_to: u64,
-    /// The remaining candidates, while a walk is in progress.
+    /// The blocks still to be sent while a new leader probes for the client's position (the walk); `None` if it is not
+    /// probing.
     walk: Option<Walk>,
     walk_pass: u32,
     /// Whether the blocks in flight are retransmissions, in which case an early ACK does not indicate loss.
@@ -149,7 +150,7 @@ pub struct Transfer {
     idle_at: Duration,
     /// Whether this transfer was resumed after a failover and the client has sent nothing since.
     is_unheard: bool,
-    /// See [`ResumeState::ahead`].
+    /// How many blocks the client may be beyond its last published position; see [`ResumeState::ahead`].
     ahead: u64,
     closed: bool,
     outputs: VecDeque<Output>,
@@ -337,8 +338,8 @@ impl Transfer {
         }
     }
 
-    /// The block in `acked..=acked + 65_535` whose low 16 bits are `number`. A result beyond `acked + 32_767` means a
-    /// stale ACK; it also exceeds `ceiling`, so the caller ignores it.
+    /// Expands a 16-bit ACK number to the full block number in `acked..=acked + 65_535`. A stale ACK yields a result
+    /// beyond `acked + 32_767`. That also exceeds `ceiling`, so the caller ignores the ACK.
     fn block_of(&self, number: u16) -> u64 {
         self.acked() + u64::from(number.wrapping_sub(wire_number(self.acked())))
     }
@@ -391,7 +392,8 @@ impl Transfer {
             .min(Position::Acked(self.last_block));
         self.proposed = self.proposed.max(self.committed);
         if self.committed > self.position {
-            // This happens only after a failover: the log has a later position than this leader knew.
+            // The committed position can exceed `ceiling` only after a failover, when the log has a later position than
+            // this leader knew.
             self.ceiling = self.ceiling.max(self.committed.block());
             self.handle_progress(self.committed.block(), now);
         } else if self.walk.is_none() {
@@ -420,7 +422,8 @@ impl Transfer {
         self.timed = None;
     }
 
-    /// Sends the next burst, as far as the window and the checkpoint allow.
+    /// Sends the next burst of blocks. It stops at the end of the window, or when it gets too far ahead of the last
+    /// committed position.
     fn fill(&mut self, now: Duration) {
         if self.burst_at.is_some_and(|at| now < at) {
             return;
@@ -434,7 +437,8 @@ impl Transfer {
             let sent_before = self.sent_ever;
             self.push_data(self.sent + 1, count, now);
             self.bursts_since_ack = self.bursts_since_ack.saturating_add(1);
-            // Time only the last block of a window. A client acknowledges an earlier one only after a timeout.
+            // Measure the round trip only for the last block of a window. A client acknowledges an earlier block only
+            // after a timeout.
             let expects_ack =
                 self.sent == self.acked() + u64::from(self.terms.window_size) || self.sent == self.last_block;
             if self.sent > sent_before && expects_ack {

@@ -350,7 +350,8 @@ impl Upload {
             }
             self.out_of_order = Some(number);
         } else if !is_old {
-            // A lockstep client cannot be ahead of us, so the block is invalid.
+            // A client without a window waits for each ACK, so it cannot have skipped a block. Ignore the invalid
+            // block.
             return;
         }
         self.push_ack();

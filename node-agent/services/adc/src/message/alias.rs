@@ -9,7 +9,8 @@ use memchr::memmem;
 
 use super::Sid;
 
-/// Swaps two SIDs wherever a hub's lines have SIDs: in headers, in `QUI`, and in the flags `PM` and `ID`.
+/// Swaps two SIDs everywhere that they can occur in lines from the hub: in headers, in `QUI`, and in the flags `PM` and
+/// `ID`.
 #[must_use]
 pub fn swap_sids(lines: &[u8], one: Sid, other: Sid) -> Vec<u8> {
     let (one, other) = (one.text(), other.text());

@@ -12,18 +12,18 @@ use unicode_normalization::UnicodeNormalization;
 /// Bytes of a Tiger hash, and so of CIDs and PIDs.
 const HASH_BYTES: usize = 24;
 
-/// Bytes of the challenge of `GPA`: the least that ADC allows.
+/// Length of the password challenge (`GPA`) in bytes: the minimum that ADC allows.
 pub const SALT_BYTES: usize = 24;
 
 /// Maximum number of bytes of a nick, as in uhub.
 const NICK_BYTES_MAX: usize = 64;
 
-/// A challenge of `GPA`.
+/// The random bytes of a password challenge (`GPA`).
 pub type Salt = [u8; SALT_BYTES];
 
 /// The text is not a valid SID, CID or PID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not an id in base32")]
+#[error("not a valid base32 SID, CID or PID")]
 pub struct ParseIdError;
 
 /// A session id: 20 bits, written as four base32 characters. 0 means "no session".
@@ -41,7 +41,7 @@ impl Sid {
     /// The SID with that number; numbers roll over, and 0 is skipped.
     #[must_use]
     pub const fn from_number(number: u64) -> Self {
-        // Fits: the remainder is below COUNT.
+        // The cast cannot truncate: the remainder is below `COUNT`.
         #[expect(clippy::cast_possible_truncation, reason = "below 2^20")]
         Self((number % (Self::COUNT as u64 - 1)) as u32 + 1)
     }
@@ -177,10 +177,10 @@ pub fn password_answer(password: &str, salt: &Salt) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NickError {
     /// The nick is empty or longer than 64 bytes.
-    #[error("a nick has 1 to 64 bytes")]
+    #[error("a nick must have 1 to 64 bytes")]
     Length,
     /// The nick begins or ends with a space, or holds a control character.
-    #[error("a nick neither begins nor ends with a space and holds no control characters")]
+    #[error("a nick must not begin or end with a space, or contain control characters")]
     Characters,
 }
 
@@ -205,7 +205,7 @@ pub fn fold_nick(nick: &str, exact: bool) -> String {
     if exact {
         return composed;
     }
-    // Folding may decompose letters again.
+    // Normalize to NFC again, because case folding may decompose letters.
     UniCase::unicode(composed).to_folded_case().nfc().collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-/// Splits a stream into lines. Holds at most one unfinished line, and what was pushed last.
+/// Splits a stream into lines. Buffers at most one unfinished line plus the most recently pushed bytes.
 #[derive(Debug)]
 pub struct LineReader {
     line_bytes_max: usize,
@@ -11,7 +11,7 @@ pub struct LineReader {
     taken: usize,
     /// Offset at which the search for the next newline resumes.
     searched: usize,
-    /// The line that is being read is too long already, and is skipped up to its end.
+    /// Whether the current line has exceeded the length limit, and is being discarded up to its newline.
     skipping: bool,
 }
 
@@ -67,7 +67,7 @@ impl LineReader {
         let known = self.skipping;
         self.skipping |= too_long;
         if self.skipping || self.taken == self.buffer.len() {
-            // Idle clients, which are most, hold no memory here.
+            // Free the buffer, so that idle clients (the majority) use no memory for it.
             self.buffer = Vec::new();
             self.taken = 0;
             self.searched = 0;

@@ -21,8 +21,8 @@ pub struct Redirects {
 }
 
 impl Redirects {
-    /// Reads an `INF`. Without `RP`, or with junk in it, a client follows ADC, and ADC over TLS if it
-    /// announces that for transfers.
+    /// Reads from a client's `INF` which redirects it supports. If the `RP` field is missing or malformed, plain ADC is
+    /// assumed, plus ADC over TLS if the client announces TLS for transfers.
     #[must_use]
     pub fn of(inf: &str) -> Self {
         let value = |name: &str| fields(inf).find_map(|field| field.strip_prefix(name));
@@ -40,14 +40,14 @@ impl Redirects {
         }
     }
 
-    /// The addresses of a comma list that the client follows, in order.
+    /// Filters a comma-separated address list, in order, to the addresses that the client can be redirected to.
     fn followed(self, list: &str) -> impl Iterator<Item = &str> + use<'_> {
         addresses(list).filter(move |address| {
             protocol_of(address).is_some_and(|protocol| self.protocols & protocol != 0)
         })
     }
 
-    /// Whether the client follows any address of a comma list.
+    /// Whether the client can be redirected to any address of a comma-separated list.
     #[must_use]
     pub fn follows(self, list: &str) -> bool {
         self.followed(list).next().is_some()
@@ -73,7 +73,7 @@ impl Redirects {
     }
 }
 
-/// Whether a comma list has only addresses that this hub sends clients to, and at least one.
+/// Whether a comma-separated list is non-empty and contains only valid redirect addresses.
 #[must_use]
 pub fn are_addresses(list: &str) -> bool {
     addresses(list).all(|address| {

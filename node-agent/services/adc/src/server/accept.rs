@@ -20,7 +20,7 @@ const MEMBER_PORT: &str = "member port";
 const TOO_MANY: &[u8] =
     b"ISTA 230 Too\\smany\\sconnections\\sfrom\\syour\\saddress\nIQUI AAAA MSToo\\smany\\sconnections TL60\n";
 
-/// A connection within the limits.
+/// An accepted connection that has passed the connection limits.
 #[derive(Debug)]
 pub(super) struct Accepted {
     pub(super) link: LinkId,
@@ -124,7 +124,7 @@ impl Acceptor {
     async fn accept(&self, listener: &Listener) {
         let mut is_ready = self.is_ready.clone();
         loop {
-            // Fails when the hub has ended: the whole service ends then.
+            // Waiting fails only when the hub task has ended, and then the whole service is stopping.
             if is_ready.wait_for(|is_ready| *is_ready).await.is_err() {
                 return std::future::pending().await;
             }
@@ -132,7 +132,7 @@ impl Acceptor {
             if let Some(accepted) = self.let_in(stream, address) {
                 let threads = self.workers.len() as u64;
                 let number = usize::try_from(accepted.link % threads).unwrap_or_default();
-                // Fails when the thread has panicked: the connection is closed.
+                // Sending fails only if the worker thread has panicked. The connection is then closed.
                 let order = vec![ToWorker::Accept(accepted)];
                 self.workers[number].send(order).await.ok();
             }

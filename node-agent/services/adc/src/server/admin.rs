@@ -28,7 +28,7 @@ pub enum HubAdminError {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The directory refuses the order, for this reason.
+    /// The replicated state rejected the order, for this reason.
     #[error(transparent)]
     Refused(OrderError),
     /// The nick or the password is not valid, or the hub has no key for passwords.
@@ -64,7 +64,7 @@ impl Registration {
 
 fn check_password(password: &str) -> Result<(), HubAdminError> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        return Err(HubAdminError::Invalid("a password has 1 to 256 bytes"));
+        return Err(HubAdminError::Invalid("a password must have 1 to 256 bytes"));
     }
     Ok(())
 }
@@ -156,7 +156,7 @@ impl HubAdmin {
         }
     }
 
-    /// The order that registers a nick because the file of registered users has it.
+    /// Builds the order that creates an account for an entry in the file of registered users.
     ///
     /// # Errors
     /// When there is no key for passwords, or the password does not have 1 to 256 bytes.
@@ -173,7 +173,8 @@ impl HubAdmin {
         })
     }
 
-    /// As [`Self::is_registered`], but only if the account comes from the file of registered users.
+    /// Whether the nick is registered with this class and password, and its account comes from the file of registered
+    /// users.
     #[must_use]
     pub fn is_listed(&self, registration: &Registration) -> bool {
         let key = folded(&registration.nick, &self.limits);

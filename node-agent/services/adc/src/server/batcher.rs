@@ -1,6 +1,6 @@
-//! Batches the events of this member's front, and proposes them at the leader, numbered and in order. Events that
-//! arrive while a batch is in flight go into the next one. A batch with an unknown outcome is retried; its numbers make
-//! that idempotent.
+//! Sends the client events of this member (logins, chat, departures) to the leader in ordered batches. Events that
+//! arrive while a batch is in flight go into the next batch. A batch with an unknown outcome is retried. Events have
+//! sequence numbers, so a retry never applies an event twice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub(super) type BatchResponse = Option<Option<Front>>;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FrontChange {
     Unchanged,
-    /// The front has opened. Its users are orphans, and have to be claimed again.
+    /// This member's front was registered again in the replicated state. Its users count as disconnected (orphans)
+    /// there, so it must propose their logins again.
     Reopened,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct EventBatcher {
     is_open: bool,
     is_busy: bool,
     retry_at: Option<Instant>,
-    /// Since when events have been queued without any being applied.
+    /// When the queued events began to wait without any of them being applied.
     waits_since: Option<Instant>,
     responses: mpsc::Sender<BatchResponse>,
     tasks: TaskTracker,
@@ -92,7 +93,8 @@ impl EventBatcher {
         }
     }
 
-    /// Returns the users with queued chat lines, if nothing has been applied for `after`.
+    /// Returns the users whose chat lines are stuck in the queue, once no event has been applied for the duration
+    /// `after`.
     pub(super) fn unheard(&self, after: Duration) -> impl Iterator<Item = Sid> {
         let is_stuck = self.waits_since.is_some_and(|since| since.elapsed() >= after);
         let speaker = |event: &Event| match event {
@@ -120,7 +122,8 @@ impl EventBatcher {
         self.is_open
     }
 
-    /// Whether `front`, this front's state in a directory, is open in the current epoch.
+    /// Whether the replicated state records this member's front as open in its current epoch (incarnation). `front` is
+    /// that record.
     pub(super) fn is_open_in(&self, front: Option<Front>) -> bool {
         front.is_some_and(|front| front.epoch == self.epoch && !front.lost)
     }
@@ -152,7 +155,7 @@ impl EventBatcher {
         };
         let (link, responses) = (self.link.clone(), self.responses.clone());
         self.tasks.spawn(async move {
-            // Fails when the service has ended.
+            // Sending fails only when the service has stopped.
             responses.send(link.order(command).await).await.ok();
         });
     }

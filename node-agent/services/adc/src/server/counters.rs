@@ -125,7 +125,7 @@ impl Counters {
 pub struct StatusCounters(Metrics);
 
 impl StatusCounters {
-    /// Shows these counters.
+    /// Creates a status view of these metrics.
     #[must_use]
     pub const fn new(metrics: Metrics) -> Self {
         Self(metrics)

@@ -64,7 +64,7 @@ pub(super) struct Admitted {
     pub(super) class: Class,
     /// The `INF` lines of all other users.
     pub(super) list: Vec<Bytes>,
-    /// The same list, compressed, if the client takes compressed lines.
+    /// The same user list, compressed, if the client supports compression.
     pub(super) packed: Option<PackedList>,
     /// The client's own `INF` line, which completes the login.
     pub(super) own: Bytes,
@@ -77,7 +77,7 @@ pub(super) struct Admitted {
 /// Requests and events from a thread that serves connections.
 #[derive(Debug)]
 pub(super) enum ToHub {
-    /// A client offered its features, and gets a SID next.
+    /// A client has sent its features and needs a SID.
     NeedSid {
         link: LinkId,
         offer: String,

@@ -40,8 +40,8 @@ use maintenance::Maintenance;
 const TICK: Duration = Duration::from_millis(50);
 /// Longest time that a stopping member gives its clients to read the last lines.
 const DRAIN_MAX: Duration = Duration::from_millis(2500);
-/// Number of users per second that are asked to reconnect after a graceful stop. Each of them is sent the whole user
-/// list.
+/// Rate, in users per second, at which clients are told to reconnect after a graceful stop. It is limited because each
+/// reconnecting client downloads the whole user list.
 const DRAIN_USERS_PER_SECOND: u64 = 500;
 /// Number of SIDs allocated at once. More are allocated when fewer than `BORROW_BELOW` are left. A restart loses unused
 /// SIDs, so the number is small.
@@ -71,7 +71,7 @@ enum Client {
     Claiming {
         claim: Box<Claim>,
         since: Instant,
-        /// When to retry the login, because the client's old session belongs to a front that may have failed.
+        /// When to retry the login. Set while the client's old session is still held by a member that may have failed.
         again_at: Option<Instant>,
         /// Whether the connection has ended meanwhile.
         is_gone: bool,
@@ -94,7 +94,8 @@ pub(super) struct Hub {
     lines_count: u32,
     batcher: EventBatcher,
     relays: Relays,
-    /// Relayed lines from other members, held until this member's users know their senders.
+    /// Relayed lines from other members. They are held until this member's users have been told about the senders'
+    /// logins.
     held: Vec<Incoming>,
     sids: VecDeque<SidBlock>,
     is_borrowing: bool,
@@ -112,14 +113,15 @@ pub(super) struct Hub {
     settings: Arc<Settings>,
     started: Instant,
     history_on_join: usize,
-    /// The last response to `+history`, and the number of its newest line. It has up to megabytes, so users share it.
+    /// The cached response to `+history`, and the number of its newest line. The response can take megabytes, so users
+    /// share one copy.
     history: (Option<u64>, Bytes),
     vault: Option<Arc<Vault>>,
     counters: Arc<Counters>,
     ready: watch::Sender<bool>,
 }
 
-/// Channels to the hub task, other than that from the worker threads.
+/// The hub task's input channels, except the channel from the worker threads.
 struct Results {
     responses: mpsc::Receiver<BatchResponse>,
     passed: mpsc::Receiver<RelayResult>,
@@ -167,7 +169,7 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             hub.hear(batch);
         }
         hub.advance().await;
-        // Once ready, the hub keeps accepting clients even if the leader wrongly declares its front lost.
+        // Once ready, the hub keeps accepting clients, even if the leader wrongly declares this member failed.
         let is_ready = drained.is_none() && (*hub.ready.borrow() || hub.is_open_here());
         hub.ready
             .send_if_modified(|ready| std::mem::replace(ready, is_ready) != is_ready);
@@ -263,8 +265,9 @@ impl Hub {
         self.flush().await;
     }
 
-    /// Whether the front is open in this member's own copy of the directory too. Only then does that copy list the
-    /// users from before a restart as orphans, so that returning clients get their old SIDs.
+    /// Whether this member's own replica has applied the opening of its front (its client-facing part). Only then does
+    /// the replica list the users from before a restart as awaiting a reconnect, so that returning clients get their
+    /// old SIDs.
     fn is_open_here(&self) -> bool {
         let here = |state: &AdcState| self.batcher.is_open_in(state.front(self.me));
         self.batcher.is_open() && self.replica.local(here)
@@ -298,8 +301,8 @@ impl Hub {
         self.lines_count += 1;
     }
 
-    /// Passes the collected broadcast lines to the workers. Must precede any other message to them, so that users get
-    /// everything in order.
+    /// Passes the collected broadcast lines to the worker threads. Call this before queueing any other message for a
+    /// worker, so that users get all lines in order.
     fn seal(&mut self) {
         if self.lines.is_empty() {
             return;
@@ -319,7 +322,7 @@ impl Hub {
         self.seal();
         for worker in &mut self.workers {
             if !worker.outbox.is_empty() {
-                // Fails when the thread has panicked; its connections are gone then.
+                // Sending fails only if the worker thread has panicked, and then its connections are already closed.
                 worker.orders.send(std::mem::take(&mut worker.outbox)).await.ok();
             }
         }

@@ -134,8 +134,9 @@ impl PeerClient {
         Ok(Reply::Here)
     }
 
-    /// Proposes a command at the leader, and returns the new state of the front that sent it. The outer `None` means
-    /// that it was not applied, or that the outcome is unknown. A front then retries, which is idempotent.
+    /// Proposes a command at the leader, and returns the new state of the front (a member's client-facing part) that
+    /// sent it. The outer `None` means that the command was not applied, or that the outcome is unknown. Retrying is
+    /// safe, because a front's commands are idempotent.
     pub(super) async fn order(&self, command: Command) -> Option<Option<Front>> {
         match self.peers.leader() {
             Leader::Here => self.order_here(command).await,

@@ -1,6 +1,6 @@
-//! Relays lines between users of different members: searches, results, connection requests and private messages. They
-//! bypass the Raft log. They arrive in order, exactly once, and never before the directory changes that the sending
-//! member had already shown to its users.
+//! Relays lines between users of different members: searches, results, connection requests and private messages. These
+//! lines bypass the Raft log, but arrive in order and exactly once. A line never overtakes a change of the replicated
+//! state that the sending member had already shown to its users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -44,16 +44,16 @@ pub(super) struct Relays {
 #[derive(Debug, Default)]
 struct Queues {
     peers: BTreeMap<NodeId, Outgoing>,
-    /// Sequence numbers below this one may have been used for members whose queues were removed. If such a member
-    /// returns, its numbering starts here.
+    /// The first sequence number of a new queue. Lower numbers may have been used by queues that were removed, and must
+    /// not be reused if their members return.
     spent: u64,
 }
 
 #[derive(Debug, Default)]
 struct Outgoing {
-    /// The epoch of the member's front.
+    /// The member's epoch: a random number that changes when its hub service restarts.
     epoch: u64,
-    /// Whether the member's front is open, as the directory has it.
+    /// Whether the replicated state records the member as serving clients.
     is_open: bool,
     first: u64,
     lines: VecDeque<Relayed>,
@@ -84,9 +84,9 @@ impl Relays {
         (relays, results)
     }
 
-    /// Updates the peers from the fronts in the directory. Call it as soon as the directory changes, so that users can
-    /// reach every user that they know. Returns the direct lines queued for lost fronts, whose recipients will
-    /// reconnect elsewhere.
+    /// Updates the set of peers from the replicated state. Call this as soon as that state changes, so that users can
+    /// reach every user that they see. Returns the direct lines that were queued for failed members, because their
+    /// recipients will reconnect elsewhere.
     pub(super) fn set_peers(
         &mut self,
         fronts: impl Iterator<Item = (NodeId, Front)> + Clone,
@@ -134,7 +134,7 @@ impl Relays {
             let (link, passed, id) = (self.link.clone(), self.passed.clone(), *id);
             self.tasks.spawn(async move {
                 let next = link.relay(id, &request).await;
-                // Fails when the service has ended.
+                // Sending fails only when the service has stopped.
                 passed.send((id, next)).await.ok();
             });
         }
@@ -173,8 +173,9 @@ impl Relays {
 }
 
 impl Queues {
-    /// Drops lines for an earlier epoch of a front, because their recipients are gone. A lost front gets no new lines,
-    /// but keeps its queue in case it returns.
+    /// Updates the queues to match the members' states. Lines queued before a member restarted are dropped, because
+    /// their recipients are gone. A member that was declared lost gets no new lines, but keeps its queue in case it
+    /// returns.
     fn set_peers(&mut self, fronts: impl Iterator<Item = (NodeId, Front)> + Clone) -> Vec<Relayed> {
         let mut undelivered = Vec::new();
         for (id, front) in fronts.clone() {

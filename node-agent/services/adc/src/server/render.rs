@@ -1,4 +1,4 @@
-//! Turns effects of the directory into the lines that users are sent.
+//! Formats changes of the replicated state as the ADC lines that are sent to users.
 
 use bytes::{BufMut as _, BytesMut};
 
@@ -9,7 +9,7 @@ use crate::state::{ChatLine, Departure};
 /// Seconds after which a user that lost its session may log in again.
 const AGAIN_S: u64 = 1;
 
-/// Adds a line of chat (ADC 1.0.3, MSG; `TS` of the extensions: the hub's time).
+/// Appends a chat line (ADC 1.0.3, MSG), with the hub's timestamp in the extension field `TS`.
 pub(super) fn put_said(lines: &mut BytesMut, said: &ChatLine) {
     lines.put_slice(b"BMSG ");
     lines.put_slice(&said.sid.text());
@@ -63,7 +63,7 @@ pub(super) fn topic(topic: &str) -> String {
 pub(super) fn gone(sid: Sid, departure: &Departure, by: Option<Sid>) -> String {
     let quit = LineBuilder::new(&format!("IQUI {sid}"));
     match departure {
-        // `DI`: clients end their transfers with a user that was kicked.
+        // The `DI` flag tells other clients to end their transfers with the kicked user.
         Departure::Kicked { reason, .. } => initiated(quit, by).named("MS", reason).named("DI", 1).end(),
         Departure::Redirected { .. } | Departure::RedirectedForGood { .. } => initiated(quit, by).end(),
         _ => quit.end(),
@@ -77,7 +77,8 @@ fn initiated(quit: LineBuilder, by: Option<Sid>) -> LineBuilder {
     }
 }
 
-/// The last lines that the user itself is sent. Its `INF` says where its client can be redirected.
+/// Formats the final lines for a user that is being disconnected. The user's `INF` determines which redirects its
+/// client supports.
 pub(super) fn last_words(
     sid: Sid,
     inf: &str,

@@ -22,8 +22,8 @@ const SEGMENT_USERS: usize = 256;
 pub(super) struct Entry {
     /// The user's `INF` fields, escaped.
     pub(super) inf: Arc<str>,
-    /// The user's front and its connection there. None if the user was an orphan when this member last
-    /// compared its roster with the directory.
+    /// The member that holds the user's connection, and the connection's id. `None` if the user was disconnected (an
+    /// orphan) when the roster was last compared with the replicated state.
     pub(super) home: Option<(NodeId, LinkId)>,
     segment: usize,
 }
@@ -50,7 +50,7 @@ struct Ready {
 pub(super) struct PackedList {
     /// A zlib stream with the lines of all segments but one.
     pub(super) stream: Vec<Bytes>,
-    /// The lines of the segment that the newcomer itself is in.
+    /// The uncompressed lines of the segment that contains the user who is logging in.
     pub(super) rest: Vec<Bytes>,
 }
 
@@ -129,8 +129,8 @@ impl Roster {
         Some(entry)
     }
 
-    /// The lines of all users but `own`, the newcomer. All newcomers share the bytes, as long as no user
-    /// changes.
+    /// The user list for the login of user `own`: the `INF` lines of all other users. Logins share these bytes until a
+    /// user changes.
     pub(super) fn list_without(&mut self, own: Sid) -> Vec<Bytes> {
         let users = &self.users;
         let own_segment = users.get(&own).map(|entry| entry.segment);
@@ -150,8 +150,8 @@ impl Roster {
         list
     }
 
-    /// As [`Self::list_without`], but compressed, except the segment of `own`: that one is different for each
-    /// newcomer. None if the list is too short.
+    /// The compressed user list for the login of user `own`. The segment that contains `own` differs for each login, so
+    /// it stays uncompressed. `None` if the list is too short to be worth compressing.
     pub(super) fn packed_list_without(&mut self, own: Sid) -> Option<PackedList> {
         let users = &self.users;
         let own_segment = users.get(&own).map(|entry| entry.segment);
@@ -204,7 +204,7 @@ impl Ready {
         }
     }
 
-    /// All lines but the one of the user at this place of the segment.
+    /// The segment's lines, without the line of the user at index `at`.
     fn without(&self, at: usize) -> [Bytes; 2] {
         let begin = at.checked_sub(1).map_or(0, |before| self.ends[before]);
         [self.lines.slice(..begin), self.lines.slice(self.ends[at]..)]
@@ -230,7 +230,7 @@ pub(super) fn features(inf: &str) -> Option<&str> {
     fields(inf).find_map(|field| field.strip_prefix("SU"))
 }
 
-/// Where the connection of a user in the directory is; none for an orphan.
+/// The member and connection id of a user; `None` for an orphan (a disconnected user whose session is kept).
 pub(super) fn home(user: &User) -> Option<(NodeId, LinkId)> {
     match user.home {
         Home::Front { front, link } => Some((front, link)),

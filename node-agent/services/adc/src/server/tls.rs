@@ -9,9 +9,9 @@ use replication::Health;
 use rustls::ServerConfig;
 use tracing::info;
 
-/// The protocol's name in TLS (ADC's ALPN note).
+/// The ALPN protocol id of ADC.
 const ALPN: &str = "adc";
-/// Name of the certificate in the member's health.
+/// Name of the certificate in the member's health report.
 const CERTIFICATE: &str = "certificate";
 
 /// The hub's TLS certificate. It is reloaded when its files change.
@@ -27,7 +27,7 @@ impl Tls {
         Certificate::open(cert_file, key_file, &[ALPN]).map(Self)
     }
 
-    /// `SHA256/...`, as clients write it in `?kp=` (ADC-EXT, KEYP).
+    /// The certificate's fingerprint as `SHA256/...`, the form that clients use in `?kp=` (ADC-EXT, KEYP).
     #[must_use]
     pub fn keyprint(&self) -> String {
         let digest = ring::digest::digest(&ring::digest::SHA256, &self.0.own());

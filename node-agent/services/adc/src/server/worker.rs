@@ -34,15 +34,18 @@ pub(super) const FROM_HUB_MAX: usize = 64;
 pub(super) const TO_HUB_MAX: usize = 64;
 /// Backpressure: while this many requests wait for the hub task, the worker stops reading from clients.
 const BACKLOG_MAX: usize = 16_384;
-/// The pause after a broadcast is its duration divided by `REST_DIVISOR`, but at most `REST_MAX`. With these values,
-/// three members on one core delivered 1.3 to 1.5 million lines a second to 5,000 users, against 1.1 to 1.25 million
-/// with a quarter and 5 ms. A single member was equally fast with both.
+/// The pause after a broadcast is its duration divided by `REST_DIVISOR`, but at most `REST_MAX`.
+///
+/// Measured with three members on one core and 5,000 users: these values delivered 1.3 to 1.5 million lines a second. A
+/// divisor of 4 with a maximum of 5 ms delivered 1.1 to 1.25 million. A single member was equally fast with both
+/// settings.
 const REST_DIVISOR: u32 = 2;
 const REST_MAX: Duration = Duration::from_millis(10);
 /// After a broadcast that took less than this, the next one may start at once.
 const BROADCAST_MIN: Duration = Duration::from_millis(1);
-/// Limit on the bytes of direct lines in all queues of a worker, or two full queues if that is more. Unlike broadcast
-/// lines they are not shared, so each slow reader could otherwise hold `sendQueueBytesMax` of its own.
+/// Limit on the total bytes of direct (single-recipient) lines in a worker's send queues. It is raised to the size of
+/// two full queues if that is more. Direct lines share no memory, so without this limit each slow reader could hold
+/// `sendQueueBytesMax` bytes.
 const UNSHARED_BYTES_MAX: usize = 32 << 20;
 /// Interval at which connection timeouts are checked.
 const TICK: Duration = Duration::from_millis(500);
@@ -65,7 +68,7 @@ impl WorkerShared {
     }
 }
 
-/// The hub's handle of a thread.
+/// The hub task's handle to a worker thread.
 #[derive(Debug)]
 pub(super) struct WorkerHandle {
     pub(super) orders: mpsc::Sender<Vec<ToWorker>>,
@@ -138,7 +141,7 @@ struct Worker {
     has_news: bool,
     /// Connections that may have something to be read.
     unread: Vec<LinkId>,
-    /// Connections that are not read from until the hub has taken the backlog.
+    /// Connections whose reading is paused until the hub task has accepted the queued requests (backpressure).
     held: Vec<LinkId>,
     /// Bytes of direct lines queued since their total was last checked.
     unchecked_bytes: usize,
@@ -239,7 +242,7 @@ impl Worker {
 
     fn accept(&mut self, accepted: Accepted) {
         let link = accepted.link;
-        // Fails when the process has no file descriptor left for it, or the client has gone already.
+        // Opening fails if the process is out of file descriptors, or the client has already disconnected.
         if let Ok(connection) = Connection::open(accepted, &self.common, &self.sockets) {
             self.connections.insert(link, Box::new(connection));
         }
@@ -304,7 +307,7 @@ impl Worker {
         }
     }
 
-    /// Handles lines that have come from a client, as far as its session takes them.
+    /// Passes a client's received lines to its session, until the session has to wait for the hub task.
     fn proceed(&mut self, link: LinkId) {
         let Some(connection) = self.connections.get_mut(&link) else {
             return;
@@ -387,7 +390,10 @@ impl Worker {
             if !connection.is_closing() {
                 let sid = connection.sid().unwrap_or(Sid::NONE);
                 let quit = LineBuilder::new(&format!("IQUI {sid}"))
-                    .named("MS", "The hub moves: you are connected again in a moment")
+                    .named(
+                        "MS",
+                        "This hub server is stopping: you will be reconnected in a moment",
+                    )
                     .named("TL", 1 + link % (spread_s + 1));
                 connection.sends(quit.end().into());
                 connection.close();

@@ -49,7 +49,7 @@ pub enum Request {
         /// The nick whose bans are lifted.
         nick: String,
     },
-    /// An order that can be proposed as it is.
+    /// A moderation order that can be proposed to the Raft log without further processing.
     Order(Order),
 }
 
@@ -145,7 +145,7 @@ pub struct Offers {
     pub self_registration: bool,
 }
 
-/// The commands of a class, whatever the hub is configured for.
+/// The help text that lists all commands of a user class, regardless of the hub's configuration.
 #[must_use]
 pub fn help(class: Class) -> String {
     help_with(
@@ -157,7 +157,7 @@ pub fn help(class: Class) -> String {
     )
 }
 
-/// The commands of a class that do something in this hub.
+/// The help text that lists the commands of a user class that this hub's configuration enables.
 #[must_use]
 pub fn help_with(class: Class, offers: Offers) -> String {
     let works = |command: &str| match command.split(' ').next() {

@@ -18,7 +18,8 @@ pub struct Rates {
     pub chat: Rate,
     /// Private messages.
     pub private: Rate,
-    /// Searches. A passive client of the DC++ family sends each of them twice, to different audiences.
+    /// Searches. A passive DC++ client (one that accepts no incoming connections) sends each search twice, to different
+    /// sets of users.
     pub search: Rate,
     /// Changes of `INF`.
     pub info: Rate,

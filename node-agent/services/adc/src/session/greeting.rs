@@ -13,7 +13,7 @@ impl Session {
             return;
         }
         if message.header != Header::Hub || &message.command != b"SUP" {
-            self.refuse_code(244, "A session begins with HSUP", None);
+            self.refuse_code(244, "A session must begin with HSUP", None);
             return;
         }
         let offer: Vec<&str> = message
@@ -49,8 +49,8 @@ impl Session {
         self.has_menus = offer.split(' ').any(|feature| matches!(feature, "UCM0" | "UCMD"));
         self.sid = sid;
         self.phase = Phase::Identify { offer };
-        // The hub does not announce ZLIF: then it would have to take compressed lines. It sends them to
-        // clients that announce ZLIF.
+        // The hub does not announce compression (ZLIF), because it would then have to accept compressed input. It still
+        // sends compressed lines to clients that announce ZLIF.
         let hybrid = self.settings.hybrid.map_or("", |_| "ADHBRI");
         self.send(LineBuilder::new("ISUP ADBASE ADTIGR ADUCM0 ADUCMD ADPING").raw(hybrid));
         self.send(LineBuilder::new("ISID").arg(&sid.to_string()));
@@ -68,7 +68,7 @@ impl Session {
     }
 }
 
-/// The hub's `INF` with what pingers ask for.
+/// Adds to the hub's `INF` the statistics that hub list crawlers (pingers) ask for.
 fn for_pinger(info: LineBuilder, settings: &Settings, census: Census) -> LineBuilder {
     let about = &settings.about;
     let texts = [

@@ -17,7 +17,7 @@ use super::{Origin, Output, Phase, Session};
 use crate::message::{LineBuilder, Message, feature_list, fields};
 use crate::state::Departure;
 
-/// The hub's addresses at which clients prove their second address.
+/// The hub's addresses at which dual-stack clients validate their second IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hybrid {
     /// The hub's IPv4 address, for clients that came over IPv6.
@@ -59,8 +59,8 @@ pub enum Unproved {
     },
 }
 
-/// The features of the second address that a client wants to prove, as in `SU`; none if it wants to prove
-/// none.
+/// The `SU` features that a dual-stack client announces for its second IP address; `None` if it has no second address
+/// to validate.
 pub(super) fn second(params: &str, origin: Origin, offer: &str) -> Option<String> {
     let (address, tcp, udp) = match origin.address {
         IpAddr::V4(_) => ("I6", "TCP6", "UDP6"),
@@ -79,8 +79,8 @@ pub(super) fn second(params: &str, origin: Origin, offer: &str) -> Option<String
 }
 
 impl Session {
-    /// Handles a connection that begins with `HTCP`: it proves an address, and does nothing else. The address
-    /// is the one that the hub sees, whatever the client says.
+    /// Handles a connection that begins with `HTCP`, whose only purpose is to validate a second IP address. The hub
+    /// uses the connection's source address, not the address that the client states.
     pub(super) fn proves(&mut self, message: &Message<'_>) {
         let port = match self.origin.address {
             IpAddr::V4(_) => "U4",

@@ -26,8 +26,8 @@ pub struct Login {
     pub offer: String,
     /// Whether the client proved the password of the nick's account.
     pub knows_password: bool,
-    /// If the client wants to prove an address of the other family: the features that come with it, as in
-    /// `SU`.
+    /// The `SU` features of the client's second IP address (of the other IP family); `None` if it has no such address
+    /// to validate.
     pub second: Option<String>,
 }
 
@@ -130,7 +130,7 @@ fn only<'a>(params: &'a str, name: &'static str) -> Result<&'a str, LoginError> 
     Ok(value)
 }
 
-/// The fields of a login that may be stored and shown. Of a field that is there twice the last one counts.
+/// Sanitizes a login's `INF` fields for storage and broadcast. If a field occurs twice, the last value is used.
 fn stamped(params: &str, origin: Origin) -> String {
     let clean = relayable(params, origin, false, |tag| tag == b"PD");
     let mut kept: Vec<&str> = Vec::new();
@@ -141,9 +141,9 @@ fn stamped(params: &str, origin: Origin) -> String {
     kept.join(" ")
 }
 
-/// The fields of an update that may be stored and shown. Identity, class and address are left out without an
-/// error: only the hub sets them, but clients on changing networks send them. `RP` is left out, since a
-/// client says it only once (ADC-EXT, RDEX).
+/// Sanitizes the fields of an `INF` update for storage and broadcast. Only the hub may set identity, class and address.
+/// They are dropped without an error, because clients send them when their network changes. `RP` is dropped because it
+/// is only valid at login (ADC-EXT, RDEX).
 pub(super) fn update(params: &str, origin: Origin, is_hybrid: bool) -> String {
     relayable(params, origin, is_hybrid, |tag| {
         matches!(tag, b"ID" | b"PD" | b"NI" | b"RP")
@@ -192,7 +192,8 @@ impl Login {
         if number("SL") < settings.slots_min.into() {
             return Err(format!("Open at least {} slots to come in", settings.slots_min));
         }
-        // Hubs where the client is no more than a user. Pingers are told this limit as `XU` (ADC-EXT, PING).
+        // `HN` counts the hubs in which the client is an unregistered user. Hub list pingers see this limit as `XU`
+        // (ADC-EXT, PING).
         if number("HN") > settings.hubs_max.into() {
             return Err(format!(
                 "You may be an unregistered user of at most {} hubs to come in",

@@ -1,4 +1,5 @@
-//! NORMAL: what a user may send, and where it goes (ADC 1.0.3, "Message types").
+//! The session state NORMAL (logged in): which messages a user may send, and how they are routed (ADC 1.0.3, "Message
+//! types").
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -16,8 +17,8 @@ const TO_ONE: [&[u8; 3]; 7] = [b"CTM", b"RCM", b"NAT", b"RNT", b"RES", b"GET", b
 impl Session {
     pub(super) fn normal(&mut self, now: Duration, class: Class, message: &Message<'_>) {
         if message.from().is_some_and(|from| from != self.sid) {
-            // The line is in another user's name. Clients do not do this by mistake, but a line of the old
-            // session may come late. So it is dropped without an error, as uhub does.
+            // The line carries another user's SID. It may be a late line from the client's old session, so it is
+            // dropped without an error, as uhub does.
             return;
         }
         if let Header::Hub = message.header {
@@ -45,7 +46,7 @@ impl Session {
             }
             Header::Direct { to, .. } => self.for_one(to, false, message),
             Header::Echo { to, .. } => self.for_one(to, true, message),
-            // Only the hub sends I; C and U never pass a hub.
+            // Ignore these message types: only the hub may send `I`, and `C` and `U` are sent directly between clients.
             Header::Hub | Header::Info | Header::Clients => {}
         }
     }
@@ -91,8 +92,8 @@ impl Session {
             }
             b"QUI" => self.close(Departure::Left),
             b"ZON" => {
-                // Compressed bytes would follow, not lines.
-                let text = "This hub compresses what it sends, and takes nothing compressed";
+                // The client would send compressed bytes next, which the hub cannot parse.
+                let text = "This hub does not accept compressed input";
                 self.refuse(
                     LineBuilder::new("ISTA 244").arg(text).named("FC", "HZON"),
                     text,
@@ -100,11 +101,11 @@ impl Session {
                 );
             }
             b"GET" | b"SND" => {
-                // `FC` names the missing feature (ADC 1.0.3, STA 45). Only filters belong to a feature; for
-                // anything else it names the command.
+                // The `FC` field names the missing feature (ADC 1.0.3, STA 45). Only a Bloom filter request belongs to
+                // a feature, so for other requests `FC` names the command.
                 let is_filter = message.params().next() == Some("blom");
                 let missing = if is_filter { "BLOM" } else { message.fourcc() };
-                let text = "This hub keeps no filters of hashes, and no files";
+                let text = "This hub does not serve Bloom filters or files";
                 self.send(LineBuilder::new("ISTA 145").arg(text).named("FC", missing));
             }
             b"PAS" => {
@@ -128,8 +129,8 @@ impl Session {
                 if !self.takes_command(message)
                     && let Some(text) = message.params().next().filter(|text| !text.is_empty())
                 {
-                    // Parameters of extensions are passed on. `ME` is passed on its own, `TS` is set by the
-                    // hub, and a line to all has no `PM`.
+                    // Forward the extension parameters, except three: `ME` travels separately, `TS` is set by the hub,
+                    // and `PM` is invalid in a broadcast.
                     let rest = message.params_raw().get(text.len() + 1..).unwrap_or_default();
                     let rest = without_tags(rest, |tag| matches!(tag, b"ME" | b"TS" | b"PM"));
                     self.out.push(Output::Say {
@@ -181,7 +182,8 @@ impl Session {
         is_command
     }
 
-    /// Whether replies to this message go to its sender. Clients send them to the SID in `PM`.
+    /// Whether replies to this private message would go to its real sender. Clients send replies to the SID in the `PM`
+    /// field.
     fn is_own_reply(&self, message: &Message<'_>) -> bool {
         let reply = message.named(1, "PM");
         reply.is_none_or(|reply| reply == self.sid.to_string())

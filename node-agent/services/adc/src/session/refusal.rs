@@ -64,7 +64,7 @@ impl Session {
                 reason: "said nothing".to_owned(),
             });
         } else if matches!(self.phase, Phase::AwaitClaim) {
-            // The group has no leader at this moment, but will have one soon.
+            // The group has no leader, which is usually brief, so ask the client to retry soon.
             self.refuse_code(210, "The hub cannot let you in right now", Some(2));
         } else {
             self.refuse_code(220, "You took too long to log in", None);
@@ -96,7 +96,7 @@ impl Session {
             Refusal::CidTaken => {
                 self.refuse_code(224, "You are connected already", Some(TAKEN_RETRY_S));
             }
-            // Neither is the client's fault: the next try will succeed.
+            // Both refusals are races that the client did not cause, so its next attempt will succeed.
             Refusal::SidTaken | Refusal::PasswordNeeded => {
                 self.refuse_code(220, "Please log in again", Some(1))
             }

@@ -184,9 +184,9 @@ fn greetings_that_are_none_end_the_session() {
         ! Close(Dropped { reason: "This hub needs TIGR: there is no other hash in common" })
     "#]]);
     Client::new().line("HINF").check(expect![[r#"
-        < ISTA 244 A\ssession\sbegins\swith\sHSUP
-        < IQUI AAAA MSA\ssession\sbegins\swith\sHSUP
-        ! Close(Dropped { reason: "A session begins with HSUP" })
+        < ISTA 244 A\ssession\smust\sbegin\swith\sHSUP
+        < IQUI AAAA MSA\ssession\smust\sbegin\swith\sHSUP
+        ! Close(Dropped { reason: "A session must begin with HSUP" })
     "#]]);
     Client::new().line("GET / HTTP/1.1\r").check(expect![[r#"
         ! Close(Dropped { reason: "not ADC" })
@@ -532,16 +532,16 @@ fn what_must_not_pass_does_not() {
         .line("HSND blom / 0 4")
         .line("HGET file files.xml.bz2 0 -1")
         .check(expect![[r#"
-            < ISTA 145 This\shub\skeeps\sno\sfilters\sof\shashes,\sand\sno\sfiles FCBLOM
-            < ISTA 145 This\shub\skeeps\sno\sfilters\sof\shashes,\sand\sno\sfiles FCHGET
+            < ISTA 145 This\shub\sdoes\snot\sserve\sBloom\sfilters\sor\sfiles FCBLOM
+            < ISTA 145 This\shub\sdoes\snot\sserve\sBloom\sfilters\sor\sfiles FCHGET
         "#]]);
     client.line("HQUI AAAB").check(expect![[r#"
         ! Close(Left)
     "#]]);
     Client::normal().line("HZON").check(expect![[r#"
-        < ISTA 244 This\shub\scompresses\swhat\sit\ssends,\sand\stakes\snothing\scompressed FCHZON
-        < IQUI AAAB MSThis\shub\scompresses\swhat\sit\ssends,\sand\stakes\snothing\scompressed
-        ! Close(Dropped { reason: "This hub compresses what it sends, and takes nothing compressed" })
+        < ISTA 244 This\shub\sdoes\snot\saccept\scompressed\sinput FCHZON
+        < IQUI AAAB MSThis\shub\sdoes\snot\saccept\scompressed\sinput
+        ! Close(Dropped { reason: "This hub does not accept compressed input" })
     "#]]);
     client.line("BMSG AAAB late").check(expect![""]);
     Client::normal().line("HSUP RMTIGR").check(expect![[r#"
@@ -746,9 +746,9 @@ fn a_further_connection_proves_an_address_and_nothing_else() {
     connect(settings(), "192.0.2.7")
         .line("HTCP TOAAAB")
         .check(expect![[r#"
-            < ISTA 244 A\ssession\sbegins\swith\sHSUP
-            < IQUI AAAA MSA\ssession\sbegins\swith\sHSUP
-            ! Close(Dropped { reason: "A session begins with HSUP" })
+            < ISTA 244 A\ssession\smust\sbegin\swith\sHSUP
+            < IQUI AAAA MSA\ssession\smust\sbegin\swith\sHSUP
+            ! Close(Dropped { reason: "A session must begin with HSUP" })
         "#]]);
 }
 

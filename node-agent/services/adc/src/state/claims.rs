@@ -42,7 +42,8 @@ pub enum Refusal {
     CidTaken,
     /// A connected user has this SID.
     SidTaken,
-    /// The nick is registered, but the client was not asked for the password: the account is new.
+    /// The nick is registered, but the client was not asked for the password, because the account was created during
+    /// the login.
     PasswordNeeded,
     /// Only registered users may come in.
     RegisteredOnly,
@@ -90,7 +91,8 @@ impl AdcState {
         if let Some(holder) = self.user_by_nick(nick)
             && holder.cid != claim.cid
         {
-            // The client that knows the password owns the nick, so it displaces an orphan with that nick.
+            // A client that knows the password owns the nick, so it displaces a disconnected user (orphan) that still
+            // holds the nick.
             let is_owners = account.is_some();
             let gives_way = is_orphan(holder) && (is_owners || holder.sid == claim.sid);
             if !gives_way {
@@ -111,7 +113,8 @@ impl AdcState {
 
     fn check_bans(&self, at: LogTime, claim: &Claim, nick: &str) -> Result<(), Refusal> {
         let mut addresses = vec![claim.address];
-        // A user that its front claims again may have proved a second address before.
+        // When a member registers a connected user again, the user may already have a validated second IP address.
+        // Check that address too.
         addresses.extend(second_address(claim.address, &claim.inf));
         let ban = self
             .bans
@@ -126,7 +129,8 @@ impl AdcState {
         }
     }
 
-    /// The ban that hits a user's second address at `unix_ms`, in milliseconds since the Unix epoch.
+    /// The ban, if any, that matches a dual-stack user's second IP address at `unix_ms` (milliseconds since the Unix
+    /// epoch).
     #[must_use]
     pub fn ban_of_second(&self, unix_ms: u64, sid: Sid, second: IpAddr) -> Option<&Ban> {
         // Bans do not hit owners, as in `admissible`.
@@ -148,7 +152,8 @@ impl AdcState {
             .filter(|old| *old == claim.sid)
             .and_then(|sid| self.remove(sid));
         if returned.is_none() {
-            // Removes the client's own orphan with another SID, and the orphan that has the claimed SID.
+            // Remove stale sessions of disconnected users: this client's own session under another SID, and any session
+            // that holds the requested SID.
             if let Some(old) = old {
                 self.depart(old, Departure::Moved);
             }
@@ -188,8 +193,8 @@ impl AdcState {
 
     pub(super) fn update(&mut self, at: LogTime, sid: Sid, changes: &str) {
         let Some(user) = self.users.get(&sid) else { return };
-        // An address in `changes` is always a proved one: sessions remove those that clients write
-        // themselves.
+        // An IP address in `changes` is always validated, because the session strips any address that a client sets
+        // itself.
         let second = second_address(user.address, changes);
         if let Some(ban) = second.and_then(|second| self.ban_of_second(at.unix_ms, sid, second)) {
             let departure = Departure::Kicked {

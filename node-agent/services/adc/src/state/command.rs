@@ -9,7 +9,8 @@ use crate::message::Sid;
 /// One log entry. A stored format: variants and fields are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A front starts or restarts. Its users from the previous epoch become orphans.
+    /// A member's front (its client-facing part) starts or restarts. The users that it had before become orphans:
+    /// disconnected, with their sessions kept for a reconnect.
     Open {
         /// The member that the front belongs to.
         front: NodeId,
@@ -18,11 +19,11 @@ pub enum Command {
         /// Limits of the hub, as the front is configured.
         limits: Limits,
     },
-    /// Events of one front, in their order. Ignored unless the front is open with this epoch.
+    /// Client events from one member, in order. Ignored unless that member's front is open with this epoch.
     Batch {
         /// The member that the front belongs to.
         front: NodeId,
-        /// The front's epoch, as in [`Command::Open`].
+        /// The random number that identifies this incarnation of the front, as in [`Command::Open`].
         epoch: u64,
         /// Number of the first event. Events that were applied already are skipped.
         first: u64,
@@ -31,14 +32,16 @@ pub enum Command {
         /// Limits of the hub, as the front is configured.
         limits: Limits,
     },
-    /// Fronts are gone: their users become orphans.
+    /// The leader declares these members' fronts failed. Their users become orphans, whose sessions are kept for a
+    /// reconnect.
     Lose {
-        /// Each front with its epoch, so that one that has started again meanwhile is spared.
+        /// The node id and epoch (incarnation) of each failed front. A front that has restarted since has a new epoch
+        /// and is not affected.
         fronts: Vec<(NodeId, u64)>,
         /// Limits of the hub, as the leader is configured.
         limits: Limits,
     },
-    /// Expires orphans' grace periods, timed bans and timed mutes.
+    /// Removes expired bans and mutes, and disconnected users whose grace period has ended.
     Expire,
     /// An order that no user gave: it comes from the admin API, the file of registered users, or the hub
     /// itself.
@@ -52,7 +55,7 @@ pub enum Command {
     },
 }
 
-/// One thing that happened at a front.
+/// A client event that a member proposes as part of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// The front needs SIDs that it can give to new clients.
@@ -60,10 +63,11 @@ pub enum Event {
         /// Number of SIDs; at most [`super::SIDS_LENT_MAX`] are allocated.
         count: u32,
     },
-    /// A client logs in; its PID, and its password where one is needed, are already verified. A front that was wrongly
-    /// declared lost also reclaims its users with this event.
+    /// A client logs in; its PID, and its password where one is needed, are already verified. A member that was wrongly
+    /// declared lost also uses this event to register its connected users again.
     Claim(Box<Claim>),
-    /// A user changed its `INF`, or proved its second address. The user is removed if that address is banned.
+    /// A user changed its `INF`, or validated its second IP address (dual-stack). The user is removed if that address
+    /// is banned.
     Update {
         /// The user whose `INF` changes.
         sid: Sid,
@@ -86,9 +90,10 @@ pub enum Event {
         /// Why the user is gone.
         departure: Departure,
     },
-    /// A front releases a user, which becomes an orphan for the grace period.
+    /// A member gives up a user's connection. The session is kept for the grace period, so that the client can resume
+    /// it.
     Release {
-        /// The user that becomes an orphan.
+        /// The user whose session is released.
         sid: Sid,
     },
     /// An order that a user gave by a command in the chat.
@@ -108,7 +113,7 @@ pub struct Limits {
     pub users_max: u32,
     /// Additional slots for registered users and operators only.
     pub reserved_places: u32,
-    /// How long an orphan's session is kept, in milliseconds.
+    /// How long a disconnected user's session is kept for a reconnect, in milliseconds.
     pub grace_ms: u32,
     /// Lines of chat in the history; at most [`super::HISTORY_LINES_MAX`].
     pub history_lines_max: u16,
@@ -134,10 +139,10 @@ pub enum Outcome {
 /// What the directory knows of a member's front: the part of the member that serves users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Front {
-    /// The front's epoch, as in [`Command::Open`].
+    /// The random number that identifies this incarnation of the front, as in [`Command::Open`].
     pub epoch: u64,
     /// Number of the next event that the front may propose.
     pub next: u64,
-    /// Whether the leader declared the front lost. It must reopen before its events count.
+    /// Whether the leader declared the front failed. Its events are then ignored until it opens again.
     pub lost: bool,
 }

@@ -9,22 +9,22 @@ use serde::{Deserialize, Serialize};
 use super::{ChatLine, Refusal};
 use crate::message::{Sid, SidBlock};
 
-/// Id of a connection, unique within one epoch of its front.
+/// Id of a client connection. It is unique only within one member, until that member's hub service restarts.
 pub type LinkId = u64;
 
-/// Maximum number of effects that are kept for fronts to read. A front that is further behind compares the
-/// whole directory instead.
+/// Maximum number of effects (state changes) retained for members to send to their users. A member that falls further
+/// behind resynchronizes its users from the whole state instead.
 const EFFECTS_MAX: usize = 16_384;
 /// Limit on the text in the retained effects, in bytes. Without it, a flood of the longest chat lines would hold 256
 /// MiB in every member.
 const TEXT_BYTES_MAX: usize = 32 << 20;
 
-/// One change that fronts send to their users.
+/// A change of the replicated state that members send to their users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// A front gets SIDs that it may give to new clients.
+    /// A member is allocated SIDs to assign to new clients.
     Lent {
-        /// The front that gets them.
+        /// The member that gets the SIDs.
         front: NodeId,
         /// The allocated SIDs.
         block: SidBlock,
@@ -33,29 +33,29 @@ pub enum Effect {
     Joined {
         /// The user's SID.
         sid: Sid,
-        /// The front that has the user's connection.
+        /// The member that holds the user's connection.
         front: NodeId,
-        /// The user's connection at that front.
+        /// The id of the user's connection at that member.
         link: LinkId,
         /// The user's `INF` fields, escaped.
         inf: Arc<str>,
     },
-    /// An orphan's client has reconnected and resumed its session. Other users see only the `INF` fields that changed.
+    /// A disconnected user has reconnected and resumed its session. Other users see only the `INF` fields that changed.
     Returned {
         /// The user's SID, the same as before.
         sid: Sid,
-        /// The front that has the new connection.
+        /// The member that holds the new connection.
         front: NodeId,
-        /// The new connection at that front.
+        /// The id of the new connection at that member.
         link: LinkId,
         /// The changed `INF` fields, escaped; an empty value removes a field.
         changes: Option<Arc<str>>,
     },
     /// A login was refused. Only that client is notified.
     Refused {
-        /// The front that has the client's connection.
+        /// The member that holds the client's connection.
         front: NodeId,
-        /// The client's connection at that front.
+        /// The id of the client's connection at that member.
         link: LinkId,
         /// Why the client is not let in.
         refusal: Refusal,
@@ -73,8 +73,8 @@ pub enum Effect {
     Left {
         /// The SID that the user had.
         sid: Sid,
-        /// The user's front and connection; none for an orphan. The front closes the connection if it is
-        /// still open.
+        /// The member and id of the user's connection; `None` if the user was already disconnected. That member closes
+        /// the connection if it is still open.
         link: Option<(NodeId, LinkId)>,
         /// Why the user is gone.
         departure: Departure,
@@ -86,7 +86,7 @@ pub enum Effect {
     },
     /// The response to an order that a user gave in the chat.
     Answered {
-        /// The front that has the user's connection.
+        /// The member that holds the user's connection.
         front: NodeId,
         /// The user who gave the order.
         sid: Sid,
@@ -98,21 +98,21 @@ pub enum Effect {
 /// Why a user is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Departure {
-    /// It closed its connection.
+    /// The client closed its connection.
     Left,
     /// The hub closed the connection: the client violated the protocol, did not read, or did not respond.
     Dropped {
         /// The reason, in words.
         reason: String,
     },
-    /// The front was lost, and the client did not come back within the grace period.
+    /// The user's member failed, and the client did not reconnect within the grace period.
     Lost,
     /// The same client came back under another SID, or the user has to log in again because its account
     /// changed.
     Moved,
-    /// An orphan lost its SID or its nick to another client.
+    /// Another client took the SID or nick while the user was disconnected.
     GaveWay,
-    /// An operator removed it.
+    /// An operator kicked the user.
     Kicked {
         /// Nick or name of the operator.
         by: String,
@@ -124,7 +124,7 @@ pub enum Departure {
         /// Whether the user is banned, too.
         banned: bool,
     },
-    /// An operator sent it to another hub.
+    /// An operator redirected the user to another hub.
     Redirected {
         /// Nick or name of the operator.
         by: String,
@@ -149,7 +149,7 @@ pub enum Departure {
 #[error("the requested effects are no longer retained")]
 pub struct EffectsGone;
 
-/// The latest effects, at most [`EFFECTS_MAX`] with [`TEXT_BYTES_MAX`].
+/// The most recent effects (state changes), limited to [`EFFECTS_MAX`] entries and [`TEXT_BYTES_MAX`] bytes of text.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     /// The number of the oldest effect that is kept.

@@ -33,7 +33,7 @@ pub enum Order {
     },
     /// Bans a nick, client or network, and removes the connected users that match.
     Ban {
-        /// Who is banned. A nick is folded when the order is carried out.
+        /// Who is banned. A nick is normalized when the order is executed.
         target: BanTarget,
         /// How long the ban lasts, in milliseconds; for ever if `None`.
         for_ms: Option<u64>,
@@ -187,7 +187,11 @@ impl AdcState {
             | Order::RemoveAccount { .. }
             | Order::ListAccount { .. }
             | Order::UnlistAccount { .. } => Class::Owner,
-            Order::Register { .. } => return Err(OrderError::Invalid("only a user can register itself")),
+            Order::Register { .. } => {
+                return Err(OrderError::Invalid(
+                    "self-registration is only possible for a connected user, in the chat",
+                ));
+            }
             _ => Class::Operator,
         };
         if class < needed {
@@ -363,7 +367,8 @@ impl AdcState {
             },
         );
         for (sid, hit) in hit {
-            // A banned network may also contain operators of the same or a higher class: they stay.
+            // A banned network may contain users whose class is at least that of the ban's author. Those users stay
+            // connected.
             if hit < class {
                 self.depart(
                     sid,
@@ -413,7 +418,9 @@ impl AdcState {
         limits: &Limits,
     ) -> Ordered {
         if class == Class::Guest {
-            return Err(OrderError::Invalid("a guest needs no account"));
+            return Err(OrderError::Invalid(
+                "an account's class must be registered, operator or owner, not guest",
+            ));
         }
         if crate::message::check_nick(&nick).is_err() {
             return Err(OrderError::Invalid("this nick is invalid"));
@@ -451,8 +458,8 @@ impl AdcState {
         let what = self.put_account(nick, class, password, limits)?;
         let holder = self.user_by_nick(&key).filter(|user| user.class == Class::Guest);
         if let Some(sid) = holder.map(|holder| holder.sid) {
-            // This guest came before the nick was registered. Only the password can tell whether the nick is
-            // its own.
+            // This guest logged in before the nick was registered. Disconnect it, so that it must prove with the
+            // password that it owns the nick.
             let departure = Departure::Kicked {
                 by: by.to_owned(),
                 reason: NICK_REGISTERED.to_owned(),

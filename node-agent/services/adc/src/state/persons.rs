@@ -13,11 +13,11 @@ use super::{AdcState, Ban, BanTarget, Class, Limits, Order, OrderError, User, fo
 const IPV6_HOUSEHOLD_BITS: u8 = 64;
 
 impl AdcState {
-    /// Turns an operator's order into all orders that it stands for. A ban of a nick also bans the client,
-    /// and perhaps the address. Lifting one ban of a nick lifts all bans that belong to that nick.
+    /// Expands an operator's order into the orders to propose. A ban of a nick also bans the client's CID, and
+    /// sometimes its IP address. Lifting one ban of a nick lifts all bans that belong to that nick.
     ///
     /// # Errors
-    /// When the order makes no sense with the state that this member has.
+    /// When the order is invalid according to this member's copy of the state.
     pub fn orders_for(&self, class: Class, order: Order, limits: &Limits) -> Result<Vec<Order>, OrderError> {
         self.check_order(&order, limits)?;
         match order {
@@ -38,7 +38,8 @@ impl AdcState {
                     reason,
                 };
                 let covered = user.map_or_else(Vec::new, |user| self.covered(user, for_ms.is_some()));
-                // Ban the nick first, so that the user sees the operator's reason without the suffix.
+                // Ban the nick first, so that the user sees the operator's reason as typed. The other bans append the
+                // nick to the reason.
                 let mut orders = vec![ban(BanTarget::Nick(nick), reason)];
                 orders.extend(covered.into_iter().map(|target| ban(target, named.clone())));
                 Ok(orders)
@@ -68,9 +69,9 @@ impl AdcState {
         its.map(|(id, _)| Order::Unban { id: *id }).collect()
     }
 
-    /// What is banned besides the nick: the client, and sometimes the address. An address changes hands, so
-    /// it is banned only for a limited time, and only if no other user has it. Private addresses are never
-    /// banned: they belong to load balancers, nodes and gateways.
+    /// The targets to ban together with a user's nick: its CID, and sometimes its IP address. Addresses get reassigned,
+    /// so an address is included only in a timed ban, and only if no other user has it. Private addresses are never
+    /// included: they belong to load balancers, nodes and gateways.
     fn covered(&self, user: &User, is_timed: bool) -> Vec<BanTarget> {
         let household = BanTarget::Network {
             address: user.address,

@@ -46,15 +46,15 @@ impl User {
         }
     }
 
-    /// The user's address of the other family, if it proved one (HBRI).
+    /// The user's validated address of the other IP family, if it is a dual-stack client (HBRI).
     #[must_use]
     pub fn second_address(&self) -> Option<IpAddr> {
         second_address(self.address, &self.inf)
     }
 }
 
-/// The address of the other family than `first` in an `INF`, or in a change of one. It is a proved address,
-/// since sessions remove all addresses that clients write themselves.
+/// Finds in `INF` fields the address whose IP family differs from that of `first`. Such an address is always validated,
+/// because the session strips any address that a client sets itself.
 pub(super) fn second_address(first: IpAddr, inf: &str) -> Option<IpAddr> {
     let tag = if first.is_ipv4() { "I6" } else { "I4" };
     fields(inf).find_map(|field| field.strip_prefix(tag)?.parse().ok())
@@ -63,14 +63,14 @@ pub(super) fn second_address(first: IpAddr, inf: &str) -> Option<IpAddr> {
 /// Where a user's connection is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Home {
-    /// At a member's front.
+    /// The user is connected to a member.
     Front {
         /// The member that has the connection.
         front: NodeId,
         /// The number of the connection at that member.
         link: LinkId,
     },
-    /// The user has no connection: its front failed, or released it.
+    /// The user has no connection, because its member failed or released it. The session is kept for a reconnect.
     Orphan {
         /// When the session expires, in milliseconds since the Unix epoch.
         until_unix_ms: u64,
@@ -78,7 +78,7 @@ pub enum Home {
 }
 
 impl Home {
-    /// The front that has the connection; none for an orphan.
+    /// The member that holds the connection; `None` for a disconnected user.
     #[must_use]
     pub const fn front(&self) -> Option<NodeId> {
         match self {
@@ -87,7 +87,7 @@ impl Home {
         }
     }
 
-    /// The front and the connection there; none for an orphan.
+    /// The member that holds the connection, and the connection's id; `None` for a disconnected user.
     #[must_use]
     pub const fn link(&self) -> Option<(NodeId, LinkId)> {
         match self {

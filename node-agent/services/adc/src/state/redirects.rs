@@ -16,7 +16,7 @@ impl AdcState {
         let (address, reason, how) = match &departure {
             Departure::Redirected { address, reason, .. } => (address, reason, ""),
             Departure::RedirectedForGood { address, reason, .. } => (address, reason, " for good"),
-            _ => return Err(OrderError::Invalid("that is no redirect")),
+            _ => return Err(OrderError::Invalid("the order is not a redirect")),
         };
         check_text(address)?;
         check_text(reason)?;
@@ -26,11 +26,11 @@ impl AdcState {
         Ok(what)
     }
 
-    /// Checks an order before it is written into the log. `apply` does not check this, so that members of
-    /// different versions do the same with a log entry.
+    /// Validates an order before it is proposed. The check is not part of `apply`, so that members of different
+    /// versions apply a log entry identically.
     ///
     /// # Errors
-    /// When a redirect names something that is no hub, or a hub that the user's client cannot connect to.
+    /// When a redirect's address is not a hub address, or the user's client does not support its protocol.
     pub fn check_order(&self, order: &Order, limits: &Limits) -> Result<(), OrderError> {
         let (Order::Redirect { nick, address, .. } | Order::RedirectForGood { nick, address, .. }) = order
         else {
@@ -38,7 +38,7 @@ impl AdcState {
         };
         if !are_addresses(address) {
             return Err(OrderError::Invalid(
-                "an address begins with adc://, adcs:// or dchub://; several are separated by commas",
+                "a redirect address must begin with adc://, adcs:// or dchub://; separate several with commas",
             ));
         }
         match self.user_by_nick(&folded(nick, limits)) {

@@ -1,13 +1,13 @@
-//! Handles users whose account was removed or demoted while they are connected. A user keeps its login class for the
-//! whole session, so fronts disconnect such users, and the leader rejects their orders. `apply` does not check this, so
-//! that log entries mean the same in every version.
+//! Handles users whose account was removed or demoted while they are connected. A session keeps the class that it
+//! logged in with. So members disconnect such users, and the leader rejects their orders before proposing them. The
+//! check is not part of `apply`, so that every version applies a log entry identically.
 
 use super::{AdcState, Class, Departure, Event, User};
 use crate::message::Sid;
 
 impl AdcState {
-    /// The rights that a user has at this moment: never more than its account gives. Users who are not here
-    /// have those of a guest.
+    /// A user's effective class: its login class, capped by its account's current class. An unknown SID counts as a
+    /// guest.
     #[must_use]
     pub fn class_now(&self, sid: Sid) -> Class {
         let user = self.users.get(&sid);
@@ -20,8 +20,8 @@ impl AdcState {
         user.class > self.class_of_account(user)
     }
 
-    /// The higher class that a user gets when it logs in again, because its nick was registered or its
-    /// account raised since it came. None if the class would not be higher.
+    /// The higher class that a user would get by logging in again, because its nick was registered or promoted after
+    /// its login. `None` if the class would not be higher.
     #[must_use]
     pub fn class_to_come(&self, user: &User) -> Option<Class> {
         Some(self.class_of_account(user)).filter(|class| *class > user.class)
@@ -34,8 +34,8 @@ impl AdcState {
         self.account_changes
     }
 
-    /// Replaces orders of users who have lost their rights by the users' departure. The leader calls this
-    /// before it writes the events into the log.
+    /// Replaces each order from a user who has lost its rights with an event that disconnects that user. The leader
+    /// calls this before it proposes the events.
     pub fn refuse_the_dismissed(&self, events: &mut [Event]) {
         for event in events {
             if let Event::Order { sid, .. } = event

@@ -40,8 +40,8 @@ pub struct Sealed {
 pub(super) struct TempContent {
     pub(super) temp: TempFile,
     pub(super) hasher: Sha256,
-    /// While `temp` is a hard link to existing content: the number of bytes received, all of which matched that
-    /// content.
+    /// Number of bytes received so far, all identical to the existing content that `temp` is a hard link to. `None` if
+    /// `temp` is not such a link.
     pub(super) matched: Option<u64>,
 }
 
@@ -54,7 +54,8 @@ pub(super) struct TempFile {
 }
 
 impl BlobWriter {
-    /// With `known`, incoming data is compared with that content and only written once the two differ.
+    /// Creates a writer with a new temporary file. If `known` names existing content, incoming data is compared with it
+    /// and is written only once the two differ.
     pub(super) async fn create(
         store: ContentStore,
         expected: Option<ContentHash>,
@@ -88,7 +89,7 @@ impl BlobWriter {
         })
     }
 
-    /// See [`ContentStore::writer_on`].
+    /// Creates a writer that continues a partial download; see [`ContentStore::writer_on`].
     pub(super) async fn resume(
         store: ContentStore,
         expected: ContentHash,

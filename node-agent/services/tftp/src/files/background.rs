@@ -32,13 +32,14 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How often garbage collection runs; short compared with the grace period.
 const COLLECT_EVERY: Duration = Duration::from_secs(10);
 
-/// Delay of the first scrub after startup, so that it does not compete with members catching up.
+/// Delay of the first scrub (integrity check of all content) after startup, so that it does not compete with members
+/// catching up.
 const SCRUB_FIRST_AFTER: Duration = Duration::from_secs(60);
 
-/// Interval between two scrubs.
+/// Interval between two scrubs, which rehash all stored content to detect corruption.
 const SCRUB_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Average rate of a scrub: a fraction of what any disk and one core can sustain.
+/// Average read rate of a scrub (integrity check). It is a fraction of what any disk and one core can sustain.
 const SCRUB_BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// Backoff state of content whose fetch failed.
@@ -61,8 +62,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// The referenced content that is missing from this member's disk, with its sizes. Until this is empty, the member
-    /// cannot replace one that has the content.
+    /// The content that the replicated state references but this member's disk lacks, with its sizes. While any is
+    /// missing, this member cannot serve all files if it becomes the leader.
     #[must_use]
     pub fn missing(&self) -> BTreeMap<ContentHash, u64> {
         let referenced: Vec<_> = self.inner.group.local(|state| state.referenced().collect());
@@ -178,8 +179,8 @@ impl<G: Group> FilesOf<G> {
             );
             let files = self.clone();
             let now = now();
-            // A panic in the collector must not stop the other tasks. It is a bug, and the next pass will show it
-            // again.
+            // A panic in the garbage collector must not stop the other tasks. It is not hidden either: the next pass
+            // will hit the same bug.
             if tokio::task::spawn_blocking(move || files.collect(knows_leader, now))
                 .await
                 .is_err()

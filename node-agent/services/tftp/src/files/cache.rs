@@ -39,12 +39,14 @@ use neighbours::{NeighbourWait, Neighbours};
 use plan::{Plan, plan};
 use rate_limit::RateLimiter;
 
-/// A digest that differs from that of an empty bucket, so that the upstream member responds immediately.
+/// A placeholder digest that does not match an empty bucket of the file list. Sending it makes the upstream member
+/// answer a long poll immediately.
 const NO_DIGEST: u64 = u64::MAX;
 
 /// Maximum number of concurrent fetches, so that small files do not each pay the link's latency in turn.
 const FETCHES_MAX: usize = 8;
-/// Content of at least this size uses separate connections, because packet loss limits the throughput of each one.
+/// Content of at least this size is fetched over separate connections, because packet loss limits the throughput of a
+/// single connection.
 const LARGE_BYTES: u64 = 1 << 20;
 /// Number of connections for large content.
 const LARGE_LANES: usize = 3;
@@ -72,8 +74,9 @@ pub struct FileCacheOptions {
 
 /// An edge cache's connection to its upstream group.
 pub trait FileUpstream: Clone + Send + Sync + 'static {
-    /// Sends a request to a reachable member. Requests on different lanes do not block each other. With `lacks`, the
-    /// number of bytes that the cache still has to fetch, the member lists the cache in its status.
+    /// Sends a request to a reachable upstream member. Each lane is a separate connection, so requests on different
+    /// lanes do not block each other. `lacks` is the number of bytes that the cache still has to fetch; if it is set,
+    /// the member lists the cache in its status.
     fn ask(
         &self,
         lane: usize,
@@ -82,7 +85,8 @@ pub trait FileUpstream: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send;
     /// Switches to another member for subsequent requests.
     fn turn(&self);
-    /// The UUID last passed to [`FileUpstream::accept_group`]. It persists across restarts.
+    /// The UUID of the upstream group that this cache mirrors, as last passed to [`FileUpstream::accept_group`]. It
+    /// persists across restarts.
     fn followed_group(&self) -> Option<Uuid> {
         None
     }
@@ -180,8 +184,9 @@ enum DownloadError {
 }
 
 impl<G: Group, L: FileUpstream> Cache<G, L> {
-    /// Creates an edge cache that stores into `files`. `near` has the address of, and a link to, each cache at the same
-    /// site; `own` is this cache's address in their lists. The caller must await [`Cache::run`].
+    /// Creates an edge cache that stores into `files`. `near` lists the other caches at the same site, each with its
+    /// address and a connection to it. `own` is the address under which they know this cache. The caller must await
+    /// [`Cache::run`].
     #[must_use]
     pub fn new(
         files: FilesOf<G>,
@@ -315,7 +320,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut replies = asked.map_err(|error| error.to_string())?;
         let first = tokio::select! {
             first = replies.next() => first,
-            // Restart the poll, so that the next request reports that nothing is missing any more.
+            // Restart the long poll, so that its next request tells the upstream member that this cache is complete.
             () = self.inner.complete.notified() => return Ok(()),
         };
         let (index, group) = match first {
@@ -376,8 +381,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         (cache.index, cache.is_behind) = (index, false);
     }
 
-    /// Whether the list comes from a group that is neither the one this cache has copied nor its successor. If either
-    /// UUID is unknown, a log index that went backwards indicates an unrelated group.
+    /// Whether the file list comes from an unrelated group: neither the group that this cache has mirrored, nor one
+    /// restored from it. If either UUID is unknown, a log index that went backwards indicates an unrelated group.
     fn is_unrelated(&self, index: u64, group: Option<Uuid>) -> bool {
         match (self.inner.link.followed_group(), group) {
             (Some(followed), Some(group)) => !same_lineage(followed, group),
@@ -582,8 +587,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         Ok(())
     }
 
-    /// Requests the content from the other caches at this site. Returns `None` if it must be fetched from upstream, and
-    /// an error if the caller should wait because a higher-ranked cache is fetching it.
+    /// Requests the content from the other caches at this site. Returns `None` if it must be fetched from upstream.
+    /// Returns an error if the caller should wait, because the cache that is responsible for this content is still
+    /// fetching it.
     async fn request_from_neighbours(
         &self,
         request: &Bytes,

@@ -47,7 +47,7 @@ pub enum PutError {
         /// The SHA-256 of the received data.
         found: ContentHash,
     },
-    /// A source tried to replace a file that a client or another source had put.
+    /// A file source (synced directory or URL) tried to replace a file that a client or another source had stored.
     #[error("a file of that name exists and does not belong to this source")]
     OfAnother,
     /// The file exists, and the upload may not overwrite it.

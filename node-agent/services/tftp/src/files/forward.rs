@@ -1,4 +1,4 @@
-//! Puts that arrive at any member: that member stores the content and forwards the commit to the leader.
+//! Lets any member accept a put: the member stores the content, then asks the leader to commit the file.
 
 use std::error::Error;
 use std::pin::pin;
@@ -185,7 +185,8 @@ impl<G: Group> FilesOf<G> {
         if let Err(error) = self.check_leads() {
             return ContentResponse::Declined(error.into());
         }
-        // The requesting member has already sent the content, but it may have been lost from this disk since.
+        // The requesting member has already sent the content. Fetch it again if it has disappeared from this disk
+        // since.
         if let Err(error) = self.obtain(file.content, Some(file.size), None).await {
             return ContentResponse::Declined(Declined::new(DeclineKind::Failed, error_chain(&error)));
         }

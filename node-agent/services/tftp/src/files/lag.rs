@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use crate::state::ContentHash;
 
-/// How long missing content is assumed to be in flight.
+/// How long missing content is assumed to be on its way from a peer. After that it makes the member unready.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(1);
-/// How many blobs, and how many bytes, are assumed to be in flight at most.
+/// Maximum number of missing blobs, and of bytes, that are assumed to be on their way from a peer. More makes the
+/// member unready.
 const IN_FLIGHT_CONTENTS_MAX: usize = 64;
 const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 

@@ -90,8 +90,8 @@ pub(crate) struct PartialUpload {
     to_write: Notify,
     /// Set when the disk write ends: the hash and size of the content, or the error.
     stored: watch::Sender<Option<Result<(ContentHash, u64), ContentError>>>,
-    /// Set once the file is committed. It prevents a resumed upload from overwriting a later change or removal of the
-    /// file.
+    /// Set once the file is committed. A resumed upload then does not commit it again, which would undo a later change
+    /// or removal of the file.
     committed: OnceLock<FileVersion>,
     /// On the leader: the replication state of each other voter.
     copies: watch::Sender<BTreeMap<NodeId, PeerCopy>>,

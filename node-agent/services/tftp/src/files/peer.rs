@@ -88,7 +88,7 @@ pub(super) enum ContentResponse {
     Failed { reason: String },
     /// The buckets that differ follow, as of this log index.
     Listed { index: u64 },
-    /// Sent only by an edge cache: it has `bytes` of the content and is fetching the rest.
+    /// Sent only by an edge cache that is still fetching the content. It has `bytes` bytes so far.
     Coming { bytes: u64 },
     /// The file was committed.
     Committed(FileVersion),
@@ -261,7 +261,10 @@ impl<G: Group> FilesOf<G> {
 
     fn handle_list(&self, prefixes: Vec<String>, known: Vec<u64>, has_rules: bool) -> ReplyStream {
         if known.is_empty() || known.len() > list::PARTS_MAX {
-            return refused(&format!("a list has 1 to {} parts", list::PARTS_MAX));
+            return refused(&format!(
+                "a file list request must have 1 to {} bucket digests",
+                list::PARTS_MAX
+            ));
         }
         let files = self.clone();
         let list_changes = async move { files.list_changes(&prefixes, &known, has_rules).await };
@@ -457,7 +460,7 @@ impl<G: Group> FilesOf<G> {
         let size_max = self.inner.limits.content_bytes_max;
         if expected.map_or(size > size_max, |expected| size != expected) {
             return Ok(PullOutcome::Stuck(format!(
-                "has {size} bytes for that hash, expected {}",
+                "its copy of the content has {size} bytes, expected {}",
                 expected.unwrap_or(size_max)
             )));
         }
@@ -552,8 +555,8 @@ impl<'a, G: Group> SharedFetch<'a, G> {
 impl<G: Group> Drop for SharedFetch<'_, G> {
     fn drop(&mut self) {
         let mut flights = super::lock(&self.inner.flights);
-        // Drop our reference while the map is locked. If two tasks finish at once, the second then sees only the map's
-        // own reference and removes the entry.
+        // Drop this task's reference while the map is locked. If two tasks finish at once, the second then sees that
+        // only the map still holds a reference, and removes the entry.
         drop(std::mem::take(&mut self.lock));
         if flights
             .get(&self.content)

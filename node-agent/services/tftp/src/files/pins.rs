@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use crate::content::BlobKey;
 use crate::state::ContentHash;
 
-/// How long content must be unreferenced before it is deleted. A put stores its content on a quorum before the entry
-/// that references it is committed; the grace period is many times that gap.
+/// How long content must be unreferenced before it is deleted. A put's content is unreferenced between being stored on
+/// a quorum and the commit of its log entry. The grace period is many times longer than that gap.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
 
 /// Reference counts of pinned content, and the time since which each other blob has been unreferenced.
@@ -43,8 +43,8 @@ impl Pins {
         self.pinned.is_empty()
     }
 
-    /// Whether a blob returned by [`Pins::expired`] may still be deleted. It may not if it has been pinned since, even
-    /// briefly, because a peer may now rely on it.
+    /// Whether a blob returned by [`Pins::expired`] may still be deleted. `false` if the blob has been pinned since,
+    /// even briefly, because a peer may now rely on this copy.
     pub(super) fn is_still_idle(&self, key: &BlobKey) -> bool {
         self.idle_since.contains_key(key) && !self.is_pinned(&key.content())
     }

@@ -18,11 +18,12 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
 /// The slowest link speed assumed, in bytes per second. It extends the timeout for large files.
 const HOLD_BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// Delay before a failed `Hold` request is retried.
+/// Delay before a failed request to store content (`Hold`) is sent to a member again.
 const HOLD_RETRY: Duration = Duration::from_millis(500);
 
-/// How often `Hold` is sent again to a member that already has the content while slower members catch up. A member
-/// deletes unreferenced content after [`pins::GRACE`], and each request restarts that period.
+/// Interval at which a member that already stores the content is asked again to keep it (`Hold`), while slower members
+/// catch up. Each request restarts the grace period ([`pins::GRACE`]) after which the member would delete the
+/// unreferenced content.
 const HOLD_REFRESH: Duration = Duration::from_secs(pins::GRACE.as_secs() / 3);
 
 /// The last error of each member that does not have the content yet.
@@ -68,7 +69,7 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    /// Waits for `pause`, then sends `Hold` to `peer` until it succeeds.
+    /// Waits for `pause`, then asks `peer` to store the content, and retries until that succeeds.
     async fn hold_at(
         &self,
         peer: NodeId,

@@ -53,8 +53,8 @@ impl<G: Group> FilesOf<G> {
     }
 }
 
-/// Whether the cache that sent this encoded request has access rules. Older caches send no marker and are assumed to
-/// have them.
+/// Whether the edge cache that sent this encoded request has its own access rules. Only caches without rules append a
+/// marker byte, so older caches are assumed to have rules.
 pub(super) fn has_rules(request: &[u8]) -> bool {
     let decoded = postcard::take_from_bytes::<Request>(request.get(1..).unwrap_or_default());
     !matches!(decoded, Ok((_, [WITHOUT_RULES, ..])))

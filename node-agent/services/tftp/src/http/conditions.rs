@@ -69,8 +69,8 @@ impl Conditions {
         }
         let is_known = match (&self.if_none_match, self.if_modified_since) {
             (Some(tags), _) => lists(tags, tag, true),
-            // Require equality, although RFC 9110 §13.1.3 recommends "earlier or equal": a name rule can redirect the
-            // name to a file that is older than the client's copy.
+            // Require equal dates, although RFC 9110 §13.1.3 recommends "earlier or equal". A name rule can map the
+            // name to a different file that is older than the client's copy, and the client must then get that file.
             (None, Some(since)) => modified == since,
             (None, None) => false,
         };

@@ -199,7 +199,8 @@ impl When {
 }
 
 impl Rule {
-    /// `share` is the memory limit of the compiled expression, per byte of the pattern.
+    /// Parses one rule of the map file. `share` is the memory limit of its compiled expression, per byte of the
+    /// pattern.
     fn parse(
         line: usize,
         words: &[String],
@@ -249,7 +250,8 @@ impl Rule {
             1 => Repeat::Again,
             _ => Repeat::Behind,
         };
-        // A search stores the positions of all groups for each automaton state, so divide the limit by the group count.
+        // A regex search stores the positions of all capture groups for each automaton state. Divide the memory limit
+        // by the group count to allow for that.
         let groups = 1 + pattern.matches('(').count();
         let pattern = RegexBuilder::new(pattern)
             .size_limit(share * pattern.len() / groups)

@@ -44,15 +44,15 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The connection is closed when the client accepts no data for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Minimum download rate in bytes per second for a rendered template or a listing, on top of [`WRITE_TIMEOUT`]. It
-/// allows for a slow WAN link.
+/// Minimum download rate, in bytes per second, for a rendered template or a listing. The send timeout is
+/// [`WRITE_TIMEOUT`] plus the time that the body takes at this rate. The rate is low enough for a slow WAN link.
 const FROM_MEMORY_RATE_MIN: u64 = 16 << 10;
 /// Maximum bytes of a file that are buffered for a client whose socket is full.
 const WAITING_BYTES_MAX: usize = 32 << 10;
 /// How long to keep reading from a connection that is being closed, so that the client receives the response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long running responses may continue at shutdown. It equals the maximum `drainSeconds`, after which the member
-/// exits anyway. Boot firmware does not resume an interrupted download.
+/// How long running responses may continue at shutdown. It is long because boot firmware does not resume an interrupted
+/// download. It equals the maximum `drainSeconds`, after which the member exits anyway.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum bytes per `sendfile` call, which may block while the kernel reads them from disk.
 const SEND_BYTES_MAX: u64 = 1 << 20;
@@ -257,7 +257,7 @@ fn log_change(alarm: Option<&str>) {
         None => info!("reloaded the TLS certificate"),
         Some(alarm) => warn!(
             alarm,
-            "a changed certificate is not used; the former one stays in force"
+            "could not load the changed TLS certificate; still using the previous one"
         ),
     }
 }

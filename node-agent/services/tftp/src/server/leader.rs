@@ -39,16 +39,16 @@ use uploads::{IncomingUploads, UploadEvent};
 
 /// How long the loop receives datagrams before it lets timers and finished jobs run.
 const TURN_MAX: Duration = Duration::from_micros(500);
-/// If a client responds within this time, the loop busy-polls for as long again instead of sleeping. The member runs
-/// nothing else on that CPU meanwhile.
+/// Busy-polling threshold and duration. If a client responds within this time, the loop polls for this long for the
+/// next packet instead of sleeping. The member runs nothing else on that CPU meanwhile.
 const POLL_MAX: Duration = Duration::from_micros(150);
-/// How often the leader publishes client positions to the other members. A new leader's positions are stale by this
-/// much, plus the network latency.
+/// How often the leader sends each download's last acknowledged block to the other members. After a failover, the new
+/// leader's knowledge is stale by this interval plus the network latency.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
-/// The publishing interval per client that has advanced, under load. With more clients each one reads more slowly, so
-/// the positions are no more blocks behind.
+/// Under load, the interval for publishing download positions grows by this much per active client. With more clients
+/// each one reads more slowly, so a published position lags by no more blocks than before.
 const PUBLISH_INTERVAL_PER_CLIENT: Duration = Duration::from_micros(20);
-/// Upper bound of the publishing interval.
+/// Upper bound of the interval at which download positions are sent to the other members.
 const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Delay before a failed proposal to close sessions is retried.
 const CLOSE_RETRY: Duration = Duration::from_secs(1);
@@ -255,7 +255,8 @@ impl Leader {
                 std::thread::yield_now();
             }
             now = self.now();
-            // Stop polling to propose pending checkpoints: the client is waiting for them, and a new leader needs them.
+            // Stop polling, so that pending checkpoints (download positions) get proposed. The client is waiting for
+            // their commit, and a new leader would need them.
             let waits = !self.checkpoints.is_empty() && !self.checkpoint_runs;
             if waits || (self.egress.socket.is_drained() && now >= self.polls_until) {
                 return;
@@ -344,7 +345,7 @@ impl Leader {
             Done::Opened { key, opened, since } => self.finish_opening(key, opened, since),
             Done::Checkpointed(positions, result) => {
                 self.checkpoint_runs = false;
-                // After a failure, the transfers request their checkpoints again on their own.
+                // A failed commit needs no handling here, because each transfer requests its checkpoint again.
                 if result.is_ok() {
                     for (id, block) in positions {
                         self.handle(id, Input::CheckpointCommitted(block));
@@ -406,16 +407,16 @@ impl Leader {
         let Some(session) = self.sessions.get_mut(&key) else {
             return;
         };
-        // Publish an unresponsive client's position again. The duplicate shows a new leader that the client is stalled
-        // there.
+        // Publish an unresponsive client's position a second time. The repetition tells a future leader that the client
+        // has stalled at that block.
         let is_stalled = session.transfer.is_client_silent() && !session.transfer.is_unheard();
         let should_publish = session.acked() != session.published || is_stalled;
         if session.acked().is_some() && should_publish && !session.unpublished {
             session.unpublished = true;
             self.unpublished.push(key);
             if session.acked() == Some(0) {
-                // Publish immediately: whether the OACK was acknowledged is the one thing that a new leader cannot
-                // probe for.
+                // Tell the other members at once that the client has acknowledged the OACK. A new leader can probe for
+                // a block position, but not for this.
                 self.published_at = Duration::ZERO;
             }
         }

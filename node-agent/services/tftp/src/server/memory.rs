@@ -9,10 +9,10 @@ use tokio::time::timeout;
 
 /// Total budget in bytes: enough for four responses of the maximum size.
 const BYTES_MAX: usize = 64 << 20;
-/// Responses up to this size are not counted, so that slow downloads of large ones cannot block a phone's small
-/// configuration file. The limits on connections and requests bound their total.
+/// Responses up to this size do not count against the memory budget, so that slow downloads of large responses cannot
+/// block small ones, such as an IP phone's configuration. The limits on connections and requests bound their total.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
-/// How long a rendered file waits for budget. Its worker takes no other job meanwhile.
+/// How long a rendered file waits for room in the memory budget. Its template worker takes no other job meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Accounts for responses in memory until they have been sent.
@@ -32,14 +32,15 @@ impl Default for ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// Counts `bytes` until the result is dropped. `None` if there is no room now.
+    /// Charges `bytes` to the memory budget until the result is dropped. `None` if the budget has no room now.
     pub(super) fn try_hold(&self, mut bytes: Vec<u8>) -> Option<Bytes> {
         bytes.shrink_to_fit();
         let room = self.0.clone().try_acquire_many_owned(cost(bytes.len())).ok()?;
         Some(Bytes::from_owner(Counted { bytes, _room: room }))
     }
 
-    /// Counts `bytes` until the result is dropped. `None` if there is no room within [`WAIT_MAX`].
+    /// Charges `bytes` to the memory budget until the result is dropped. `None` if the budget has no room within
+    /// [`WAIT_MAX`].
     pub(super) async fn hold(&self, bytes: Vec<u8>) -> Option<Bytes> {
         let room = self.0.clone().acquire_many_owned(cost(bytes.len()));
         let room = timeout(WAIT_MAX, room).await.ok()?.ok()?;

@@ -91,7 +91,9 @@ impl Naming {
             ..asked
         };
         if asked.name.len() > REQUEST_BYTES_MAX {
-            note(format_args!("a name has at most {REQUEST_BYTES_MAX} bytes"));
+            note(format_args!(
+                "the name is too long: the limit is {REQUEST_BYTES_MAX} bytes"
+            ));
             return Resolution::Missing(None);
         }
         let is_folded = Cell::new(false);
@@ -162,9 +164,9 @@ impl Naming {
         }
     }
 
-    /// Resolves the name under which an upload is stored (the rules' first candidate), with the rules' settings.
-    /// Returns `None` if the rules deny the name or rewrite it to a template: one client's upload must not replace the
-    /// template for all.
+    /// Resolves the name under which an upload is stored: the first name that the rules produce. Also returns the
+    /// rules' settings. Returns `None` if the rules deny the name, or rewrite it to a template, because one client's
+    /// upload must not replace a shared template.
     pub(crate) fn of_upload(
         &self,
         uploads: &Uploads,
@@ -209,8 +211,8 @@ impl Naming {
     }
 }
 
-/// Respells each word of `name` in the letter case that it has in `file`. Rules may have added or removed words,
-/// usually at the start, so words are paired from the end.
+/// Rewrites each word of the requested `name` in the letter case that it has in the stored path `file`. Rules may have
+/// added or removed words, usually at the start, so words are paired from the end.
 fn spelled_like(name: &str, file: &FilePath) -> String {
     let is_gap = |character: char| character.is_ascii() && !character.is_ascii_alphanumeric();
     let mut unpaired: Vec<&str> = file.as_str().split(is_gap).collect();
@@ -230,7 +232,7 @@ pub(super) fn log_change(alarm: Option<&str>) {
         None => info!("reloaded the map file"),
         Some(alarm) => warn!(
             alarm,
-            "a changed map file is not used; the former one stays in force"
+            "could not load the changed map file; still using the previous one"
         ),
     }
 }

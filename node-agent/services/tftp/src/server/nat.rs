@@ -23,7 +23,7 @@ pub struct MovingAddress {
     /// This member's addresses that the nodes route clients to: at most one IPv4 and one IPv6 address. They are used as
     /// source addresses, instead of whichever local address is closest to the client. If empty, the kernel chooses.
     pub leads_to: Vec<IpAddr>,
-    /// Returns whether the nodes currently translate this member's outgoing packets back to the address that clients
-    /// sent to. Called for each batch of packets.
+    /// Returns whether this member's responses currently reach clients: that is, whether the Kubernetes nodes rewrite
+    /// their source to the Service address. Called for each batch of packets.
     pub gets_back: Arc<dyn Fn() -> bool + Send + Sync>,
 }

@@ -166,8 +166,8 @@ pub(crate) async fn open(
             Ok(Outcome::TooManySessionsOfClient) => return full("from this client", true),
             // The file was replaced or removed meanwhile, so look it up again.
             Ok(_) => {}
-            // Send an ERROR instead of dropping the request: retries cannot succeed until an administrator frees space,
-            // and the client's user is the first to notice.
+            // Send an ERROR instead of dropping the request. Retries cannot succeed until an administrator frees disk
+            // space, and the ERROR tells the client's user why.
             Err(error @ ProposeError::StorageFull) => {
                 warn!(peer = %key.peer(), %error, "request refused");
                 let message = "the server's disk is full: free some space there";
@@ -218,8 +218,9 @@ pub(crate) fn without_ignored_options(request: &Request, terms: &RuleSettings) -
     filtered
 }
 
-/// Whether `request` would get the same OACK as the session, and is therefore a retransmission. Boot ROMs request the
-/// size first and then the file, from the same port, and reject options that they did not request.
+/// Whether `request` is a retransmission of the session's request, judged by whether it would get the same OACK. The
+/// port alone cannot tell: boot ROMs request first the size and then the file from the same port, and reject an OACK
+/// with options that they did not request.
 pub(crate) fn is_agreed(
     options: &Options,
     request: &Request,

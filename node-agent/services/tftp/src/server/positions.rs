@@ -1,8 +1,9 @@
-//! Client positions, which the leader streams to the other members outside the Raft log.
+//! Download positions (each client's last acknowledged block), which the leader streams to the other members outside
+//! the Raft log.
 //!
-//! A checkpoint in the log locates a client to within 32,767 blocks. This table is only milliseconds behind, so a new
-//! leader resends little more than what the old one had in flight. It is best effort: a slightly stale position costs a
-//! short walk (see [`crate::transfer`]), and a lost one a longer walk.
+//! A checkpoint in the log locates a client only to within 32,767 blocks. This table is milliseconds behind, so a new
+//! leader resends little more than what the old one had in flight. Delivery is best effort: with a stale or lost
+//! position, the new leader must probe more blocks to find the client (see [`crate::transfer`]).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,12 +19,13 @@ use crate::state::SessionId;
 const MESSAGE_VERSION: u8 = 1;
 /// Ended sessions are pruned once the table exceeds twice the number of running sessions by this many entries.
 const SLACK: usize = 1024;
-/// Blocks per message interval assumed for a client until its rate is measured: that of a lockstep client on loopback.
+/// Assumed speed of a client until it is measured, in blocks per position message. It is the speed of a client on
+/// loopback that acknowledges every block.
 const FIRST_PACE: u64 = 32;
-/// Upper bound of the assumed blocks per interval. A faster client responds to a new leader before the walk gets that
-/// far.
+/// Upper bound of a client's assumed speed, in blocks per position message. A faster client responds to a new leader
+/// before the leader has probed that many blocks.
 const PACE_MAX: u64 = 128;
-/// Maximum number of messages that a failing leader on a busy machine is assumed not to have sent.
+/// Assumed maximum number of position messages that a leader on a busy machine had not yet sent when it failed.
 const MESSAGES_LOST: u64 = 4;
 /// Blocks by which any client can be ahead of its published position: one just acknowledged, and the next in flight.
 pub(crate) const AHEAD_MIN: u64 = 3;
@@ -44,7 +46,7 @@ pub(crate) struct ClientPosition {
     pub(crate) acked: u64,
     /// When this member learned of that ACK.
     pub(crate) since: Instant,
-    /// Blocks that the client reads between two messages; 0 if the leader reported it as stalled.
+    /// The client's speed in blocks per position message; 0 if the leader reported the client as stalled.
     pace: u64,
 }
 
@@ -61,7 +63,7 @@ impl ClientPosition {
         match acked.checked_sub(self.acked) {
             // The message is older than the known position.
             None => {}
-            // The leader publishes the same position again when the client has timed out.
+            // A repeated position is the leader's signal that the client has stalled.
             Some(0) => self.pace = 0,
             Some(read) => {
                 let pace = read.max(self.pace / 2).min(PACE_MAX);
@@ -133,8 +135,8 @@ impl PositionTable {
         self.lock().by_session.get(&id).copied()
     }
 
-    /// Whether the positions are exact for the leader of `term`, because the leader of the previous term published
-    /// final ones.
+    /// Whether the leader of `term` knows the exact download positions. It does if the leader of the previous term
+    /// published its final positions.
     pub(crate) fn is_exact_for(&self, term: u64) -> bool {
         self.lock().exact_term.is_some_and(|exact| exact + 1 == term)
     }

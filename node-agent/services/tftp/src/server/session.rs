@@ -31,7 +31,7 @@ pub(crate) struct Session {
     pub(crate) is_routed_here: bool,
     /// Blocks sent by this leader.
     pub(crate) sent: u64,
-    /// Set while a resumed download has not started on this leader; see [`Session::wake`].
+    /// Set while a download that was inherited from the previous leader has not started sending; see [`Session::wake`].
     dormant: Option<Dormant>,
 }
 
@@ -92,7 +92,8 @@ impl Session {
         self.dormant.is_some_and(|dormant| dormant.until == Duration::MAX)
     }
 
-    /// Starts a dormant download, because its client has sent a packet or its start time has come.
+    /// Starts sending for a download that was inherited from the previous leader. Called when its client sends a
+    /// packet, or its start time comes.
     pub(crate) fn wake(&mut self, now: Duration) {
         if let Some(Dormant {
             mut known, limits, ..
@@ -161,7 +162,8 @@ impl Session {
         !self.transfer.is_unheard() || self.is_position_exact()
     }
 
-    /// Whether every block that the client may have beyond its position was sent by this leader.
+    /// Whether this leader knows the client's exact position. That holds when the client cannot have any unacknowledged
+    /// block from a previous leader.
     pub(crate) fn is_position_exact(&self) -> bool {
         self.transfer.is_position_exact()
     }

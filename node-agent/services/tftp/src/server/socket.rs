@@ -61,8 +61,8 @@ pub(crate) struct Datagram<'a> {
 
 impl Datagram<'_> {
     /// Whether the datagram was queued for so long that it must be ignored; its client has retransmitted or is gone by
-    /// now. A follower keeps its port open, and firmware reuses the same ports on every boot, so an old ACK could be
-    /// mistaken for one of a newer download.
+    /// now. Datagrams can wait long in a follower's open port. Firmware reuses the same ports on every boot, so an old
+    /// ACK could be mistaken for an ACK of a newer download.
     pub(crate) fn is_late(&self) -> bool {
         self.waited > WAITS_MAX
     }
@@ -140,8 +140,8 @@ pub(crate) fn is_broadcast_or_multicast(address: IpAddr) -> bool {
     }
 }
 
-/// The unspecified address with the port of `bound`. Behind a Service it replaces the destination address, so that a
-/// session has the same key on every member.
+/// The wildcard address with the port of `bound`. Behind a Kubernetes Service it stands in for the packet's destination
+/// address, so that a session has the same key on every member.
 pub(crate) fn unspecified(bound: SocketAddr) -> SocketAddr {
     let address: IpAddr = match bound {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -158,7 +158,8 @@ impl ServerSocket {
         let address = socket.local_addr()?;
         socket.set_nonblocking(true)?;
         allow_fragments(&socket, address)?;
-        // Set this here, to cover inherited sockets too. Exceeding net.core.wmem_max requires CAP_NET_ADMIN.
+        // Set the send buffer size here, so that inherited sockets get it too. Exceeding net.core.wmem_max requires
+        // CAP_NET_ADMIN.
         if set_socket_send_buffer_size_force(&socket, KERNEL_QUEUE_BYTES).is_err() {
             SockRef::from(&socket).set_send_buffer_size(KERNEL_QUEUE_BYTES)?;
         }
@@ -211,7 +212,8 @@ impl ServerSocket {
             Ok(filled) => {
                 batch.filled = filled;
                 batch.received_at = wall_clock();
-                // A partly filled batch means that the queue is empty, which saves one system call per block.
+                // A partly filled batch means that the queue is empty. Remembering that saves one receive call per
+                // block.
                 self.drained = filled < BATCH_SIZE;
                 Ok(())
             }

@@ -44,8 +44,8 @@ pub(crate) enum RenderError {
     Failed(String),
 }
 
-/// The pool of template workers. After a power failure all phones request their files at once, so requests queue for a
-/// few workers that cache the parsed tables.
+/// The pool of template workers. Requests come in bursts, as when all IP phones reboot after a power failure. They
+/// queue for a few workers, which cache the parsed JSON tables.
 #[derive(Debug)]
 pub(crate) struct TemplatePool {
     /// Builds the command that starts a worker process. If `None`, workers are threads.
@@ -92,7 +92,8 @@ impl TemplatePool {
             return Err(RenderError::Busy);
         };
         let bytes = self.render(&job, &template, &tables).await;
-        // Keep the permit until the result is accounted for, which bounds the number of unaccounted files in memory.
+        // Keep the worker's permit until the result is charged to the memory budget. That bounds the number of rendered
+        // files that are in memory but not charged.
         let held = memory.hold(bytes.map_err(RenderError::Failed)?).await;
         held.ok_or(RenderError::Busy)
     }
@@ -127,7 +128,8 @@ impl TemplatePool {
 
     fn start_worker(&self) -> io::Result<Worker> {
         match Worker::start(self.command) {
-            // This happens in a chroot without /proc, for example. Working templates matter more than isolation.
+            // The worker binary cannot be found, for example in a chroot without /proc. Fall back to a thread: working
+            // templates matter more than isolation.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 warn!(%error, "the worker's binary is missing: templates are rendered without limits on memory and CPU time");
                 Worker::start(None)

@@ -83,7 +83,7 @@ impl Uploads {
     ) -> Result<WriteRequest, Refusal> {
         let refused = |code, message: &str, result| Err(Refusal::new(code, message, result));
         if self.rules.is_empty() {
-            // Use code 2, because U-Boot retries forever after any code but 1 and 2.
+            // Use error code 2 (access violation), because U-Boot retries forever after any code but 1 and 2.
             let message = "this server does not accept uploads";
             return refused(ErrorCode::AccessViolation, message, "write_refused");
         }

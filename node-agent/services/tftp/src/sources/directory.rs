@@ -42,8 +42,8 @@ pub(super) struct Directory {
 struct ScannedFile {
     source: PathBuf,
     stamp: FileStamp,
-    /// The hash, computed once two consecutive scans find the same stamp. Until then the file may still be being
-    /// written.
+    /// The file's hash. It is computed only once two consecutive scans find the same metadata, because until then the
+    /// file may still be being written.
     content: Option<ContentHash>,
 }
 
@@ -111,8 +111,8 @@ impl Directory {
         }
     }
 
-    /// Resolves when a known file has changed. inotify misses writes through a hard link outside of the directory, a
-    /// bind mount or a memory map.
+    /// Polls file metadata until a known file has changed. This covers what inotify misses: writes through a hard link
+    /// outside the directory, a bind mount or a memory map.
     async fn file_changed_unreported(&self) {
         let mut pause = POLL_INTERVAL;
         loop {
@@ -238,7 +238,8 @@ impl Directory {
     }
 }
 
-/// Lists the files, and hashes the changed ones whose stamp is the same as in the previous scan. Blocks.
+/// Lists the files, and hashes each changed file whose metadata has been stable since the previous scan. Does blocking
+/// I/O.
 fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>) -> anyhow::Result<Scan> {
     let id = || FileId::of(directory).with_context(|| format!("reading {}", directory.display()));
     let before = id()?;
@@ -364,10 +365,12 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
 /// How often a directory is scanned when inotify cannot be used.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Polling scans take at most 1/20 of the time, however many files there are.
+/// The pause between polling scans is at least this many times a scan's duration, so that scanning takes at most about
+/// 1/20 of the time.
 const SCAN_TIME_DIVISOR: u32 = 20;
 
-/// Comparing the stamps of a watched directory's files takes at most 1/200 of the time.
+/// The pause between metadata checks of a watched directory is at least this many times a check's duration, so that
+/// checking takes at most about 1/200 of the time.
 const COMPARE_TIME_DIVISOR: u32 = 200;
 
 /// How often a watched directory is scanned anyway, because inotify does not report mounts below it.

@@ -74,9 +74,9 @@ impl DirectoryWatch {
     }
 }
 
-/// Whether the watch must be recreated after this event. A subdirectory is unwatched if it was created while the event
-/// queue overflowed, or after the limit on watches was reached. A removed root loses its watch, and its replacement may
-/// have the same inode.
+/// Whether the inotify watch must be recreated after this event, because it may now miss changes. A new subdirectory is
+/// not watched if the event queue overflowed or the limit on watches was reached. A removed root loses its watch, and a
+/// replacement with the same inode would go unnoticed.
 fn ends_watch(event: &notify::Result<notify::Event>, root: &Path) -> bool {
     let Ok(event) = event else { return true };
     event.need_rescan() || event.kind.is_remove() && event.paths.iter().any(|path| path == root)

@@ -31,7 +31,7 @@ pub(super) struct SourceSync {
     failures: BTreeMap<FilePath, Failure>,
     /// The last warning about name conflicts. It is logged again only when it changes.
     conflict_warning: String,
-    /// [`TftpState::files_changed`] at the last scan.
+    /// The value of [`TftpState::files_changed`] at the last scan, to detect changes of the group's files.
     seen: u64,
 }
 
@@ -181,7 +181,7 @@ impl SourceSync {
     fn fail(&mut self, path: FilePath, content: ContentHash, reason: &str) {
         let before = self.failures.get(&path).map_or(0, |failure| failure.count);
         let pause = RETRY_MIN.saturating_mul(1 << before.min(16)).min(RETRY_MAX);
-        tracing::info!(source = self.name, %path, reason, again_in = ?pause, "file not taken from its source; retrying");
+        tracing::info!(source = self.name, %path, reason, again_in = ?pause, "could not import a file; retrying");
         let failure = Failure {
             content,
             reason: reason.to_owned(),

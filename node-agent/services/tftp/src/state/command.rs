@@ -41,7 +41,8 @@ pub enum Command {
         /// Ids of the sessions to end.
         sessions: Vec<SessionId>,
     },
-    /// Creates or replaces a file on behalf of a source, unless a client or another source owns a file of that name.
+    /// Creates or replaces a file on behalf of a source (a synced directory or URL), unless a client or another source
+    /// owns a file of that name.
     PutFrom {
         /// The source's name.
         source: String,
@@ -52,7 +53,7 @@ pub enum Command {
         /// Maximum total size of all content, in bytes.
         content_bytes_max: u64,
     },
-    /// Removes a file if it came from this source.
+    /// Removes a file if it was imported from this source (a synced directory or URL).
     RemoveFrom {
         /// The source's name.
         source: String,
@@ -68,8 +69,8 @@ pub enum Command {
         /// Maximum total size of all content, in bytes.
         content_bytes_max: u64,
     },
-    /// Like [`Command::Open`], for a template rendered for this client, so no file needs to reference the content. A
-    /// quorum must already have it.
+    /// Opens a download session for a template that was rendered for this client. Unlike with [`Command::Open`], no
+    /// file needs to reference the content. A quorum must already store the content.
     OpenMade {
         /// The fixed parameters of the session.
         session: NewSession,
@@ -125,7 +126,7 @@ pub enum Outcome {
     TooManySessionsOfClient,
     /// Rejected: the session's content is no longer referenced, because the file was replaced or removed meanwhile.
     FileGone,
-    /// Positions are recorded.
+    /// The download positions were recorded.
     Checkpointed,
     /// The sessions were closed.
     Closed,

@@ -44,7 +44,7 @@ pub enum Position {
 pub struct ResumeState {
     /// The last known position, which may be stale.
     pub position: Position,
-    /// The last checkpoint committed.
+    /// The last position that was committed to the Raft log.
     pub checkpoint: Position,
     /// Whether `position` is the old leader's final position, as after a planned leadership transfer.
     pub exact: bool,

@@ -8,8 +8,8 @@ use super::{AMBIGUITY_MAX, End, Position, Transfer};
 /// Maximum retransmissions to a peer that has never responded. Its address may be forged (RFC 8085 §3.1,
 /// amplification).
 const FIRST_RETRANSMISSIONS_MAX: u32 = 3;
-/// How often the whole window or walk is retransmitted to an unresponsive client. After that it gets only the next
-/// block.
+/// How many times an unresponsive client is sent the whole window again (or, after a failover, all probe blocks). After
+/// that it gets only the next block.
 const FULL_RETRANSMISSIONS: u32 = 2;
 /// Minimum wait before an unsolicited OACK retransmission to a client that may abort on it. atftp retransmits its own
 /// packet after 5 s, or after the timeout (RFC 2349) that it requested.
@@ -18,7 +18,8 @@ const ONE_OACK_WAIT: Duration = Duration::from_secs(5);
 const ONE_OACK_MARGIN: Duration = Duration::from_secs(1);
 
 impl Transfer {
-    /// The last block that may be sent: see "Blocks" at the head of `transfer.rs`.
+    /// The last block that may be sent before another checkpoint is committed. The limit keeps 16-bit ACK numbers
+    /// unambiguous after a failover; see "Blocks" in `transfer.rs`.
     pub(super) fn send_limit(&self) -> u64 {
         match self.committed {
             Position::Unheard => 0,
@@ -28,10 +29,11 @@ impl Transfer {
         }
     }
 
-    /// Whether a duplicate ACK means that the first block of the window was lost, the only loss that shows no progress.
+    /// Whether a duplicate ACK means that the first block of the window was lost. Any other loss produces an ACK that
+    /// advances.
     ///
-    /// It counts once per window, and only if it arrives late enough to be a response to the window. A duplicate
-    /// created by the network arrives sooner.
+    /// A duplicate counts once per window, and only if it arrives late enough to be a response to that window. A
+    /// duplicate created by the network arrives sooner.
     pub(super) fn is_gap_at_window_start(&self, now: Duration) -> bool {
         let is_response = self
             .timer
@@ -100,11 +102,11 @@ impl Transfer {
         }
     }
 
-    /// Retransmits from the last ACK: one window if the client cannot be further ahead, otherwise one pass of the walk.
-    /// A client that has been unresponsive for long gets only the next block.
+    /// Retransmits from the last ACK. If the client cannot be further ahead, sends one window. Otherwise probes for the
+    /// client's position (the walk). A client that has been unresponsive for long gets only the next block.
     ///
-    /// The first timeout after progress sends a plain window, because losing that window is more likely than losing
-    /// every ACK of a walk.
+    /// The first timeout after progress always sends a plain window, because losing that window is more likely than
+    /// losing every ACK of a probe.
     pub(super) fn send_again(&mut self, now: Duration) {
         let plain_first = self.retransmissions == 1 && self.walk.is_none() && !self.is_unheard;
         self.walk = None;

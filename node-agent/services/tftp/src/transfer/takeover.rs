@@ -11,14 +11,17 @@ const TAKEOVER_MAX: Duration = Duration::from_secs(2);
 /// A duplicate ACK that arrives this long after the last block is the client's own retransmission, not a response to an
 /// older block.
 const RESPONSE_TIME_MAX: Duration = Duration::from_millis(200);
-/// Delay between two steps of the walk: enough for a lockstep client to read a block and flush its socket.
+/// Delay between two blocks while a new leader probes for the client's position. It lets a client that acknowledges
+/// every block read one and flush its socket.
 pub(super) const WALK_GAP: Duration = Duration::from_millis(1);
-/// Blocks per [`WALK_GAP`] for a windowed client. Such a client expects bursts, so only the rate is limited.
+/// Blocks sent per [`WALK_GAP`] while probing for the position of a client with a window. Such a client expects bursts,
+/// so only the rate is limited.
 const WALK_WINDOW_BLOCKS: u16 = 8;
-/// Factor by which the second walk for a lockstep client is longer than the first.
+/// When probing for the position of a client without a window, the second pass covers this many times as many blocks as
+/// the first.
 const WALK_GROWTH: u64 = 4;
 
-/// The range of candidate blocks that the walk has yet to send, inclusive.
+/// The blocks that a new leader has yet to send while it probes for the client's position (an inclusive range).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Walk {
     pub(super) next: u64,
@@ -83,8 +86,8 @@ impl Transfer {
         self.is_unheard || self.retransmissions > 0
     }
 
-    /// Whether every block that the client may have beyond its position was sent by this leader. After a failover the
-    /// client may be further ahead and still acknowledge old blocks, so this holds only once it has acknowledged
+    /// Whether this leader knows the client's exact position. After a failover, the client may have more blocks than it
+    /// has acknowledged to this leader. The position is therefore exact only once the client has acknowledged
     /// everything that a previous leader can have sent.
     pub fn is_position_exact(&self) -> bool {
         self.acked() >= self.maybe_sent_to
@@ -104,9 +107,9 @@ impl Transfer {
         }
     }
 
-    /// Whether a duplicate ACK can only mean that the client is waiting: a walk is in progress, or the client was
-    /// unresponsive and the ACK is too late to be a response to the last blocks. Otherwise a duplicate ACK triggers no
-    /// send (RFC 1123 §4.2.3.1).
+    /// Whether a duplicate ACK shows that the client is waiting for data. That is so while this leader probes for the
+    /// client's position. It is also so if the client was unresponsive and the ACK is too late to be a response to the
+    /// last blocks. Any other duplicate ACK triggers no send (RFC 1123 §4.2.3.1).
     pub(super) fn is_waiting_client(&self, now: Duration) -> bool {
         let response_time = self.timer.round_trip().unwrap_or_default() * 2;
         let is_late = now >= self.sent_at + RESPONSE_TIME_MAX.max(response_time);
@@ -139,14 +142,16 @@ impl Transfer {
         }
     }
 
-    /// The last block that is sent without waiting for an ACK: the end of the window, or of a walk.
+    /// The last block that is sent without waiting for an ACK: the end of the window, or the last block of the probe
+    /// for the client's position.
     pub(super) fn reach(&self) -> u64 {
         if !self.is_unheard && self.is_position_exact() {
             return self.window_end();
         }
         let window = u64::from(self.terms.window_size);
-        // The client may have received one more window whose ACK was lost. A lockstep client acknowledges its last
-        // block again, but a windowed client may ignore all blocks that it has and respond only to the next one.
+        // The client may have received one more window whose ACK was lost. A client without a window then acknowledges
+        // its last block again. A client with a window may ignore every block that it already has, so probe far enough
+        // to reach a new one.
         let deaf = if window == 1 { 1 } else { 2 * window };
         let growth = if window == 1 && self.walk_pass > 0 {
             WALK_GROWTH
@@ -158,8 +163,8 @@ impl Transfer {
             .min(self.send_limit())
     }
 
-    /// Sends the next candidates of the walk. If the position is uncertain, the first candidate is sent alone, because
-    /// most clients respond to it.
+    /// Sends the next blocks of the probe for the client's position. If the position is uncertain, the first block is
+    /// sent alone, because most clients respond to it.
     pub(super) fn step(&mut self, walk: Walk, now: Duration) {
         let most = if self.is_position_exact() {
             self.burst

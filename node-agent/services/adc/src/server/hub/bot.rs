@@ -150,7 +150,7 @@ impl Hub {
 
     fn seal_password(&self, nick: &str, password: &str) -> Result<SealedPassword, &'static str> {
         if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-            return Err("A password has 1 to 256 bytes.");
+            return Err("A password must have 1 to 256 bytes.");
         }
         let vault = self.vault.as_ref();
         let vault = vault.ok_or("This hub cannot register users: it has no passwordKeyFile.")?;

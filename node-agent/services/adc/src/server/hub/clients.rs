@@ -14,7 +14,7 @@ use crate::peer::Relayed;
 use crate::session::{Census, Login, Reach};
 use crate::state::{AdcState, Claim, Class, Departure, Event, LinkId, Refusal, User};
 
-/// Longest time that a login waits while the client's old session belongs to a front that may have failed.
+/// Longest time that a login waits while the client's old session is held by a member that may have failed.
 const SUSPECT_MAX: Duration = Duration::from_secs(6);
 /// Retry interval of a login that waits for its old session.
 const AGAIN: Duration = Duration::from_millis(150);
@@ -144,7 +144,8 @@ impl Hub {
         self.order_claim(link);
     }
 
-    /// Proposes a login, with the SID that fits the current directory.
+    /// Proposes a login. Its SID is chosen from the current replicated state, so that a returning client resumes its
+    /// old session.
     fn order_claim(&mut self, link: LinkId) {
         let Some(Client::Claiming { claim, again_at, .. }) = self.clients.get_mut(&link) else {
             return;
@@ -162,7 +163,8 @@ impl Hub {
         });
         match own {
             Some(sid) => claim.sid = sid,
-            // The SID was given on a guess (see [`Orphans`]), and belongs to another client.
+            // The hub guessed that this was a returning client (see [`Orphans`]), but the SID belongs to another
+            // client. Take a new SID.
             None if is_others => match self.take_sid() {
                 Some(sid) => claim.sid = sid,
                 None => return self.refuse(link, Refusal::SidTaken),
@@ -178,11 +180,12 @@ impl Hub {
         self.order(link, ToWorker::Refused { link, refusal });
     }
 
-    /// Handles a claim that the directory refused.
+    /// Handles a login that the replicated state rejected.
     pub(super) fn refused(&mut self, link: LinkId, refusal: Refusal) {
         match self.clients.get(&link) {
             Some(Client::User { sid }) => {
-                // This front tried to reclaim its user, but the client had already reconnected at another member.
+                // This member tried to register its user's session again, but the client had already reconnected at
+                // another member.
                 let sid = *sid;
                 self.cut(link, sid);
             }
@@ -327,13 +330,14 @@ impl Hub {
         }
     }
 
-    /// Whether a line is a message to an orphan. The roster does not mark orphans, because they cause no effect.
+    /// Whether a line is a message to an orphan (a disconnected user whose session is kept). The roster cannot tell,
+    /// because no effect announces that a user has become an orphan.
     fn is_away(&self, to: Sid, line: &str) -> bool {
         let is_orphan = |state: &AdcState| state.user(to).is_some_and(|user| user.orphan_until().is_some());
         is_message(line) && self.replica.local(is_orphan)
     }
 
-    /// Delivers lines of other members, as soon as this member's users know the senders.
+    /// Delivers held lines from other members, once this member's users have been told about the senders' logins.
     pub(super) fn deliver_held(&mut self) {
         let cursor = self.cursor;
         let (ready, held) = std::mem::take(&mut self.held)
@@ -358,7 +362,8 @@ impl Hub {
         }
     }
 
-    /// Builds the logins that reclaim this member's users after its front was declared lost.
+    /// Builds the logins that register this member's connected users again, after the leader wrongly declared the
+    /// member lost.
     pub(super) fn claims_of_users(&mut self) -> Vec<Event> {
         let users: Vec<(LinkId, Sid)> = self
             .clients
@@ -390,7 +395,7 @@ fn claim_of(user: &User) -> Claim {
         sid: user.sid,
         cid: user.cid,
         nick: user.nick.to_string(),
-        // Without the class: the directory adds it.
+        // Strip the user's class, because the replicated state adds it again.
         inf: without_tags(&user.inf, is_hubs_to_say),
         address: user.address,
         offer: user.offer.clone(),
@@ -398,8 +403,8 @@ fn claim_of(user: &User) -> Claim {
     }
 }
 
-/// Guesses by address and features which orphan has come back. A client gets its SID before it says who it
-/// is, so only a guess can give it the old one.
+/// An index of orphans (disconnected users whose sessions are kept), by IP address and features. ADC assigns a SID
+/// before the client identifies itself, so the hub uses this index to guess a returning client's old SID.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     built: Option<Instant>,
@@ -407,8 +412,8 @@ pub(super) struct Orphans {
 }
 
 impl Orphans {
-    /// How long the index is used before it is rebuilt. Orphans of a front that fails meanwhile are found a moment
-    /// later.
+    /// How long the index is used before it is rebuilt. Users who are disconnected in that time appear only after the
+    /// rebuild.
     const AGE_MAX: Duration = Duration::from_millis(100);
 
     /// Returns the SID of the orphan with this address and `SUP` features, if there is exactly one. Each SID is

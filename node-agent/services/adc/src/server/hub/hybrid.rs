@@ -39,7 +39,7 @@ pub(super) type Proved = (LinkId, Result<(), Unproved>);
 /// Local users that may validate a second IP address, and pending validations.
 pub(super) struct SecondAddresses {
     link: Arc<PeerClient>,
-    /// Key of this member's tokens, random in each process.
+    /// Secret key from which this member derives validation tokens. Each process generates a random one.
     secret: [u8; 32],
     waiting: BTreeMap<LinkId, Waiting>,
     asked: usize,
@@ -93,7 +93,7 @@ impl SecondAddresses {
         format!("{sid}{}", BASE32_NOPAD.encode(&mac))
     }
 
-    /// Remembers that a client has a second address, which it may prove once it is let in.
+    /// Records that a dual-stack client has announced a second IP address, which it may validate after its login.
     pub(super) fn announced(&mut self, link: LinkId, first: IpAddr, features: String) {
         let waiting = Waiting {
             first,
@@ -103,13 +103,13 @@ impl SecondAddresses {
         self.waiting.insert(link, waiting);
     }
 
-    /// The first address of a user that may prove a second one, and its token.
+    /// Returns the login address and the validation token of a user that may validate a second IP address.
     pub(super) fn request(&self, sid: Sid, link: LinkId) -> Option<(IpAddr, String)> {
         let waiting = self.waiting.get(&link)?;
         Some((waiting.first, self.token(sid, link)))
     }
 
-    /// Forgets users that took too long, or are gone.
+    /// Forgets users that have left, or did not validate their second IP address in time.
     pub(super) fn tidy(&mut self, is_here: impl Fn(LinkId) -> bool) {
         self.waiting
             .retain(|link, waiting| waiting.since.elapsed() < PROOF_MAX && is_here(*link));
@@ -159,7 +159,7 @@ impl Hub {
         let (way, proved) = (self.seconds.link.clone(), self.seconds.proved.clone());
         self.seconds.tasks.spawn(async move {
             let result = way.prove(front, proof).await;
-            // Fails when the service has ended.
+            // Sending fails only when the service has stopped.
             proved.send((link, result)).await.ok();
         });
     }
@@ -208,7 +208,7 @@ impl Hub {
     }
 }
 
-/// The `INF` fields that a proved address changes.
+/// The `INF` fields that change when a user's second IP address is validated.
 fn second_fields(proof: &Proof, features: &str, inf: &str) -> String {
     let family = if proof.address.is_ipv4() { '4' } else { '6' };
     let mut fields = format!("I{family}{}", proof.address);

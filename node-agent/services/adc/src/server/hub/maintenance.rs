@@ -1,5 +1,5 @@
-//! Periodic maintenance. Every member pings the other fronts. The leader also declares unreachable fronts lost, and
-//! expires grace periods, bans and mutes.
+//! Periodic maintenance. Every member pings the fronts (client-facing parts) of the other members. The leader also
+//! declares unreachable fronts lost, and expires reconnect grace periods, bans and mutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +23,8 @@ const PING_EVERY: Duration = Duration::from_millis(200);
 const PING_RETRY: Duration = Duration::from_millis(60);
 /// A front that responded this recently is considered alive.
 const RECENT: Duration = Duration::from_millis(500);
-/// Number of consecutive failed pings after which a front is declared lost. If that was wrong, the front reclaims its
-/// users without their noticing.
+/// Number of consecutive failed pings after which a member is declared lost. After a false alarm, the member registers
+/// its users again, and they notice nothing.
 const REFUSALS_MAX: u32 = 3;
 /// Time without a response after which a front is declared lost.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(4);
@@ -32,9 +32,10 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(4);
 const NOTICES_MAX: usize = 64;
 /// Interval at which the leader checks for expired grace periods, bans and mutes.
 const EXPIRE: Duration = Duration::from_secs(1);
-/// Delay after which users are notified that their chat lines wait for a quorum. An election takes less.
+/// How long chat lines may stay uncommitted before their authors are told that the hub has no quorum. It is longer than
+/// an election.
 const NO_QUORUM_NOTICE_AFTER: Duration = Duration::from_secs(3);
-/// How often the directory and the connections are compared.
+/// Interval at which this member's users in the replicated state are compared with its actual connections.
 const RECONCILE_EVERY: Duration = Duration::from_secs(1);
 
 /// Pings the other fronts, and proposes the hub's own commands.
@@ -62,8 +63,8 @@ struct PingState {
     is_known: bool,
     /// The front's latest epoch in the directory, and whether it was declared lost.
     run: Option<(u64, bool)>,
-    /// Whether the front has opened or reopened, and has not responded to a ping since. Opening proves that it is
-    /// alive, but its address may have changed, as after a pod restart.
+    /// Whether the member has started or restarted its hub service, and has not responded to a ping since. The start
+    /// proves that the member is alive. Pings may still fail because its address has changed, as after a pod restart.
     is_new: bool,
 }
 
@@ -205,7 +206,7 @@ impl Maintenance {
             let (link, pulses, id) = (self.link.clone(), self.pulses.clone(), *id);
             self.tasks.spawn(async move {
                 let is_there = link.ping(id).await;
-                // Fails when the service has ended.
+                // Sending fails only when the service has stopped.
                 pulses.send((id, is_there)).await.ok();
             });
         }
@@ -254,8 +255,8 @@ impl Maintenance {
 }
 
 impl Hub {
-    /// Reclaims the users if this front was wrongly declared lost. Also periodically compares the directory with the
-    /// connections.
+    /// Registers this member's users again if the leader wrongly declared the member lost. Also periodically compares
+    /// the replicated state with the actual connections.
     pub(super) fn check_front(&mut self) {
         let (front, is_told) = self
             .replica
@@ -263,7 +264,7 @@ impl Hub {
         if front.is_some_and(|front| front.lost) && self.batcher.is_open() {
             warn!(
                 front = self.me,
-                "the leader declared this member lost; reclaiming its users"
+                "the leader declared this member lost; registering its connected users again"
             );
             self.batcher.lost();
         }
@@ -287,8 +288,9 @@ impl Hub {
         self.waiting = unheard;
     }
 
-    /// Reconciles this front's users in the directory with its actual connections. Called when no batch is in flight,
-    /// so they differ only if a batch arrived so late that its numbers had been reused.
+    /// Reconciles this member's users in the replicated state with its actual connections. Called only when no batch is
+    /// in flight, so the two normally match. They differ only if a delayed batch arrived after its sequence numbers had
+    /// been reused.
     fn reconcile(&mut self) {
         let me = self.me;
         let users: BTreeMap<LinkId, Sid> = self.replica.local(|state| {

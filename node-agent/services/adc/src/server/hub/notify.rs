@@ -1,4 +1,4 @@
-//! Sends the directory's effects to the users, and completes logins.
+//! Sends changes of the replicated state (effects) to the users, and completes logins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::{Client, Hub};
 use crate::message::Sid;
 use crate::state::{ChatLine, Class, Departure, Effect, Event, LinkId, folded};
 
-/// Maximum number of effects that are read at once: the directory is locked meanwhile.
+/// Maximum number of effects (state changes) read at once. It bounds how long the replicated state stays locked.
 const EFFECTS_READ_MAX: usize = 4096;
 
 /// A local client whose login is committed, but which has not been notified yet.
@@ -161,7 +161,7 @@ impl Hub {
         (front == self.me && !is_in).then_some(Newcomer { sid, link })
     }
 
-    /// Completes the logins of local clients. The roster has them already, and all other users are notified first.
+    /// Completes the logins of local clients, which must already be in the roster. All other users are notified first.
     fn let_in(&mut self, newcomers: &mut Vec<Newcomer>, read: &Read) {
         if newcomers.is_empty() {
             return;
@@ -196,8 +196,8 @@ impl Hub {
             welcome.push_str(&render::topic(topic));
             welcome.push_str(&render::notice(&format!("Topic: {topic}")));
         }
-        // The client gets later lines as chat. One that was away for a moment may have missed some of the
-        // earlier ones.
+        // Replay only the history before the cursor, because later lines reach the client as live chat. A client that
+        // reconnects also needs the replay, since it may have missed lines.
         let before = read.history.iter().filter(|said| said.number < self.cursor);
         welcome.extend(before.map(render::history_line));
         if let (Some(hybrid), Some((first, token))) = (self.settings.hybrid, self.seconds.request(sid, link))
@@ -269,8 +269,8 @@ impl Hub {
         }
     }
 
-    /// Sends users the difference between the directory and what they have seen. Needed when effects are no longer
-    /// retained: at startup, and after a snapshot has replaced the directory.
+    /// Resynchronizes the users: sends them the difference between the replicated state and what they have seen. This
+    /// is needed when the individual changes (effects) are unavailable: at startup, and after a snapshot was installed.
     pub(super) fn compare(&mut self) {
         let (users, next, said) = self.replica.local(|state| {
             let users: BTreeMap<Sid, _> = state
@@ -324,7 +324,7 @@ impl Hub {
     }
 }
 
-/// Returns the user that an effect logs in at the front `me`.
+/// Returns the SID of the user if the effect is a login at the member `me`.
 fn enters(effect: &Effect, me: NodeId) -> Option<Sid> {
     match effect {
         Effect::Joined { sid, front, .. } | Effect::Returned { sid, front, .. } if *front == me => Some(*sid),

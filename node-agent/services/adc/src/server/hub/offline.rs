@@ -9,11 +9,12 @@ use crate::message::{Cid, LineBuilder, Message, Sid, fields, unescape};
 use crate::peer::Relayed;
 use crate::session::Reach;
 
-/// Maximum number of queued messages at this member, and per user. The sender of a further one is notified that it is
-/// lost. Each has at most `lineBytesMax` bytes, so by default they take at most 16 MiB.
+/// Maximum number of queued private messages at this member, and per user. A further message is dropped, and its sender
+/// is notified. Each message has at most `lineBytesMax` bytes, so by default the queue takes at most 16 MiB.
 const MESSAGES_MAX: usize = 1000;
 const MESSAGES_PER_USER_MAX: usize = 100;
-/// Number of recently departed users whose nicks are kept. Their last lines arrive within a round trip.
+/// Number of recently departed users whose nicks are kept, to attribute their late messages. Such messages arrive
+/// within a round trip.
 const DEPARTED_MAX: usize = 256;
 
 /// A private message that waits for its recipient.
@@ -75,9 +76,9 @@ impl Hub {
         self.letters.departed.push_back((sid, nick));
     }
 
-    /// Returns the line unchanged, unless users already know that its sender has left: the departure goes through the
-    /// log, and can overtake the sender's last lines. Clients drop lines from unknown users, so the hub then forwards a
-    /// private message in its own name.
+    /// Makes a relayed line deliverable even if its sender has left. A departure goes through the Raft log and can
+    /// overtake the sender's last lines, and clients drop lines from unknown users. In that case the hub forwards a
+    /// private message in its own name. If the sender is still known, the line is returned unchanged.
     pub(super) fn with_known_sender(&self, relayed: Relayed) -> Option<Relayed> {
         let line = &relayed.line;
         let from = line.get(SENDER).filter(|_| !line.starts_with('I'));
@@ -111,12 +112,15 @@ impl Hub {
         let letter = QueuedMessage { from, nick, line };
         match self.letters.keep(cid, letter) {
             QueueResult::First if is_away => {
-                let text = format!("{reader} is away for a moment, and gets your message on coming back.");
+                let text =
+                    format!("{reader} is away for a moment, and gets your message after reconnecting.");
                 self.say_to(from, &text);
             }
             QueueResult::First | QueueResult::Further => {}
             QueueResult::Not => {
-                let text = format!("{reader} is away, and too many messages wait: this one is lost: {text}");
+                let text = format!(
+                    "{reader} is away and the message queue is full, so this message was dropped: {text}"
+                );
                 self.say_to(from, &text);
             }
         }

@@ -15,7 +15,8 @@ use crate::state::{BanTarget, Command, LinkId, Order, folded};
 
 /// The name under which the audit log lists the hub's own orders.
 const BY_HUB: &str = "the hub";
-/// Duration of the ban that records wrong passwords in the audit log: long enough for the client to see the reason.
+/// Duration of the short ban by which the hub records wrong passwords in the audit log. It is long enough for the
+/// client to see the ban's reason.
 const KEPT_OUT: Duration = Duration::from_secs(10);
 
 impl Hub {
@@ -56,7 +57,8 @@ impl Hub {
         }
     }
 
-    /// Records which client a registered user logged in with, so that others' wrong passwords do not throttle it.
+    /// Records which client a registered user logged in with, so that this client is not throttled when others guess
+    /// the user's password.
     pub(super) fn note_owner(&mut self, sid: Sid, inf: &str) {
         if fields(inf).any(|field| field.starts_with("CT")) {
             let user = self
@@ -82,7 +84,7 @@ impl Hub {
     fn ask_for_password(&mut self, link: LinkId, prompt: Prompt) {
         let vault = self.vault.as_ref();
         let opened = vault.and_then(|vault| vault.open(&prompt.guess.nick, &prompt.password).ok());
-        // If the password cannot be decrypted, use a random one, so that every response fails.
+        // If the stored password cannot be decrypted, substitute a random one, so that the login always fails.
         let password = opened.unwrap_or_else(|| {
             tracing::warn!("cannot decrypt a password: is passwordKeyFile the same on every member?");
             random_text()

@@ -13,7 +13,7 @@ const LOST: &str = "Your account was changed: please log in again.";
 /// The account state with which this member's users logged in.
 #[derive(Debug, Default)]
 pub(super) struct Rights {
-    /// [`AdcState::account_changes`] when the users were last looked at.
+    /// The value of [`AdcState::account_changes`] when the users' rights were last checked.
     seen: u64,
     /// Encrypted passwords that each user logged in with, or has set since.
     passwords: BTreeMap<LinkId, Vec<SealedPassword>>,
@@ -37,8 +37,8 @@ impl Rights {
         self.passwords.retain(|link, _| clients.contains_key(link));
     }
 
-    /// Whether a user came in with another password than its account has. False if no password of the user is
-    /// known.
+    /// Whether the account's password has changed since the user logged in. `false` if the user's login password is
+    /// unknown.
     fn has_old_password(&self, link: LinkId, password: &SealedPassword) -> bool {
         let known = self.passwords.get(&link);
         known.is_some_and(|known| !known.contains(password))
@@ -85,7 +85,7 @@ impl Hub {
             if !known.contains(&sid) {
                 let class = class.name();
                 let text =
-                    format!("Your nick is registered as {class} now: log in again to have the rights.");
+                    format!("Your nick is registered as {class} now: log in again to get the new rights.");
                 self.say_to(sid, &text);
             }
         }

@@ -29,8 +29,9 @@ impl Hub {
         true
     }
 
-    /// Whether the client may replace the user with its CID. The PID proves the CID, but every hub that the client has
-    /// visited knows the PID. So replacing a registered user also takes the password.
+    /// Whether the client may take over the existing session that has the same CID. The client's private id (PID)
+    /// proves the CID, but every hub that the client has visited knows that PID. Taking over a registered user's
+    /// session therefore also requires the password.
     fn may_have_place(&self, state: &AdcState, claim: &Claim) -> bool {
         let nick = folded(&claim.nick, &self.limits);
         let is_others = state

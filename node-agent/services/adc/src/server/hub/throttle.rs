@@ -25,8 +25,8 @@ const HELD_MAX: Duration = Duration::from_secs(8);
 const FORGIVEN_AFTER: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of concurrent password challenges for one nick and source.
 const ASKED_MAX: usize = 4;
-/// Maximum number of sources, nicks and nick owners tracked. Beyond it, the least recently active source or nick is
-/// evicted, and the alphabetically first owner.
+/// Maximum number of entries in each table: attempt sources, nicks and nick owners. A full table of sources or nicks
+/// evicts its least recently active entry. A full table of owners evicts the alphabetically first nick.
 const TRACKED_MAX: usize = 10_000;
 /// The audit log has only 1,000 entries, meant for operators' actions. So wrong passwords get at most one entry a
 /// minute, and only if there are three or more.
@@ -46,7 +46,7 @@ enum AttemptSource {
 /// A password challenge for a registered nick.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Prompt {
-    /// What is counted if the password is wrong.
+    /// The failed attempt to record if the password turns out to be wrong.
     pub(super) guess: Guess,
     pub(super) password: SealedPassword,
 }
@@ -169,8 +169,8 @@ impl LoginThrottle {
         count(&mut self.nicks, guess.nick.clone(), now);
     }
 
-    /// How many wrong passwords there were since the last report, and the last one, if it is time for a
-    /// report.
+    /// If an audit log entry is due, returns the number of wrong passwords since the previous entry, and the latest
+    /// failed attempt.
     pub(super) fn report(&mut self, now: Instant) -> Option<(u32, Guess)> {
         let is_time = self
             .reported

@@ -36,7 +36,7 @@ impl Checksum {
     const EMPTY: Self = Self { a: 1, b: 0 };
 
     fn of(bytes: &[u8]) -> Self {
-        // The sums over so many bytes cannot overflow.
+        // Chunk size, in bytes, for which the sums cannot overflow.
         const AT_ONCE: usize = 1 << 20;
         let mut sum = Self::EMPTY;
         for part in bytes.chunks(AT_ONCE) {
@@ -50,10 +50,11 @@ impl Checksum {
         sum
     }
 
-    /// The checksum of this one's bytes, followed by `length` bytes with the checksum `next`.
+    /// Combines two checksums: the result covers the bytes of `self`, followed by `length` bytes whose checksum is
+    /// `next`.
     const fn then(self, next: Self, length: usize) -> Self {
-        // Adler-32's `a` starts at 1. What the first part added to it counts towards `b` once per byte of the second
-        // part.
+        // Adler-32's sum `a` starts at 1. The first part's contribution to `a` is added to the sum `b` once for each
+        // byte of the second part.
         let above = self.a + ADLER_BASE - 1;
         Self {
             a: (above + next.a) % ADLER_BASE,
@@ -71,7 +72,8 @@ impl Checksum {
 
 impl Packed {
     pub(super) fn new(lines: &[u8]) -> Self {
-        // Higher levels compress better, but this one takes far less time than sending its output.
+        // Use the fastest level. Higher levels compress better, but at this level compressing takes far less time than
+        // sending the output.
         let mut compress = Compress::new(Compression::fast(), false);
         let mut deflated = Vec::with_capacity(lines.len() / 2 + 64);
         loop {

@@ -59,7 +59,7 @@ pub(super) struct Connection {
     started: Instant,
     session: Session,
     lines: LineReader,
-    /// The SID that the client was given, and the one that others know it by, if they differ.
+    /// The SID that the client was assigned, and the SID that other users know it by. `None` if they are the same.
     alias: Option<(Sid, Sid)>,
     features: Vec<[u8; 4]>,
     wire: Wire,
@@ -70,7 +70,7 @@ pub(super) struct Connection {
     /// Bytes of lines for this user alone that were queued since the queue was last empty.
     unshared_bytes: usize,
     sent_bytes: u64,
-    /// The value of `sent_bytes` at which the compressed list of users ends.
+    /// The value that `sent_bytes` will have once the compressed user list is completely sent.
     packed_until: u64,
     /// The part of the queue that is encrypted already, as TLS records.
     records: VecDeque<Bytes>,
@@ -81,7 +81,7 @@ pub(super) struct Connection {
     written: Instant,
     /// Until when a connection that is being closed is still read from.
     closing: Option<Instant>,
-    /// Whether the last line was taken from the queue, and TLS was told that nothing follows.
+    /// Whether the queue is finished: its last line was taken, and the TLS `close_notify` (if any) was queued.
     is_ended: bool,
     is_shut: bool,
     _open: Open,
@@ -203,7 +203,7 @@ impl Connection {
         self.ends |= news.ends;
         let may_write = news.is_writable && self.blocked.take().is_some();
         if may_write {
-            // Fails when the client is gone. Reading will say so.
+            // This fails if the client has disconnected, which the next read will detect.
             socket::set_user_timeout(&self.stream, self.rules.keep_alive).ok();
         }
         may_write
@@ -219,10 +219,10 @@ impl Connection {
         self.is_readable && self.may_read
     }
 
-    /// Reads once. Lines that have come are left to [`Self::take_lines`]. Returns whether something came.
+    /// Reads from the socket once, and buffers the lines for [`Self::take_lines`]. Returns whether any bytes were read.
     ///
     /// # Errors
-    /// When the client is gone, or has sent what this port does not serve.
+    /// When the client has disconnected, or speaks a protocol that this port does not serve.
     pub(super) fn read(&mut self, sockets: &mut Sockets) -> Result<bool, ReadError> {
         let (bytes, was_all) = match sockets.read(&self.stream) {
             Ok(([], _)) => return Err(ReadError::End),
@@ -340,8 +340,8 @@ impl Connection {
         self.alias = (given != admitted.sid).then_some((given, admitted.sid));
         self.set_features(&admitted.features);
         match admitted.packed {
-            // Do not compress over TLS, where the size would leak content. A client with an aliased SID needs its own
-            // copy of the lines.
+            // Do not compress over TLS, where the compressed size would leak content. Also do not compress for a client
+            // with an aliased SID, whose lines must be rewritten.
             Some(packed) if !self.wire.is_tls() && self.alias.is_none() => {
                 self.sends(Bytes::from_static(b"IZON\n"));
                 for chunk in packed.stream {
@@ -365,8 +365,8 @@ impl Connection {
         }
     }
 
-    /// Sends lines that name the client by the SID that others know. It sees the SID that it was given
-    /// instead.
+    /// Queues lines from the hub. If other users know this client by a different SID, that SID is replaced with the one
+    /// that the client was assigned.
     pub(super) fn hub_sends(&mut self, lines: Bytes) {
         let lines = match self.alias {
             Some((given, real)) => swap_shared_sids(lines, given, real),
@@ -393,7 +393,7 @@ impl Connection {
         }
     }
 
-    /// Whether a connection that is being closed was read from for long enough.
+    /// Whether a closing connection has lingered long enough, so that its socket can be closed.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.closing.is_some_and(|until| until <= now)
     }

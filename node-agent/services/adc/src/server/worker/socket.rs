@@ -22,8 +22,8 @@ const EVENTS_MAX: usize = 1024;
 /// Maximum number of chunks in one vectored write.
 const CHUNKS_MAX: usize = 64;
 
-/// The dead-connection timeout is divided into this many intervals. The first TCP keep-alive probe is sent after three
-/// of them, and another after each further one.
+/// Number of intervals into which the dead-connection timeout is divided. The first TCP keep-alive probe is sent after
+/// three idle intervals, then one probe per interval.
 const PROBES: u32 = 9;
 
 /// An epoll event for one socket.
@@ -32,7 +32,7 @@ pub(super) struct Readiness {
     pub(super) link: LinkId,
     pub(super) is_readable: bool,
     pub(super) is_writable: bool,
-    /// The client has closed the connection, or it is broken. Reading will say so.
+    /// Whether the connection was closed by the client or is broken. The next read will report it.
     pub(super) ends: bool,
 }
 
@@ -106,11 +106,11 @@ impl Sockets {
     }
 }
 
-/// Makes the kernel close a connection `gone_after` its peer has died. By default TCP takes 15 minutes, during which
-/// the user would still appear online.
+/// Makes the kernel close a connection once its peer has been dead for the duration `gone_after`. By default TCP takes
+/// 15 minutes, during which the user would still appear online.
 ///
 /// # Errors
-/// When the peer is gone already.
+/// When the peer has already disconnected.
 pub(super) fn prepare(stream: &TcpStream, gone_after: Duration) -> io::Result<()> {
     let part = (gone_after / PROBES).max(Duration::from_secs(1));
     let keep_alive = TcpKeepalive::new().with_time(part * 3).with_interval(part);

@@ -44,7 +44,7 @@ impl Wire {
             self.kind = match (bytes.first(), &self.tls) {
                 (Some(&TLS_HANDSHAKE), Some(config)) => {
                     let mut connection = ServerConnection::new(config.clone()).map_err(io::Error::other)?;
-                    // No limit is needed: what waits is limited before it is encrypted.
+                    // The TLS buffer needs no limit, because the send queue is limited before encryption.
                     connection.set_buffer_limit(None);
                     Kind::Tls(Box::new(connection))
                 }

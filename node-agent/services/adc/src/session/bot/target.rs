@@ -43,8 +43,8 @@ pub fn ban_target(text: &str) -> BanTarget {
     read_ban_target(text).unwrap_or_else(|_| BanTarget::Nick(text.to_owned()))
 }
 
-/// Turns networks of IPv4 addresses in IPv6 form into IPv4. Users that come over IPv4 are known by IPv4
-/// addresses, even if the socket takes IPv6.
+/// Converts an IPv4-mapped IPv6 network to IPv4. Otherwise a ban would not match: IPv4 users are recorded with IPv4
+/// addresses, even on an IPv6 socket.
 fn canonical(address: IpAddr, prefix: u8) -> BanTarget {
     const MAPPED_BITS: u8 = 96;
     match address.to_canonical() {

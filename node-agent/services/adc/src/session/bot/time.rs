@@ -1,7 +1,7 @@
 //! Parses durations such as `30m`, `30 m` and `1 week`.
 
 /// Hint for an operator whose duration could not be parsed.
-const TIMES: &str = "a time is 90s, 30m, 2h, 7d or 1w";
+const TIMES: &str = "write one like 90s, 30m, 2h, 7d or 1w";
 
 /// Parses a duration such as `90s`, `30m`, `2h`, `7d` or `1w` into milliseconds. A space may precede the unit, and the
 /// unit may be a whole word. `None` if it is malformed or 0.
@@ -43,7 +43,9 @@ pub(super) fn take_duration(text: &str) -> Result<(Option<u64>, &str), String> {
     let (unit, rest) = split_word(rest);
     match parse_duration(&format!("{word} {unit}")) {
         Some(duration) => Ok((Some(duration), rest)),
-        None => Err(format!("{word} is no time: {TIMES}. Nothing was done.")),
+        None => Err(format!(
+            "{word} is not a valid duration: {TIMES}. Nothing was done."
+        )),
     }
 }
 

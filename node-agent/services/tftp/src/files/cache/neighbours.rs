@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use crate::files::list::{START, hash};
 use crate::state::ContentHash;
 
-/// How long to wait for a higher-ranked cache to start fetching a blob.
+/// How long to wait for the cache that is responsible for a blob (ranked first by rendezvous hashing) to start fetching
+/// it.
 const START_MAX: Duration = Duration::from_secs(3);
-/// How long that cache's download may stall before this one fetches the blob itself.
+/// How long another cache's download may stall before this cache fetches the blob itself.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// How long an unreachable cache is skipped.
 const UNREACHABLE_FOR: Duration = Duration::from_secs(30);

@@ -135,7 +135,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Sends `peer` the data that follows `there`, and returns how much it has afterwards.
+    /// Sends `peer` the next part of the upload. `there` is how much the peer already has; the result is how much it
+    /// has afterwards.
     async fn append_at(
         &self,
         peer: NodeId,
@@ -159,8 +160,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Waits until a majority has all data received so far. Members that refuse copies count as having it only when the
-    /// remaining members are not a majority, because otherwise no upload could ever finish.
+    /// Waits until a majority has all data received so far. If so many members refuse to store a copy that no majority
+    /// is possible, they are counted as having the data. Otherwise no upload could ever finish.
     pub(in crate::files) async fn wait_for_quorum(&self, partial: &PartialUpload) {
         if partial.spec.leader_only {
             return;

@@ -10,7 +10,8 @@ use crate::path::FilePath;
 
 /// Maximum number of entries in a listing. A listing is also truncated after this many files hidden by name rules.
 const LISTED_MAX: usize = 10_000;
-/// Maximum total length of the names in a listing. Escaped as link and as text, they take up to nine times as much.
+/// Maximum total length of the names in a listing, in bytes. The HTML page can be nine times as large, because each
+/// name is escaped once as a link and once as text.
 const NAME_BYTES_MAX: usize = 1 << 20;
 
 impl HttpServer {
@@ -66,7 +67,8 @@ impl HttpServer {
         let (mut entries, mut refused, mut bytes) = (Vec::new(), 0, 0);
         let mut after = name.to_owned();
         loop {
-            // Lock the state for one name at a time: evaluating the rules for thousands of names would stall the log.
+            // Lock the state for one name at a time. Holding the lock while the rules run for thousands of names would
+            // block applying the Raft log.
             let next = self.replica.local(|state| {
                 let next = state.files_after(&after).next();
                 next.map(|(path, file)| (path.clone(), file.size))

@@ -83,8 +83,8 @@ impl Leader {
             }
         }
         if is_alone {
-            // Build the next packets while the client reads these. That is wasted work if other downloads share the
-            // buffer.
+            // Prepare the next packets while the client reads the ones just sent. With several downloads that would be
+            // wasted work, because they share one buffer.
             self.packets
                 .fill(store, session, end..end + segments_max.min(count.into()));
         }

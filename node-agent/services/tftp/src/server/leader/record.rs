@@ -101,7 +101,8 @@ impl Leader {
         for (id, block) in &acked {
             self.context.position_table.note(*id, *block);
         }
-        // Send a single message. With several, the final flag could arrive although some positions were dropped.
+        // Send all positions in a single message. With several messages, the one marked as final could arrive although
+        // another was dropped.
         let is_exact = is_over && self.sessions.values().all(Session::is_position_exact);
         self.context.replica.tell(positions::message(acked, is_exact));
     }

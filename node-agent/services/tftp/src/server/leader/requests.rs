@@ -111,7 +111,8 @@ impl Leader {
         };
         let request = opening.request;
         if let Some(then) = opening.then {
-            // The client has abandoned its first request, and would mistake our response for one to the second.
+            // The client has sent a second, different request meanwhile. Do not respond to the first one, because the
+            // client would take that as the response to the second.
             if let Opened::Session { id, .. } = opened {
                 self.closing.push(id);
             }

@@ -1,8 +1,8 @@
 //! Resumes the previous leader's downloads after a failover. Waiting clients get a packet immediately, slightly
-//! staggered, and clients that were switched off cost almost nothing.
+//! staggered. Clients that were switched off get only a few packets.
 //!
-//! Behind a Kubernetes Service the client must send first. A client that never retransmits (GRUB after an ACK)
-//! therefore needs an address without NAT.
+//! Behind a Kubernetes Service the client must send first. A client that never retransmits (GRUB after an ACK) can
+//! therefore resume only if it uses a server address without NAT.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::server::socket::Batch;
 use crate::state::SessionRecord;
 use crate::transfer::{Position, ResumeState};
 
-/// Delay between the first packets to two clients. With a full session table, they would not all fit into the send
-/// buffer at once.
+/// Delay between resuming one download and the next after a failover. Without it, the first packets of a full session
+/// table would overflow the send buffer.
 const CLIENT_GAP: Duration = Duration::from_micros(20);
 /// Minimum time for which a session is kept when its idle time is only estimated from the last checkpoint. Nearly all
 /// live clients retransmit within 5 s.
@@ -46,8 +46,8 @@ impl Leader {
         let now = self.now();
         let mut turn = now;
         for (known, record) in taken {
-            // Behind a Service the client must send first. A packet from us would occupy the node's conntrack entry
-            // that is needed to route the client to this member with its own source port.
+            // Behind a Kubernetes Service, wait for the client to send first. A packet from this member would create a
+            // conntrack entry on the node, and NAT would then have to change the client's source port.
             let until = match self.context.options.address_moves {
                 Some(_) => Duration::MAX,
                 None => turn,

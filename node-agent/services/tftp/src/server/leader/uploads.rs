@@ -255,8 +255,8 @@ impl Leader {
         {
             return self.take_block(upload, number, payload);
         }
-        // The block may belong to a resumed upload whose port was remapped. Wait for the retransmission that confirms
-        // it.
+        // The block may belong to a resumed upload whose source port NAT has changed. Wait for the client to retransmit
+        // the block, which confirms that.
         if !awaiting.is_empty() {
             return;
         }
@@ -314,8 +314,8 @@ impl Leader {
                 self.context.options.metrics.uploaded("complete");
                 running.upload.stored(now);
                 if running.partial.spec.netascii {
-                    // Members detect a committed upload by its hash. Decoding netascii changes the hash, so discard
-                    // explicitly.
+                    // Other members drop their partial copy when its hash appears in a committed file. Decoding
+                    // netascii changes the hash, so such an upload must be discarded explicitly.
                     let partial = running.partial.clone();
                     self.discard_upload(partial);
                 }

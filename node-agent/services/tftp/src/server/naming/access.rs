@@ -37,7 +37,8 @@ impl Naming {
         self.map_file.is_some() || self.names.restrict() || !self.write_only.is_empty()
     }
 
-    /// Whether a request by `client` for `path` yields exactly that file, unmodified, or a plain "not found".
+    /// Whether `path` is unrestricted for `client`: a request for it yields either exactly that file, unmodified, or a
+    /// plain "not found".
     #[must_use]
     pub fn is_public(&self, state: &TftpState, path: &FilePath, client: IpAddr) -> bool {
         let leads_to_itself = |name: &str| {
@@ -64,7 +65,8 @@ impl Naming {
         let naming = self.clone();
         files.share(Sharing {
             has_rules: self.has_access_rules(),
-            // A cache with its own rules denies files itself, and needs denied tables to render its templates.
+            // An edge cache with its own access rules enforces them itself. It also needs the JSON tables that clients
+            // may not read, to render its templates.
             withholds: Box::new(move |path, cache_has_rules| {
                 naming.is_write_only(path) || !cache_has_rules && naming.names.refuse_to_all(path)
             }),

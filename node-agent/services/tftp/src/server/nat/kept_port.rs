@@ -90,8 +90,8 @@ impl<'a> KeptPort<'a> {
                 let port = (socket, &mut batch);
                 return relay::run(replica, leader, port, &conditions, &self.options.metrics).await;
             }
-            // Without a leader, datagrams queue in the socket. Drop them after a while: their clients no longer expect
-            // a response, and one would start a transfer without a receiver.
+            // Without a leader, datagrams queue in the socket. Drop them after a while: their clients have stopped
+            // waiting, so a late response would start a transfer that no client receives.
             tokio::time::sleep(LEADERLESS_MAX).await;
             loop {
                 socket.readable().await?;

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 /// How often the clock is sampled.
 const TICK: Duration = Duration::from_millis(250);
-/// A longer gap between two samples means that the process was paused. Even a busy machine schedules it sooner.
+/// A gap longer than this between two clock samples means that the process was paused. Scheduling delays are shorter,
+/// even on a busy machine.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Detects pauses of this process. Clones share the state.

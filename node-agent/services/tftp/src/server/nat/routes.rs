@@ -20,8 +20,9 @@ pub(in crate::server) struct Routes {
     /// Clients whose responses go through a follower.
     relayed: BTreeMap<SessionKey, ReturnChannel>,
     ports: RemappedPorts,
-    /// Set while timers send packets that do not respond to a received one. Such packets are never relayed: the client
-    /// may be routed elsewhere by now, and would see an unknown source address. A relayed client must send first.
+    /// Set while the leader sends packets because of a timer, not in response to a client. Such packets are never
+    /// relayed through a follower: the client may be routed elsewhere by now, and would see an unknown source address.
+    /// A relayed client therefore only gets responses.
     pub(in crate::server) is_unsolicited: bool,
 }
 
@@ -90,8 +91,9 @@ impl Routes {
         self.find_remapped(heard, number, candidates, now)
     }
 
-    /// Like [`Routes::find_remapped_session`], for any packet with block `number`. `candidates` are the sessions that
-    /// could accept it, in key order, starting at the client's first session.
+    /// Finds the session for a packet with block `number` from a port that NAT may have remapped; the general form of
+    /// [`Routes::find_remapped_session`]. `candidates` are the sessions that could accept the packet, in key order,
+    /// starting at the client's first session.
     pub(in crate::server) fn find_remapped(
         &mut self,
         heard: SessionKey,

@@ -24,12 +24,12 @@ use crate::template::{Variables, render_template, table};
 
 /// Heap limit of a worker process, in bytes. A 4 MiB table takes about 25 MiB once parsed.
 pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
-/// CPU time limit of one job. The engine's fuel stops loops much earlier; this limit catches work that fuel does not
-/// count.
+/// CPU time limit of one rendering. The engine's instruction limit (fuel) stops loops much earlier; this limit catches
+/// work that fuel does not count.
 pub(super) const CPU_SECONDS_MAX: u64 = 10;
 /// Stack size for the deepest allowed template, even in a debug build. Only touched pages use memory.
 const STACK_BYTES: usize = 64 << 20;
-/// Number of parsed tables that a worker caches: as many as one rule may have.
+/// Number of parsed JSON tables that a worker caches. It equals the maximum number of tables in one name rule.
 const TABLES_MAX: usize = 8;
 
 /// One file to render.

@@ -15,14 +15,14 @@ use crate::state::Departure;
 
 /// Capacity, in chunks, that the queue of an idle connection keeps.
 const QUEUE_KEPT: usize = 4;
-/// Maximum number of bytes that are encrypted before they can be written. Plain bytes that wait for a slow
-/// reader are shared with other connections, encrypted ones are not.
+/// Maximum number of bytes encrypted ahead of the socket. It limits the memory of a slow reader: queued plaintext is
+/// shared between connections, but ciphertext is not.
 const ENCRYPTED_MAX: usize = 64 << 10;
 /// Seconds after which a user that read too slowly may come back.
 const SLOW_RETRY_S: u64 = 30;
 
 impl Connection {
-    /// Writes what waits, as far as the socket takes it. Returns whether the connection lives.
+    /// Writes as much of the send queue as the socket accepts. Returns whether the connection is still alive.
     pub(in crate::server::worker) fn write(&mut self) -> bool {
         self.is_marked = false;
         self.is_in_broadcast = false;
@@ -40,7 +40,8 @@ impl Connection {
                 Ok(length) => self.sent(length),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.blocked = Some(Instant::now());
-                    // A client that does not read is still alive, so the timeout for slow readers applies.
+                    // The send buffer is full because the client is not reading. The client may still be alive, so
+                    // switch to the timeout for slow readers.
                     socket::set_user_timeout(&self.stream, self.rules.slow_reader_max).ok();
                     return true;
                 }
@@ -117,8 +118,8 @@ impl Connection {
         self.closing.is_none() && self.queued_bytes > queue_bytes_max
     }
 
-    /// Drops a user that reads too slowly, with everything that waits for it. Only a line that was sent in
-    /// part is still sent to its end.
+    /// Disconnects a user that reads too slowly, and discards its send queue. Only a partly sent line is still
+    /// completed.
     pub(in crate::server::worker) fn give_up(&mut self, to_hub: &mut Vec<ToHub>) {
         let text = "You read too slowly";
         // No error message can be inserted into the compressed user list.
