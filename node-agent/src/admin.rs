@@ -71,7 +71,8 @@ pub(crate) trait Control: Send + Sync + 'static {
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup>;
     /// The last entry of the member's log.
     fn log_end(&self) -> LogEnd;
-    /// Stops this member of `group_id`, so that it restarts as a new group with its data.
+    /// Starts disaster recovery: stops this member of `group_id`, so that it restarts as a new group that keeps its
+    /// data.
     fn recover(&self, group_id: Uuid) -> Result<(), MembershipError>;
     /// Descriptions of the latest log entries, newest first.
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>>;
@@ -158,7 +159,7 @@ pub(crate) struct Admin {
     /// The file that receives an uploaded backup before the group is bootstrapped. `None` if the member accepts no
     /// upload.
     pub sent_backup: Option<PathBuf>,
-    /// Validates an uploaded backup by reading it as the bootstrap will.
+    /// The function that validates an uploaded backup. The bootstrap later reads the backup with the same function.
     pub read_backup: replication::ReadBackup,
     pub discovery: Discovery,
     pub metrics: Arc<Metrics>,
@@ -188,13 +189,13 @@ pub(crate) fn router(admin: Admin) -> Router {
         .fallback(async || {
             ErrorResponse::new(
                 StatusCode::NOT_FOUND,
-                "there is no such page; GET / lists the member",
+                "there is no such page; GET / shows this member's status page",
             )
         })
         .method_not_allowed_fallback(async || {
             ErrorResponse::new(
                 StatusCode::METHOD_NOT_ALLOWED,
-                "this address does not serve that method",
+                "this path does not support the request's HTTP method",
             )
         })
         .layer(from_fn_with_state(Changes::default(), changes::carry_out))
@@ -230,8 +231,8 @@ async fn healthz(State(admin): Shared) -> Response {
     }
 }
 
-/// The readiness probe. A key-value member stays ready without a quorum, because it can still serve local requests, and
-/// Kubernetes would remove it from the Service that selects all members.
+/// The readiness probe. A key-value member stays ready without a quorum, because it can still serve requests that need
+/// none. If it reported not ready, Kubernetes would remove it from the Service that selects all members.
 async fn readyz(State(admin): Shared) -> Response {
     let seen = admin.look();
     let answers_alone = admin.service.answers_alone() && seen.status.cut_off;
@@ -287,7 +288,7 @@ impl Admin {
         }
     }
 
-    /// Why this process cannot serve clients, regardless of its group's state.
+    /// Returns why this process cannot serve clients, regardless of its group's state; `None` if nothing prevents it.
     fn hindrance(&self) -> Option<String> {
         match &*self.phase.borrow() {
             Phase::Running => {}
@@ -419,7 +420,8 @@ fn members(members: Vec<replication::MemberInfo>) -> Vec<GroupMember> {
     members
 }
 
-/// Reports a member as unreachable only after a second, which is enough for a restart.
+/// Converts a peer's outage for the status. Returns `None` during the first second, so that a quick restart is not
+/// reported as unreachable.
 fn away(away: replication::PeerOutage) -> Option<Away> {
     let seconds = away.lasts.as_secs();
     (seconds > 0).then_some(Away {
@@ -456,7 +458,8 @@ impl ErrorResponse {
         }
     }
 
-    /// 421 (RFC 9110 §15.5.20): the request belongs to the leader, named when it is known.
+    /// Builds a 421 response (RFC 9110 §15.5.20), which tells the client to send the request to the leader. It includes
+    /// the leader's admin address if that is known.
     fn not_leader(leader_admin_address: Option<String>) -> Self {
         let error = match &leader_admin_address {
             Some(address) => format!("this member does not lead its group; send the request to {address}"),

@@ -27,7 +27,7 @@ pub(crate) fn fields(path: &Path) -> anyhow::Result<Map<String, Value>> {
     fields.with_context(|| format!("in the configuration file {}", path.display()))
 }
 
-/// Checks fields that did not all come from a file.
+/// Validates a configuration that was assembled from several inputs, such as a file and command-line options.
 pub(crate) fn checked(fields: Value) -> anyhow::Result<AgentConfig> {
     let config = typed(fields)?;
     validate(&config)?;
@@ -75,7 +75,7 @@ fn text(bytes: &[u8], environment: impl Fn(&str) -> Option<String>) -> anyhow::R
     expand(text, environment)
 }
 
-/// Names the field in which an error is.
+/// Converts a parse error into one that names the offending field.
 fn located(error: serde_path_to_error::Error<serde_json::Error>) -> anyhow::Error {
     let field = error.path().to_string();
     match field.as_str() {
@@ -84,8 +84,8 @@ fn located(error: serde_path_to_error::Error<serde_json::Error>) -> anyhow::Erro
     }
 }
 
-/// Replaces `$(NAME)` by the value of the environment variable NAME, for the names of [`VARIABLES`] only.
-/// JSON can have a `$` in strings only, and the value is escaped as part of a string.
+/// Replaces `$(NAME)` by the value of the environment variable NAME, if NAME is in [`VARIABLES`]. The value is escaped
+/// as JSON string content, because valid JSON can contain `$` only inside a string.
 fn expand(text: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::Result<String> {
     let mut expanded = text.to_owned();
     for (name, _) in VARIABLES {
@@ -190,7 +190,7 @@ pub(crate) fn check_cache(
     Ok(())
 }
 
-/// The name of a member becomes a metric's label, a file's name, and a DNS label.
+/// Checks that a member's name is usable as a metric label, a file name and a DNS label.
 fn validate_name(name: &str) -> anyhow::Result<()> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(allowed) || name.starts_with('.') {
@@ -272,7 +272,8 @@ const NAME_BYTES_MAX: usize = 63;
 /// Maximum of `drainSeconds`: an hour is longer than any sensible pod shutdown.
 const DRAIN_SECONDS_MAX: u32 = 3600;
 
-/// Locked while the member runs. The kernel frees the lock when the process dies, however it dies.
+/// The lock file in the data directory, held while the member runs. The kernel releases the lock however the process
+/// ends.
 const LOCK_FILE: &str = "agent.lock";
 
 #[cfg(test)]

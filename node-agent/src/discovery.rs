@@ -1,6 +1,7 @@
-//! Connects gossip to the member. Gossip shows administrators unreachable members and broken links, redirects
-//! connections to a member's new address, and tells a member without a quorum who leads. It never decides who leads or
-//! what is committed.
+//! Connects the gossip protocol to the member. Gossip has three uses. It shows administrators unreachable members and
+//! broken links. It redirects connections to a member's new address. It tells a member without a quorum who leads.
+//!
+//! Gossip never decides who leads or what is committed.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,8 +25,9 @@ use uuid::Uuid;
 #[derive(Clone)]
 pub(crate) struct Discovery {
     gossip: Arc<OnceLock<Gossip>>,
-    /// Whether an administrator configured the secret on every member. If so, a host with another secret is a
-    /// misconfiguration, and not a pod of another group that inherited a member's address.
+    /// Whether an administrator configured the gossip secret by hand on every member. If so, a host with a different
+    /// secret is reported as misconfigured. Otherwise such a host may just be another group's pod that inherited a
+    /// member's IP address.
     is_secret_typed: bool,
     /// Names of the group's unreachable members, separated by commas.
     silent: watch::Sender<String>,
@@ -40,7 +42,7 @@ impl Discovery {
         }
     }
 
-    /// Starts gossiping with `seeds` (`host:port`), on the UDP port with the number of the peer port.
+    /// Starts gossiping with `seeds` (`host:port`). Gossip uses UDP, with the same port number as the TCP peer port.
     pub(crate) async fn begin(
         &self,
         config: &AgentConfig,
@@ -145,12 +147,12 @@ impl Discovery {
         shown(&view)
     }
 
-    /// What this member sees of the others; none until they gossip.
+    /// This member's gossip view of the other members; `None` until gossip has started.
     pub(crate) fn view(&self) -> Option<Arc<View>> {
         Some(self.gossip.get()?.view())
     }
 
-    /// The leader according to gossip. Raft does not tell a member that cannot reach a quorum.
+    /// The leader according to gossip. A member that cannot reach a quorum does not learn the leader from Raft.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         leader(self.view()?.as_ref())
     }
@@ -170,7 +172,8 @@ impl Discovery {
 
 /// Passes the members' addresses, and any other groups seen in gossip, to the Raft node.
 async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &AgentConfig) {
-    // Ignore this machine's own address: others may still relay what it published before it lost its disk.
+    // Ignore gossip entries with this machine's own address. They may be stale ones from before the machine lost its
+    // disk, which other members still relay.
     let is_other = |member: &&Member| member.facts.peer_address != config.peer.advertise;
     for member in living(view).filter(is_other) {
         let (address, facts) = (member.address.ip(), &member.facts);
@@ -200,7 +203,7 @@ fn living(view: &View) -> impl Iterator<Item = &Member> {
     view.members.iter().filter(|member| member.state.is_alive())
 }
 
-/// Another living process that has the same node id in the same group.
+/// Finds another live process with the same node ID and group as `member`, which indicates a copied data directory.
 fn twin<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
     let own = &member.facts;
     living(view).find(|Member { facts, .. }| {
@@ -210,10 +213,11 @@ fn twin<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
     })
 }
 
-/// The address at which the others reach this member's port for peers.
+/// Resolves this member's own peer address, as the other members reach it.
 async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
     let host = &config.peer.advertise;
-    // A new pod's DNS name does not resolve yet, or resolves to its predecessor.
+    // In a pod, use the pod's IP address: a new pod's DNS name does not resolve yet, or still resolves to the previous
+    // pod.
     let pod = config.kubernetes.as_ref().and_then(|pod| pod.addresses().ok());
     if let Some(address) = pod.and_then(|addresses| addresses.first().copied()) {
         return Ok(SocketAddr::new(address, config.peer.listen.port()));
@@ -267,7 +271,7 @@ fn facts(status: &NodeStatus, config: &AgentConfig) -> Facts {
     }
 }
 
-/// The view as the admin port shows it.
+/// Converts the gossip view into the form that the admin API returns.
 fn shown(view: &View) -> Neighbours {
     let members = view.members.iter().map(|member| Neighbour {
         name: member.name.clone(),
@@ -341,7 +345,7 @@ impl Collector for Suspicion {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        // Members that have gone have no series any more.
+        // Clear all series, so that members which have left are no longer exported.
         self.gauge.reset();
         for member in &self.gossip.view().members {
             self.gauge.with_label_values(&[&member.name]).set(member.phi);
@@ -359,7 +363,8 @@ const BEGIN_AGAIN: Duration = Duration::from_secs(30);
 /// Minimum interval between two status updates.
 const SAY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often the addresses of the others are confirmed: connections forget them after 30 seconds.
+/// How often the other members' addresses are passed to the Raft transport again. The transport forgets them after 30
+/// seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Timeout for announcing a leave, which usually takes less than 100 ms.

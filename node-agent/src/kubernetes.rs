@@ -1,8 +1,8 @@
-//! In a pod: keeps the leader's Service pointed at the leader.
+//! In a pod: keeps the group's Kubernetes Service pointed at the Raft leader.
 //!
-//! The Service has no selector. The operator creates its EndpointSlices, and the leader writes itself into them. Raft
-//! alone decides who leads, and the slices only mirror it. The API server therefore never affects what a member does
-//! for clients, and its outage only delays the update.
+//! The Service has no selector. The operator creates its EndpointSlices ("slices"), and the leader writes its own
+//! address into them. Raft alone decides who leads, and the slices only mirror that. So the API server never affects
+//! how a member serves clients. An API server outage only delays the update.
 
 mod api;
 mod https;
@@ -30,14 +30,14 @@ use slice::{Pod, PodRouting};
 /// Tracks whether the EndpointSlices route clients to this pod. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Route {
-    /// For each slice: whether clients are sent to this pod, and since when.
+    /// For each EndpointSlice: whether it routes clients to this pod, and since when.
     routings: Vec<watch::Sender<(PodRouting, Instant)>>,
-    /// How long a former leader stays in the slices after a leadership transfer.
+    /// How long a former leader stays in the EndpointSlices after a leadership transfer.
     listed: Duration,
 }
 
 impl Route {
-    /// Creates a route that has not read the slices yet. `None` outside a pod.
+    /// Creates the routing state, before any EndpointSlice has been read. Returns `None` outside a pod.
     pub(crate) fn new(config: &AgentConfig) -> Option<Self> {
         let slices = &config.kubernetes.as_ref()?.leader_slices;
         let drain = Duration::from_secs(config.drain_seconds.into());
@@ -48,14 +48,15 @@ impl Route {
         })
     }
 
-    /// Whether this pod has transferred leadership and is still in a slice, draining.
+    /// Whether this pod has transferred leadership, but is still listed in an EndpointSlice while it drains.
     pub(crate) fn is_leaving(&self) -> bool {
         self.routings
             .iter()
             .any(|routing| routing.borrow().0 == PodRouting::Leaving)
     }
 
-    /// Whether this pod's responses reach the clients that send to it.
+    /// Whether responses from this pod currently reach their clients. They are lost for a short time while Kubernetes
+    /// removes the pod from the Service.
     pub(crate) fn leads_back(&self) -> bool {
         self.routings.iter().all(|routing| {
             let (routing, since) = *routing.borrow();
@@ -63,7 +64,7 @@ impl Route {
         })
     }
 
-    /// Resolves once no slice sends clients to this pod.
+    /// Resolves once no EndpointSlice routes clients to this pod.
     pub(crate) async fn moved_away(&self) {
         for routing in &self.routings {
             let mut routing = routing.subscribe();
@@ -76,12 +77,12 @@ impl Route {
     }
 }
 
-/// Whether a pod's responses reach its clients, when it has been in the state `routing` for `lasts`. A former leader
-/// stays in the slices for `listed`.
+/// Whether a pod's responses reach its clients. The pod has been in the state `routing` for the duration `lasts`.
+/// `listed` is how long a former leader stays in the EndpointSlices.
 ///
-/// Responses are lost while the nodes delete their conntrack entries for the pod. That period starts [`RESPONSES_LEAVE`]
-/// before the pod leaves the slices, and ends [`NODES_FOLLOW`] after. Packets that arrive later were sent to the pod's
-/// own address, so responses reach their senders.
+/// Responses are lost while the Kubernetes nodes delete their conntrack entries for the pod. That period starts
+/// [`RESPONSES_LEAVE`] before the pod leaves the EndpointSlices, and ends [`NODES_FOLLOW`] after. Packets that arrive
+/// later were sent to the pod's own address, so responses reach their senders.
 fn gets_back(routing: PodRouting, lasts: Duration, listed: Duration) -> bool {
     match routing {
         PodRouting::Here => true,
@@ -90,14 +91,15 @@ fn gets_back(routing: PodRouting, lasts: Duration, listed: Duration) -> bool {
     }
 }
 
-/// Publishes this member in every slice while it leads. Dropping this ends it.
+/// The tasks that write this member's address into every EndpointSlice while it leads. They stop on drop.
 pub(crate) struct Routing {
     pub(crate) route: Route,
     _publishers: JoinSet<()>,
 }
 
 impl Routing {
-    /// Starts publishing `node` whenever it leads, and updating `route` from the slices. `None` outside a pod.
+    /// Starts the tasks that write this pod into the EndpointSlices whenever `node` leads, and that keep `route` up to
+    /// date. Returns `None` outside a pod.
     pub(crate) fn start(
         config: &AgentConfig,
         route: Option<Route>,
@@ -108,7 +110,8 @@ impl Routing {
         let Some((config, route)) = config.kubernetes.as_ref().zip(route) else {
             return Ok(None);
         };
-        let api = Arc::new(ApiServer::new(config).context("reaching the API server")?);
+        let api =
+            Arc::new(ApiServer::new(config).context("setting up the client for the Kubernetes API server")?);
         let pod =
             Arc::new(Pod::new(config, leads_to).map_err(|reason| anyhow!("field kubernetes: {reason}"))?);
         let mut publishers = JoinSet::new();
@@ -132,10 +135,11 @@ impl Routing {
     }
 }
 
-/// How long the nodes may take to apply a changed slice; most need less than a second. A former leader leaves the
-/// slices this long before its `drainSeconds` are over.
+/// How long the Kubernetes nodes may take to apply a changed EndpointSlice; most need less than a second. A former
+/// leader leaves the EndpointSlices this long before its `drainSeconds` are over.
 const NODES_FOLLOW: Duration = Duration::from_secs(2);
-/// How long a leader that leaves the slices may need to respond to the last packets that it received.
+/// How long a former leader may need to respond to the last packets that it receives before it leaves the
+/// EndpointSlices.
 const RESPONSES_LEAVE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -108,15 +108,15 @@ pub(crate) struct Options {
     data_dir: Option<PathBuf>,
 }
 
-/// How a member finds its group.
+/// The seed addresses and related settings with which a member outside Kubernetes finds its group.
 pub(crate) struct Machine {
     seeds: Seeds,
     secret: Secret,
     remove_after: Option<Duration>,
 }
 
-/// Reads a member's configuration from a file, from options, or from both; options take precedence. The second value is
-/// `None` without seeds: such a member waits for membership requests.
+/// Reads a member's configuration from a file, from options, or from both; options take precedence. The second return
+/// value is `None` if no seeds are configured. Such a member waits until it is added to a group through the admin API.
 pub(crate) fn read(
     service: Option<ServiceKind>,
     file: Option<&Path>,
@@ -144,7 +144,7 @@ pub(crate) fn read(
         let kind = given.entry("kind").or_insert_with(|| service.name().into());
         ensure!(
             *kind == service.name(),
-            "the configuration file is that of a member with the service {kind}"
+            "the command line names a different service than the configuration file, which has the service {kind}"
         );
     }
     let (fields, machine) = complete(fields)?;
@@ -183,7 +183,7 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
     };
     ensure!(
         !fields.contains_key("cache"),
-        "field cache: a machine that names seeds says `\"role\": \"cache\"` in its place"
+        "field cache: it cannot be combined with seeds; set `\"role\": \"cache\"` instead"
     );
     let cache = cache::chosen(&options, kind, &known, &place.at(place.port()))?;
     let data_dir = match fields.get("dataDir") {
@@ -231,7 +231,7 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
     Ok((fields, machine))
 }
 
-/// The secret in the file that the options name.
+/// Reads the group's secret from the file that `--secret-file` names.
 fn group_secret(options: &Options) -> anyhow::Result<Secret> {
     let secret_file = options.secret_file.as_deref().context(
         "--secret-file is missing: name a file that holds the same secret on each machine (`openssl rand -hex 32` makes \
@@ -245,7 +245,8 @@ fn remove_after(options: &Options) -> anyhow::Result<Option<Duration>> {
     let seconds = options.remove_after_seconds;
     ensure!(
         seconds.is_none_or(|seconds| i64::from(seconds) >= REMOVE_AFTER_SECONDS_MIN),
-        "field removeAfterSeconds: at least {REMOVE_AFTER_SECONDS_MIN}, since a machine may take that long to reboot"
+        "field removeAfterSeconds: it must be at least {REMOVE_AFTER_SECONDS_MIN}, since a machine may take \
+         that long to reboot"
     );
     Ok(seconds.map(|seconds| Duration::from_secs(seconds.into())))
 }
@@ -256,8 +257,8 @@ impl Machine {
         self.secret.write(&secret::Files::in_dir(data_dir))
     }
 
-    /// Starts the member's background tasks: it joins its group, becomes a voter once it has caught up, and writes the
-    /// members' addresses for this machine's commands.
+    /// Starts the member's background tasks. They join the group, request promotion to voter once the member has caught
+    /// up, and write `group.json` for the CLI commands on this machine.
     pub(crate) async fn start(
         self,
         config: &AgentConfig,
@@ -315,7 +316,7 @@ async fn vote(node: &Node, lacks: Lacks) {
     }
 }
 
-/// The fields of [`Options`] that a member's configuration does not have itself.
+/// The fields of [`Options`] that exist only for seed-based setup, and are not part of a member's configuration.
 const OWN_FIELDS: [&str; 12] = [
     "seeds",
     "secretFile",

@@ -143,7 +143,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
 
 fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
     if command.is_template_worker() {
-        // The stacks of idle threads would count against the worker's memory limit.
+        // Use a single thread for the template worker: the stacks of idle threads would count against its memory limit.
         return Ok(tokio::runtime::Builder::new_current_thread().build()?);
     }
     let cpus = std::thread::available_parallelism().map_or(RUNTIME_THREADS_MIN, NonZero::get);
@@ -161,7 +161,7 @@ fn is_closed_pipe(error: &anyhow::Error) -> bool {
         .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-/// With one thread, a task that computes for long would delay heartbeats.
+/// Minimum number of runtime threads. With only one, a CPU-bound task would delay Raft heartbeats.
 const RUNTIME_THREADS_MIN: usize = 2;
 
 /// How long blocking file operations may still run when the process exits.

@@ -9,11 +9,11 @@ use crate::telemetry::resident_bytes;
 
 /// Interval at which an active member returns freed memory.
 const PACE: Duration = Duration::from_secs(15);
-/// Above this resident size, freed memory is kept: trimming the heap would block the member's threads for too long, and
-/// gains relatively less.
+/// Above this resident size, freed memory is not returned to the operating system. Trimming so large a heap would block
+/// the member's threads for too long, and would free a smaller share of it.
 const RESIDENT_BYTES_MAX: u64 = 512 << 20;
 
-/// Returns freed memory periodically, while the member's log grows. Never returns.
+/// Periodically returns freed memory to the operating system, as long as the Raft log keeps growing. Runs forever.
 pub(crate) async fn give_back(node: Node) {
     let mut seen = 0;
     loop {

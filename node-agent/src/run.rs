@@ -111,7 +111,7 @@ impl Member {
             data_dir: data_dir.path(),
             sockets: ListenFd::from_env(),
             registry: metrics.registry(),
-            // With a virtual IP, the slices do not change on a failover, so the service need not track them.
+            // With a virtual IP, the EndpointSlices do not change on a failover, so the service need not track them.
             route: route.clone().filter(|_| addresses.is_none()),
             until: stop_service.clone(),
             cache: Cache::of(config)?.as_ref(),
@@ -171,7 +171,7 @@ impl Member {
             reason = self.stop.requested() => End::Asked(reason),
             reason = self.node.failed() => End::Failed(reason),
             ended = self.service.join_next() => End::Failed(service_ended(ended)),
-            _ = self.admin.join_next() => End::Failed("the admin port's task ended".to_owned()),
+            _ = self.admin.join_next() => End::Failed("the admin port's server stopped unexpectedly".to_owned()),
         };
         match end {
             End::Asked(reason) => {
@@ -207,10 +207,12 @@ impl Member {
         self.phase.send_replace(Phase::Stopping);
         let drain = Duration::from_secs(config.drain_seconds.into());
         let orderly = async {
-            // The service must still run: it brings the new leader up to date, and then follows it.
+            // Transfer leadership before stopping the service, which must still bring the new leader up to date and
+            // then follow it.
             let handed_over = self.node.status().serving && hand_over(&self.node, &config.name).await;
             let drain_end = Instant::now() + drain;
-            // The operator transfers leadership before it deletes a pod, so the slices may still name this follower.
+            // The EndpointSlices may still name this member even if it is a follower, because the operator transfers
+            // leadership just before it deletes a pod.
             let status = self.node.status();
             let follows = status.leader.is_some() && status.leader != status.node_id;
             self.background.leave(handed_over || follows, drain_end).await;
@@ -221,13 +223,13 @@ impl Member {
                     tracing::warn!(
                         member = config.name,
                         reason = service_ended(ended),
-                        "while stopping"
+                        "the service ended with an error during shutdown"
                     );
                 }
                 Err(_) => tracing::warn!(
                     member = config.name,
                     ?drain,
-                    "aborted the remaining work at the end of drainSeconds"
+                    "the service did not finish within drainSeconds; its remaining work is aborted"
                 ),
             }
             self.service.shutdown().await;
@@ -235,8 +237,11 @@ impl Member {
                 .await
                 .is_err()
             {
-                // What was acknowledged is on disk already; only the mark of a clean end is missing.
-                tracing::warn!(member = config.name, "the member did not stop in time");
+                // Exiting is safe: all acknowledged writes are on disk. Only the clean-shutdown marker is missing.
+                tracing::warn!(
+                    member = config.name,
+                    "the Raft node did not stop in time; exiting anyway, since all acknowledged writes are stored"
+                );
             }
             self.stop_admin.request();
             while self.admin.join_next().await.is_some() {}
@@ -247,7 +252,8 @@ impl Member {
                 ExitCode::SUCCESS
             }
             reason = self.stop.requested() => {
-                tracing::warn!(member = config.name, reason, "stopped at once: it was asked to stop a second time");
+                tracing::warn!(member = config.name, reason, "received a second stop request; exiting \
+                    without finishing the graceful shutdown");
                 ExitCode::FAILURE
             }
         }
@@ -273,12 +279,16 @@ fn token(config: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Opti
 async fn await_space(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::Result<()> {
     let lacking = || replication::no_space_for_first_start(&config.data_dir, config.cache.is_some());
     if let Some(why) = lacking() {
-        tracing::warn!(member = config.name, why, "the member starts once there is space");
+        tracing::warn!(
+            member = config.name,
+            why,
+            "the data disk is too full; the member starts once there is space"
+        );
     }
     while lacking().is_some() {
         tokio::select! {
             () = tokio::time::sleep(SPACE_LOOK_INTERVAL) => {}
-            reason = stop.requested() => bail!("asked to stop ({reason}) before it began"),
+            reason = stop.requested() => bail!("startup was cancelled by a stop request ({reason})"),
         }
     }
     Ok(())
@@ -295,7 +305,7 @@ async fn take_data_dir(config: &AgentConfig, stop: &mut StopRequests) -> anyhow:
             }
             tokio::select! {
                 () = tokio::time::sleep(LOCK_LOOK_INTERVAL) => {}
-                reason = stop.requested() => bail!("asked to stop ({reason}) before it began"),
+                reason = stop.requested() => bail!("startup was cancelled by a stop request ({reason})"),
             }
         }
     }
@@ -306,20 +316,26 @@ async fn take_data_dir(config: &AgentConfig, stop: &mut StopRequests) -> anyhow:
 async fn hand_over(node: &Node, member: &str) -> bool {
     match tokio::time::timeout(TRANSFER_TIMEOUT, node.transfer(None)).await {
         Ok(Ok(())) => {
-            tracing::info!(member, "leadership handed over");
+            tracing::info!(member, "transferred leadership to another member before shutdown");
             return true;
         }
-        Ok(Err(error)) => tracing::warn!(member, %error, "no member took leadership over"),
-        Err(_) => tracing::warn!(member, "no member took leadership over in time"),
+        Ok(Err(error)) => {
+            tracing::warn!(member, %error, "the leadership transfer failed; shutdown continues, and the \
+                other members must elect a leader");
+        }
+        Err(_) => tracing::warn!(
+            member,
+            "the leadership transfer timed out; shutdown continues, and the other members must elect a leader"
+        ),
     }
     false
 }
 
 fn service_ended(ended: Option<Result<Result<(), ServeError>, JoinError>>) -> String {
     match ended {
-        Some(Ok(Ok(()))) | None => "the service ended by itself".to_owned(),
+        Some(Ok(Ok(()))) | None => "the service stopped unexpectedly, without an error".to_owned(),
         Some(Ok(Err(error))) => format!("the service failed: {:#}", anyhow::Error::new(error)),
-        Some(Err(error)) => format!("the service broke: {error}"),
+        Some(Err(error)) => format!("the service's task panicked or was cancelled: {error}"),
     }
 }
 
@@ -339,7 +355,7 @@ struct StopRequests {
 
 impl StopRequests {
     fn new(exit_with_stdin: bool) -> anyhow::Result<Self> {
-        let listening = "listening to signals";
+        let listening = "installing signal handlers";
         Ok(Self {
             terminate: signal(SignalKind::terminate()).context(listening)?,
             interrupt: signal(SignalKind::interrupt()).context(listening)?,
@@ -389,10 +405,11 @@ fn stdin_end() -> oneshot::Receiver<()> {
 /// `EX_SOFTWARE` of sysexits.h: the member failed, and its log says why.
 const EXIT_FAILED: u8 = 70;
 
-/// How long to wait for the predecessor's lock. The pod's start-up probe waits longer.
+/// How long a new pod waits for the previous pod's process to release the data directory's lock. The pod's startup
+/// probe waits longer.
 const PREDECESSOR_ENDS: Duration = Duration::from_secs(45);
 
-/// Retry interval for the lock, since there is no notification when it becomes free.
+/// Retry interval for the data directory's lock, since there is no notification when it becomes free.
 const LOCK_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a member that waits for disk space checks it.

@@ -51,11 +51,11 @@ pub(crate) struct Member<'a> {
     pub sockets: ListenFd,
     /// Where the service registers its metrics.
     pub registry: &'a Registry,
-    /// Whom the leader's EndpointSlices name; `None` outside a pod.
+    /// Whether the EndpointSlices route clients to this pod; `None` outside a pod.
     pub route: Option<Route>,
     /// Asks the service to stop.
     pub until: Shutdown,
-    /// What this process follows and holds if it is a cache.
+    /// The edge cache settings (upstream group and limits); `None` for a regular member.
     pub cache: Option<&'a Cache>,
 }
 
@@ -86,15 +86,16 @@ async fn start_node<S: Service>(config: &AgentConfig) -> anyhow::Result<(Node, R
     let (node, replica) = Node::start::<S::State>(node_options(config))
         .await
         .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
-    // Before the service runs: two members that return together could elect a leader of their replaced group.
+    // Check whether disaster recovery has replaced this group before the service runs. Otherwise two old members that
+    // restart together could elect a leader of the obsolete group.
     if node.end_if_replaced().await {
         return Err(Replaced(node.failed().await).into());
     }
     Ok((node, replica))
 }
 
-/// Runs a service on a thread of its own. So the thread that waited for a packet also answers it; in a shared
-/// runtime each packet would wake another thread.
+/// Runs a service on a dedicated thread, so that the thread that receives a packet also answers it. In a shared
+/// runtime, each packet would wake a second thread.
 fn serve<S: Service>(
     options: S::Options,
     replica: Replica<S::State>,

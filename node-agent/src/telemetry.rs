@@ -29,13 +29,13 @@ pub(crate) use disk::watch_disk;
 use process::ProcessMetrics;
 pub(crate) use process::resident_bytes;
 
-/// Starts logging to standard error, and makes panics log lines.
+/// Starts logging to standard error, and installs a hook that logs panics.
 pub(crate) fn start_logging(format: LogFormat, level: &str) -> anyhow::Result<()> {
     let filter = log_filter(level)?;
     let lines = fmt::layer()
         .with_writer(std::io::stderr)
-        // Otherwise a line that cannot be written is reported by `eprintln!`, which panics. A full disk or a
-        // closed pipe under the log must not end the member.
+        // By default, a failed log write is reported with `eprintln!`, which panics if standard error is broken. A full
+        // disk or a closed pipe must not crash the member.
         .log_internal_errors(false);
     match format {
         LogFormat::Json => {
@@ -54,8 +54,8 @@ pub(crate) fn start_logging(format: LogFormat, level: &str) -> anyhow::Result<()
 
 /// Parses a log filter such as `info,tftp=debug`.
 fn log_filter(directives: &str) -> anyhow::Result<Targets> {
-    // openraft logs each failed call to a peer that is down, many times a second. Our own lines say what
-    // matters about it. A filter that names openraft takes precedence.
+    // Limit openraft to errors: it logs every failed call to an unreachable peer, many times a second, and Quorate logs
+    // such outages itself. A user's filter that names openraft takes precedence.
     let given: Targets = format!("openraft=error,{directives}")
         .parse()
         .with_context(|| format!("reading the log filter `{directives}`"))?;
@@ -74,8 +74,8 @@ fn log_filter(directives: &str) -> anyhow::Result<Targets> {
     Ok(filter)
 }
 
-/// A directive that matches the first name also applies to the second, unless another directive matches the second. So
-/// `quorate_agent=debug` covers the parts of the agent that are in other crates.
+/// Pairs of log targets. A filter directive for the first target also applies to the second, unless the second has its
+/// own directive. So `quorate_agent=debug` covers the parts of the agent that are in other crates.
 const LOG_TARGET_ALIASES: [(&str, &str); 3] = [
     ("quorate_agent::backup", "backup"),
     ("quorate_agent::outbound", "outbound"),
@@ -165,12 +165,12 @@ impl Metrics {
         &self.registry
     }
 
-    /// Everything, in Prometheus' text format.
+    /// Renders all metrics in the Prometheus text format.
     pub(crate) fn render(&self, status: &NodeStatus, ready: bool) -> Result<String, prometheus::Error> {
         TextEncoder::new().encode_to_string(&self.gather(status, ready))
     }
 
-    /// Everything as it is now.
+    /// Updates the gauges from `status`, and collects the current values of all metrics.
     pub(crate) fn gather(&self, status: &NodeStatus, ready: bool) -> Vec<MetricFamily> {
         // A panic while the lock was held does no harm: the gauges are all set again right here.
         let gauges = self.gauges.lock().unwrap_or_else(PoisonError::into_inner);
@@ -204,7 +204,7 @@ impl Gauges {
             let serving = self.serving.with_label_values::<&str>(&[]);
             serving.set(status.serving.into());
         }
-        // Only the leader knows what the others hold: a follower has no such series.
+        // Only the leader knows each member's replication lag, so a follower exports no lag series.
         self.lag.reset();
         let known: BTreeMap<&str, u64> = status
             .members

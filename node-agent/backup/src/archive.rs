@@ -179,8 +179,8 @@ impl Archive {
         Ok(files.iter().filter_map(|file| file.parse().ok()).collect())
     }
 
-    /// Opens file content of a backup that has this key. Only `key` decides whether to decrypt, because a user's file
-    /// may start with any bytes, including our magic.
+    /// Opens the TFTP file content with this hash, for a backup that is encrypted with `key`. Whether to decrypt
+    /// depends only on `key`, not on magic bytes, because a user's file may start with any bytes.
     pub(super) async fn content(&self, key: KeyId, hash: ContentDigest) -> anyhow::Result<ChunkStream> {
         let file = format!("{}/{hash}", folder(key));
         let chunks = self.storage.read(&file).await?;
@@ -216,7 +216,8 @@ impl Archive {
     }
 }
 
-/// Each key has a folder of its own, so that a backup never needs more than one key.
+/// The folder for file content that is encrypted with `key`. Each key has its own folder, so that a backup never needs
+/// more than one key.
 fn folder(key: KeyId) -> String {
     match key {
         None => CONTENT.to_owned(),

@@ -48,7 +48,8 @@ impl BootstrapArgs {
         } else {
             return;
         }
-        // A backup uploaded to the admin port would overwrite this file, which is then deleted like any upload.
+        // Disable backup uploads: an upload to the admin port would overwrite the user's restore file, which would then
+        // be deleted after the restore.
         config.accepts_backup = false;
     }
 }

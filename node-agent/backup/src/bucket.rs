@@ -34,7 +34,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// `place` is `BUCKET/PREFIX`, without `s3://`. Sends no request.
+    /// Creates a client for the bucket at `place`, which is `BUCKET/PREFIX` without `s3://`. Sends no request.
     pub(super) fn open(place: &str, config: &ArchiveConfig) -> anyhow::Result<Self> {
         Self::open_in(place, config, &outbound::process_environment, Timing::default())
     }
@@ -184,7 +184,7 @@ impl Bucket {
         let Err(error) = self.server.call(&call).await else {
             return Ok(());
         };
-        // If the response to an attempt that succeeded is lost, the retry finds the upload gone.
+        // `NoSuchUpload` may mean success: an earlier attempt may have completed the upload, and its response was lost.
         if S3ErrorResponse::of(&error).is_some_and(|refusal| refusal.code == "NoSuchUpload")
             && let Ok(object) = self.server.call(&S3Request::new(Method::Head, key)).await
             && let Some(expected) = joined_etag(tags)
@@ -241,8 +241,8 @@ const PART_BYTES: usize = 8 << 20;
 /// S3's limit for the parts of one upload.
 const PARTS_MAX: usize = 10_000;
 
-/// How long a server may take to complete a multipart upload without sending a byte. Amazon S3 sends spaces meanwhile,
-/// so no limit applies to it.
+/// How long a server may stay silent while it completes a multipart upload. Amazon S3 never hits this limit, because it
+/// sends spaces while it works.
 const COMPLETE_TIME: Duration = Duration::from_secs(600);
 
 /// How long the cleanup after a failed upload may delay its error.

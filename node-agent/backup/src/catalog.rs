@@ -31,8 +31,8 @@ pub(super) struct Catalog {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct CatalogFile {
     backups: BTreeMap<BackupName, BackupOrigin>,
-    /// Fingerprints of all keys that the archive has used. With them, a key's content folder can be pruned after its
-    /// last backup is gone, even without the key.
+    /// Fingerprints of all keys that the archive has used. They name the content folders. So a folder can be pruned
+    /// after its last backup is gone, even if its key is no longer available.
     keys: BTreeSet<Fingerprint>,
 }
 

@@ -105,7 +105,7 @@ impl CreateArgs {
             anyhow::Ok(drain(checked(chunks, members.group).0).await?)
         };
         if let Err(error) = read_back.await {
-            // A restore would choose this unreadable backup, because it is the newest.
+            // Remove the unreadable backup. Otherwise a restore would choose it, because it is the newest.
             archive.remove_backup(lock, name).await.ok();
             return Err(error.context(format!("reading the new backup {name} back")));
         }
@@ -149,8 +149,8 @@ impl CreateArgs {
     }
 }
 
-/// Ensures that the archive has an intact copy of the content. Returns false if it has none, and no member has one
-/// either.
+/// Ensures that the archive has an intact copy of one file's content. Returns false if neither the archive nor any
+/// member has that content.
 async fn store(
     archive: &Archive,
     members: &SourceMembers,
@@ -163,7 +163,9 @@ async fn store(
         };
         match verified.await {
             Ok(()) => return Ok(true),
-            Err(error) => note(format_args!("repairing content in the archive: {error:#}")),
+            Err(error) => note(format_args!(
+                "a file's content in the archive failed verification, and is uploaded again: {error:#}"
+            )),
         }
     }
     let put = async |chunks| archive.put_content(hash, verify_digest(hash, chunks)).await;
@@ -176,8 +178,9 @@ fn fit_report(mut done: BackupDone) -> BackupDone {
     done
 }
 
-/// 128 names of 23 bytes in JSON leave 1,152 of a termination message's 4,096 bytes for the other fields, which need 450 at
-/// most. Backups with a given name are never removed by retention.
+/// Maximum number of removed backups that the report lists, so that it fits a pod's termination message (4,096 bytes).
+/// 128 names of 23 bytes in JSON leave 1,152 bytes, and the other fields need at most 450. Longer, user-given names
+/// never appear, because retention does not remove named backups.
 const REMOVED_LISTED_MAX: usize = 128;
 
 /// Maximum number of attempts while files keep changing.

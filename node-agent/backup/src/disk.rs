@@ -15,7 +15,7 @@ use super::chunks::ChunkStream;
 pub(super) async fn write_file(file: &Path, mut chunks: ChunkStream) -> io::Result<()> {
     let dir = parent(file);
     create_dirs(dir)?;
-    // Two writers of one file must not share the temporary one.
+    // Use a random name, so that two concurrent writers of the same file do not share a temporary file.
     let temporary = file.with_added_extension(format!("{:08x}{PARTIAL}", rand::random::<u32>()));
     let (staged, out) = StagedFile::create_new(temporary, FileMode::OwnerOnly)?;
     let mut out = tokio::fs::File::from_std(out);

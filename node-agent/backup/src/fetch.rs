@@ -51,7 +51,8 @@ pub async fn fetch(from: &ArchivedBackup, file: &Path, purpose: Purpose) -> anyh
     Ok(Some(name.to_string()))
 }
 
-/// Removes what [`fetch`] wrote. A folder [`CONTENT`] that existed before stays: it may be a member's or an archive's.
+/// Removes what [`fetch`] wrote. A [`CONTENT`] folder that existed before the fetch is kept, because it may belong to a
+/// member or an archive.
 pub fn discard(file: &Path) {
     std::fs::remove_file(file).ok();
     let beside = file.with_file_name(CONTENT);

@@ -77,7 +77,8 @@ impl BackupOrigin {
 }
 
 impl ArchiveEntry {
-    /// Whether the backup is known to belong to the lineage of `group`: the groups that restores connect with it.
+    /// Whether the backup is known to come from `group`, or from a group that is related to it through restores (its
+    /// lineage).
     pub(super) fn is_of(&self, group: Uuid) -> bool {
         self.origin
             .as_ref()
@@ -86,9 +87,9 @@ impl ArchiveEntry {
 }
 
 impl History {
-    /// Sorts backups by the time in their names, except where the log index proves a clock wrong: a backup is never
-    /// newer than one of the same group with a higher index. A backup dated after `now` is also compared with the
-    /// group's successors.
+    /// Sorts backups by the time in their names, and corrects for wrong clocks. Within one group, a backup with a lower
+    /// log index never sorts as newer than one with a higher index. A backup dated after `now` is also compared with
+    /// the backups of groups that were restored from its group.
     pub(super) fn new(mut entries: Vec<ArchiveEntry>, now: Timestamp) -> Self {
         let index = |entry: &ArchiveEntry| entry.origin.as_ref().map_or(0, |origin| origin.index);
         entries.sort_by_cached_key(|entry| Reverse((index(entry), entry.name.clone())));
@@ -114,8 +115,9 @@ impl History {
         &self.0
     }
 
-    /// Refuses `group` if the archive belongs to another group. A lineage with a backup here may keep writing: it was
-    /// the first, it adopted the archive, or it wrote here before this check existed.
+    /// Checks that `group` may write to the archive, and fails if the archive belongs to another group. A group may
+    /// write if it, or a group related to it through restores, already has a backup here. That group was then the first
+    /// writer, adopted the archive, or wrote before this check existed.
     pub(super) fn admit(&self, group: Uuid, place: &str) -> anyhow::Result<()> {
         if self.0.iter().any(|entry| entry.is_of(group)) {
             return Ok(());
@@ -197,7 +199,8 @@ impl History {
         Ok(())
     }
 
-    /// The unnamed backups of the lineage of `group`, oldest first.
+    /// The backups that retention applies to, oldest first: those without a user-given name, from `group` or a group
+    /// related to it through restores.
     pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &BackupName> {
         let own = self.0.iter().filter(move |entry| entry.is_of(group));
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
@@ -230,8 +233,9 @@ impl History {
     }
 }
 
-/// September 2001 in Unix microseconds. A group that was bootstrapped empty would need 30 years at a million entries a
-/// second to reach this index.
+/// Log indexes from this value on identify a restored group, whose log starts at the Unix time in microseconds. The
+/// value is September 2001. A group that was bootstrapped empty would need 30 years at a million entries a second to
+/// reach it.
 const RESTORED_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 #[cfg(test)]

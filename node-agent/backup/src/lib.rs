@@ -3,7 +3,7 @@
 //! `create.rs` writes to an archive, `fetch.rs` reads from it, and `history.rs` makes their decisions. `restore.rs` reads
 //! the file that a group is restored from. Only `services.rs` and `etcd.rs` decode a service's state.
 
-// This is the first of the agent's crates to be compiled, so the message comes before any consequential error.
+// The check is in this crate because it is compiled first, so the message appears before any follow-up errors.
 #[cfg(not(any(feature = "tftp", feature = "kv", feature = "adc")))]
 compile_error!("quorate-agent needs at least one service: build it with `--features tftp`, `kv` or `adc`");
 
@@ -127,7 +127,8 @@ fn expect_no_files(service: ServiceKind) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The backup is renamed to `file`. That would replace a device, a pipe or `/dev/stdout`, and their reader would get nothing.
+/// Fails if `file` is not a regular file. The finished backup is renamed to `file`, which would replace a device, a
+/// pipe or `/dev/stdout` instead of writing to it.
 fn expect_ordinary_file(file: &Path) -> anyhow::Result<()> {
     let Ok(there) = std::fs::metadata(file) else {
         return Ok(());

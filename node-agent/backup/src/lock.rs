@@ -40,7 +40,8 @@ pub(super) struct LockTimers {
 }
 
 impl LockTimers {
-    /// Five renewals may fail in a row. The wait outlasts most backups, and ends before cron piles up hourly ones.
+    /// The default timers. The lock survives five failed renewals in a row. The maximum wait is longer than most
+    /// backups, but short enough that hourly cron jobs do not pile up.
     pub(super) const DEFAULT: Self = Self {
         renewal: Duration::from_secs(5),
         expiry: Duration::from_secs(30),
@@ -58,7 +59,7 @@ struct LockHolder {
 
 #[derive(Debug)]
 struct LockLease {
-    /// The number in the name of the holder's file.
+    /// The sequence number in the name of the holder's lock file; each renewal increments it.
     number: u64,
     /// A time shortly before the holder's file was created.
     since: Instant,
@@ -82,7 +83,7 @@ impl Lock {
         renewing.spawn(async move {
             loop {
                 sleep(timers.renewal).await;
-                // `confirm` reports renewals that keep failing.
+                // Ignore the error here: if renewals keep failing, `confirm` reports it.
                 renewer.renew(&mut *renewer.lease.lock().await).await.ok();
             }
         });
@@ -178,7 +179,7 @@ impl LockHolder {
             return Err(error);
         }
         (lease.number, lease.since) = (lease.number + 1, since);
-        // If this fails, the file expires.
+        // Ignore a failed removal: the old lock file expires by itself.
         self.remove(&old).await.ok();
         Ok(())
     }
@@ -186,7 +187,7 @@ impl LockHolder {
     async fn expect_file(&self, number: u64) -> anyhow::Result<()> {
         ensure!(
             self.files().await?.contains(&self.file(number)),
-            "this process has lost the lock of the archive {} to another writer, and stops",
+            "this process has lost the lock of the archive {} to another writer, and stops writing",
             self.storage.place
         );
         Ok(())
@@ -201,7 +202,7 @@ impl LockHolder {
         Ok(all.into_iter().filter(|file| file.ends_with(LOCK)).collect())
     }
 
-    /// The file is empty, so that a full disk can still be locked to remove backups.
+    /// Creates a lock file. It is empty, so that an archive on a full disk can still be locked to remove backups.
     async fn create(&self, file: &str) -> anyhow::Result<()> {
         self.storage
             .write(&format!("{META}/{file}"), from_bytes(Bytes::new()))

@@ -33,7 +33,7 @@ impl SourceMembers {
             Ok(status) => status,
             Err(error) => return Self::without_leader(leader, error).await,
         };
-        let group = group_of(&status).context("the leader is in no group")?;
+        let group = group_of(&status).context("the leader's status has no group ID")?;
         // Followers come first, because encoding the state slows down the member that does it.
         let members = status.detail.map(|detail| detail.members).unwrap_or_default();
         let (mut others, own): (Vec<_>, Vec<_>) = members
@@ -49,7 +49,8 @@ impl SourceMembers {
         })
     }
 
-    /// Uses all members that respond, the one with the highest applied index first.
+    /// Selects the members to back up from when there is no leader: all that respond, the one with the highest applied
+    /// index first.
     async fn without_leader(leader: &Leader, why: anyhow::Error) -> anyhow::Result<Self> {
         let mut members = Vec::new();
         for client in leader.clients() {
@@ -74,8 +75,9 @@ impl SourceMembers {
         })
     }
 
-    /// Streams a backup file to `take`, with the cell that receives its verified header. The stream ends with an error
-    /// if the backup is incomplete. On failure, the next member is tried.
+    /// Downloads the group's state as a backup file, and passes the stream to `take`. `take` also gets a cell that
+    /// holds the header once the stream is verified. The stream ends with an error if the backup is incomplete. On
+    /// failure, the next member is tried.
     pub(super) async fn state<T>(
         &self,
         take: impl AsyncFn(ChunkStream, VerifiedHeader) -> anyhow::Result<T>,

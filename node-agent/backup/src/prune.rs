@@ -37,7 +37,8 @@ pub(super) async fn remove(
     Ok(())
 }
 
-/// For each key, the content that provably belongs to no backup of any group.
+/// Finds the TFTP file content that no backup of any group refers to, grouped by encryption key. Content is kept if
+/// there is any doubt.
 async fn unused(
     archive: &Archive,
     catalog: &Catalog,
@@ -70,7 +71,7 @@ async fn unused(
             (Err(Unreadable::OtherKey), Err(_)) => unused.retain(|key, _| readable.contains(key)),
             (Err(why), _) => {
                 note(format_args!(
-                    "no content is removed while the backup {name} cannot be read: {why}"
+                    "unused file content is not pruned, because the backup {name} cannot be read: {why}"
                 ));
                 return Ok(BTreeMap::new());
             }
@@ -79,7 +80,7 @@ async fn unused(
     Ok(unused)
 }
 
-/// The key of a backup, and the content that it needs.
+/// Reads a backup, and returns its encryption key and the file content that it refers to.
 async fn needed(archive: &Archive, name: &BackupName) -> anyhow::Result<(KeyId, BTreeSet<ContentDigest>)> {
     let (key, chunks) = archive.inspect(name).await?;
     let backup = Backup::decode(&read_to_end(chunks, STATE_BYTES_MAX).await?)?;

@@ -28,8 +28,8 @@ pub fn load(file: &Path) -> anyhow::Result<Backup> {
     checked(file, read)
 }
 
-/// The function with which a member reads its `restoreFrom` file. A store that requires tokens may drop etcd's users,
-/// since it stays protected without them.
+/// Returns the function with which a member reads its `restoreFrom` file. If the store requires tokens, the function
+/// accepts an etcd snapshot that has users, and drops them: the tokens still protect the store.
 pub fn reader(config: &AgentConfig) -> ReadBackup {
     match &config.service {
         ServiceConfig::Kv(kv) if kv.tokens_file.is_some() => read_dropping_users,

@@ -79,7 +79,7 @@ async fn in_archive(args: Args, archive: &Archive) -> anyhow::Result<()> {
         writeln!(out, "{name} is removed")?;
     }
     if let more @ 1.. = done.removed_count - done.removed.len() {
-        writeln!(out, "{more} more are removed")?;
+        writeln!(out, "{more} more backups were removed")?;
     }
     Ok(())
 }

@@ -162,7 +162,8 @@ async fn list(leader: &Leader, json: bool) -> anyhow::Result<String> {
     })
 }
 
-/// Uploads `file` as `name`. `source` names the file source that owns it; `None` for a manual upload.
+/// Uploads `file` as `name`. `source` is the sync source (such as the `--tftp-root` directory) that will own the file;
+/// `None` for a manual upload.
 pub async fn put(
     leader: &Leader,
     file: &Path,
@@ -188,7 +189,8 @@ pub async fn put(
         .with_context(|| format!("storing {} as {name}", file.display()))
 }
 
-/// Removes a file. With a `source`, it is not an error if the file is missing or does not belong to that source.
+/// Removes a file from the group. If a sync source (`source`) asks for the removal, a file that is missing or has
+/// another owner is not an error.
 pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -> anyhow::Result<()> {
     leader
         .ask(|client, attempt| async move {
@@ -224,7 +226,7 @@ struct DownloadState {
     out: Box<dyn Write + Send>,
     /// Bytes written so far, over all attempts.
     written: u64,
-    /// The `ETag` of the content that these bytes belong to.
+    /// The `ETag` of the file version that the bytes written so far belong to.
     tag: Option<String>,
 }
 
@@ -281,7 +283,8 @@ async fn receive(
 }
 
 impl DownloadState {
-    /// Returns how many bytes of a response with this `ETag` to skip. Fails if the file has changed.
+    /// Prepares to resume a download: returns how many bytes of the new response were already written and must be
+    /// skipped. Fails if the response's `ETag` shows that the file has changed.
     fn resume(&mut self, tag: Option<String>) -> Result<u64, ClientError> {
         if self.written > 0 && (self.tag.is_none() || self.tag != tag) {
             return Err(ClientError::Invalid(
@@ -340,7 +343,7 @@ fn render(files: &[FileInfo]) -> String {
     table::render(["NAME", "BYTES", "VERSION", "SHA256", "SOURCE"], &rows)
 }
 
-/// Explains a list of files that may be incomplete.
+/// The hint for the user when access rules may have hidden files from a listing.
 const FILTERED: &str = "access rules may hide files from you: name the group's token with --token-file";
 
 /// Buffer size for reading a local file.

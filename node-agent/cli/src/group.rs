@@ -26,7 +26,7 @@ pub struct GroupDescription {
     pub members: Vec<MemberAddress>,
     /// The file with the admin token. A relative path starts at the group's directory.
     pub token_file: PathBuf,
-    /// The user ID that owns the `group.json` that this was read from; `None` if it was built in memory.
+    /// The user ID of the owner of `group.json`; `None` if this description was not read from a file.
     #[serde(skip)]
     pub writer: Option<u32>,
 }
@@ -86,8 +86,9 @@ impl GroupDescription {
 
     /// Reads the group's token from its file.
     ///
-    /// An administrator may run a command on a description that the service's user wrote. The token file must then
-    /// belong to that user too, or the user could have any secret file sent to an address of their choice.
+    /// The token file must have the same owner as `group.json`. An administrator may run a command on a `group.json`
+    /// that a less privileged user wrote. Without the check, that user could name any secret file as the token, and
+    /// have it sent to an address of their choice.
     pub fn token(&self) -> anyhow::Result<String> {
         let path = &self.token_file;
         let (bytes, owner) = read_owned(path)?;
@@ -176,7 +177,7 @@ fn known_in(pointers: &Path, machine: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Writes a pointer file to `dir`, so that the user's other commands find the local group of this process.
+/// Writes a pointer file that names `dir`, so that the user's other commands find the local group of this process.
 pub fn announce(dir: &Path) -> anyhow::Result<()> {
     announce_in(&pointer_dir(), dir)
 }
@@ -214,8 +215,8 @@ fn is_alive(process: u32) -> bool {
     pid.is_some_and(|pid| test_kill_process(pid).is_ok())
 }
 
-/// The directories in the pointer files, each with whether its `local` process still runs. Running ones come first,
-/// then newer ones.
+/// Lists the group directories that pointer files name, each with `true` if its `local` process still runs. Running
+/// groups come first, then newer ones.
 fn announced(base: &Path) -> Vec<(bool, PathBuf)> {
     let entries = fs::read_dir(base).into_iter().flatten().flatten();
     let mut found: Vec<_> = entries
@@ -239,7 +240,7 @@ fn announced(base: &Path) -> Vec<(bool, PathBuf)> {
 }
 
 fn announce_in(base: &Path, dir: &Path) -> anyhow::Result<()> {
-    // A `local` that was killed could not remove its pointer file.
+    // Clean up stale pointer files: a `local` process that was killed could not remove its own.
     for entry in fs::read_dir(base).into_iter().flatten().flatten() {
         if process_of(&entry.file_name()).is_some_and(|process| !is_alive(process)) {
             fs::remove_file(entry.path()).ok();

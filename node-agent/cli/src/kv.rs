@@ -78,13 +78,13 @@ pub struct Args {
     command: Command,
 }
 
-/// Nothing was changed, or nothing was found.
+/// Exit status: nothing was changed, or nothing was found.
 const EXIT_NOT_VALID: u8 = 1;
-/// The request timed out, and will never take effect.
+/// Exit status: the request timed out, and will never take effect.
 const EXIT_TIMEOUT: u8 = 3;
-/// The outcome of the request is not known yet.
+/// Exit status: the outcome of the request is not known yet.
 const EXIT_UNKNOWN: u8 = 4;
-/// The request was refused, or no member was reached.
+/// Exit status: the request was refused, or no member was reached.
 const EXIT_FAILED: u8 = 5;
 
 /// Runs the command. Errors are printed, and become an exit status.
@@ -179,7 +179,7 @@ fn rest(answer: &KvResponse) -> Option<String> {
     }
     let last = answer.items.last()?.key.as_ref()?;
     if answer.lease.is_some() {
-        return Some("the lease has more keys than these".to_owned());
+        return Some("the list is truncated: the lease has more keys than these".to_owned());
     }
     Some(format!(
         "there are more keys: continue with `--after` and the last one, {last:?}"
@@ -206,7 +206,7 @@ async fn delete_all(
                 (answer.valid, answer.deleted) = (deleted > 0, Some(deleted));
                 return Ok(answer);
             }
-            // The last request failed or timed out, so that keys may be left.
+            // The last batch failed or timed out, so some keys with the prefix may remain.
             stopped => {
                 if deleted > 0 {
                     writeln!(
@@ -326,7 +326,7 @@ fn printed(answer: &KvResponse, part: Printed) -> Vec<u8> {
         }
         Printed::Keys | Printed::Rest => {}
     }
-    // A response has at most one of these.
+    // A response sets at most one of these numeric fields.
     let numbers = [answer.lease, answer.deleted, answer.delivered, answer.index];
     let number = numbers.into_iter().flatten().next();
     if let Some(number) = number.filter(|_| answer.entries.is_empty()) {
@@ -355,7 +355,7 @@ fn printed(answer: &KvResponse, part: Printed) -> Vec<u8> {
 fn code(answer: &KvResponse) -> u8 {
     match answer {
         KvResponse { unknown: true, .. } => EXIT_UNKNOWN,
-        // This includes an offline write that a member has only queued.
+        // An offline write that a member has only queued also counts as a success.
         KvResponse { valid: true, .. } => 0,
         KvResponse {
             timeout: true,

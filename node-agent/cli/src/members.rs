@@ -99,7 +99,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes a member, unless the group would lose its quorum. `status` is the leader's.
+/// Removes a member, unless the group would lose its quorum. `status` is the status that the leader reported.
 async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) -> anyhow::Result<()> {
     check_removal(status, member).map_err(|why| anyhow!(why))?;
     let id = member.node_id;

@@ -1,4 +1,4 @@
-//! `quorate-agent recover`: disaster recovery. A surviving member becomes a new group with its data.
+//! `quorate-agent recover`: disaster recovery. It creates a new group from the data of one surviving member.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -53,7 +53,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         group_id: outage.group_id.to_owned(),
     };
     match client.recover(&request).await {
-        // The member may have restarted before its response was sent.
+        // A missing response is not a failure: recovery restarts the member, possibly before it has responded.
         Ok(()) | Err(ClientError::Unreachable { .. }) => {}
         Err(error) => return Err(error).with_context(|| format!("asking {name} to recover")),
     }

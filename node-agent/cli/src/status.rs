@@ -119,8 +119,8 @@ pub fn alarms<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String
     lines.concat()
 }
 
-/// Returns a table row for each edge cache that the members list, and a warning for each that lags or has stopped
-/// polling. The report of the member that heard from a cache most recently wins.
+/// Returns a table row for each edge cache that the members list, and a warning for each cache that lags or has stopped
+/// polling. If several members list the same cache, the most recent report is used.
 fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
     let mut listed: BTreeMap<&str, (&MemberStatus, &ListedCache)> = BTreeMap::new();
     for member in members {
@@ -185,7 +185,7 @@ pub(crate) async fn ask(group: &GroupDescription) -> anyhow::Result<Vec<MemberSt
     Ok(listing(&group.members, answers))
 }
 
-/// One row for every member of the description, in its order.
+/// Builds one status row for each member in `group.json`, in that order, including members that did not respond.
 fn listing(members: &[MemberAddress], answers: Vec<Option<MemberStatus>>) -> Vec<MemberStatus> {
     // Another process may have taken the port of a member that is down.
     let is_own = |member: &MemberAddress, status: &MemberStatus| {
@@ -268,7 +268,7 @@ pub fn render(members: &[MemberStatus]) -> String {
         .iter()
         .map(|member| {
             let is_cache = member.role == Role::Cache;
-            // An edge cache's term and indexes are unrelated to the group's, so they are not shown.
+            // An edge cache's Raft term and log indexes are unrelated to the group's, so they are not shown.
             let alive = |text: String| {
                 if member.pid.is_some() && !is_cache {
                     text

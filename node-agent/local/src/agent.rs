@@ -83,5 +83,6 @@ pub(super) fn copies(sockets: &[OwnedFd]) -> anyhow::Result<Vec<OwnedFd>> {
         .context("copying the client sockets")
 }
 
-/// Shorter than the 5 s of pods: a user who presses Ctrl-C does not want to wait for running transfers.
+/// How long a stopping member waits for running transfers. It is shorter than the 5 s in pods, because a user who
+/// presses Ctrl-C expects a quick exit.
 const DRAIN_SECONDS: u32 = 1;

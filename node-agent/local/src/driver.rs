@@ -58,7 +58,8 @@ pub(crate) struct Driver {
 #[derive(Default)]
 struct Tasks {
     poll: JoinSet<Statuses>,
-    /// Whether the running poll started before the last step ended. No step may be planned from its result.
+    /// Whether the running status poll started before the last membership change ended. If so, its result is stale and
+    /// must not be used to plan the next change.
     is_poll_stale: bool,
     step: JoinSet<StepEnd>,
     import: JoinSet<anyhow::Result<String>>,
@@ -318,7 +319,7 @@ impl Driver {
                     member: member.clone(),
                 })?;
             }
-            // An offered identity is handed to its member at most once.
+            // The identity that the leader assigned to a new member is used for at most one join attempt.
             Step::Join { .. } => self.offer = None,
             _ => {}
         }
@@ -349,8 +350,9 @@ impl Driver {
             StepEnd::Asked(Err(error)) => {
                 let complaint = format!("{:#}", anyhow::Error::new(error));
                 if complaint != self.complaint {
-                    self.screen
-                        .say(&format!("a membership step failed and is retried: {complaint}"));
+                    self.screen.say(&format!(
+                        "a membership change failed, and will be retried: {complaint}"
+                    ));
                     self.complaint = complaint;
                 }
             }
@@ -440,11 +442,12 @@ impl Driver {
     /// Stops the followers before the leader, so that the shutdown triggers no election. A second signal kills the
     /// members.
     async fn stop(&mut self, mut order: watch::Receiver<Order>) {
-        self.note = "stopping; ctrl-C again kills".to_owned();
+        self.note = "stopping; press ctrl-C again to kill the members".to_owned();
         self.show();
         self.tasks.import.shutdown().await;
         self.tasks.poll.shutdown().await;
-        // The step that resets a member is already stopping it. Dropping that step kills the member.
+        // Cancel the running membership step. If it is resetting a member, it is already stopping that member, and the
+        // cancellation kills the process.
         self.tasks.step.shutdown().await;
         let orders: Vec<_> = self.members.values().map(Supervised::orders).collect();
         let (leaders, others): (Vec<_>, Vec<_>) =
@@ -478,7 +481,8 @@ impl Driver {
 /// The interval between status polls, which is also the display's refresh rate.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The interval between status polls while members join. Each step waits until a poll shows the previous one.
+/// The interval between status polls while members join. It is short because each membership change waits until a poll
+/// confirms the previous one.
 const POLL_INTERVAL_FORMING: Duration = Duration::from_millis(20);
 
 /// How long after an event the group is expected to keep changing.

@@ -1,8 +1,8 @@
 //! `--tftp-root`: imports a directory into the group at startup.
 //!
-//! The directory is also a file source in the members' configuration, so they watch it from then on. Only files that
-//! came from it are changed. So a restart neither undoes an upload, nor serves files that were deleted from the
-//! directory.
+//! The members also have the directory as a sync source in their configuration, so they watch it from then on. The
+//! import changes only files that came from the directory. So a restart does not undo a manual upload, but does remove
+//! files that were deleted from the directory.
 
 use std::path::PathBuf;
 

@@ -44,8 +44,7 @@ struct Settings {
 pub(crate) struct Choices {
     /// `--replicas`.
     pub replicas: Option<u16>,
-    /// `--admin-port`: the port for the first service. The ports of the others keep their default distance
-    /// from it.
+    /// `--admin-port`: the admin port of the first service. The other services' ports are at fixed offsets from it.
     pub admin_port: Option<u16>,
     /// `--peer-port`: the port for the first service, as with `admin_port`.
     pub peer_port: Option<u16>,
@@ -85,7 +84,7 @@ impl MemberLayout {
         }
     }
 
-    /// The configuration that `run` reads.
+    /// The path of the member's configuration file, which `quorate-agent run` reads.
     pub(crate) fn config_file(&self) -> PathBuf {
         self.dir.join("config.json")
     }
@@ -332,7 +331,7 @@ fn shifted(option: &str, chosen: Option<u16>, service: ServiceKind) -> anyhow::R
         .transpose()
 }
 
-/// A group of three members survives the loss of one.
+/// The default group size: three members survive the loss of one.
 const REPLICAS_DEFAULT: u16 = 3;
 
 /// More than seven voters cost more in replication than they add in fault tolerance.

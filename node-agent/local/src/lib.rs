@@ -121,7 +121,8 @@ async fn run_in(directory: &Arc<Directory>, args: &Args, signals: &mut Signals) 
         groups.spawn(driver.start()?.run(order.clone()));
     }
     if let Err(error) = group::announce(directory.path()) {
-        // The disk may be full. The groups do not need the pointer file.
+        // Only warn: the disk may be full, and the groups run without the pointer file that lets other commands find
+        // them.
         writeln!(
             std::io::stderr(),
             "other commands need --dir to find this group: {error:#}"
@@ -264,7 +265,8 @@ fn parse_replicas(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(replicas) if replicas <= layout::REPLICAS_MAX && replicas % 2 == 1 => Ok(replicas),
         _ => Err(
-            "a group has 1, 3, 5 or 7 members: an even number tolerates no more failures than the odd number below it"
+            "a group must have 1, 3, 5 or 7 members: an even number tolerates no more failures than the odd \
+             number below it"
                 .to_owned(),
         ),
     }

@@ -95,7 +95,8 @@ fn explain(error: &Error, protocol: &str, address: SocketAddr, option: &str) -> 
     anyhow!("{reason}; or choose another one with {option}")
 }
 
-/// Buffers 2,000 windows of client packets during a failover. By default Linux grants less.
+/// Size of the UDP receive buffer, which holds client packets during a failover: enough for 2,000 TFTP windows. With
+/// default settings, Linux grants less.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// The listen backlog, which holds connections during a failover. Linux caps it at `net.core.somaxconn`, 4096 by

@@ -41,8 +41,8 @@ pub(crate) async fn observe(
     join_all(polled).await.into_iter().collect()
 }
 
-/// Sends the request of a step. Returns the identity that the leader gave to a new member, if it did. Steps
-/// that need no request do nothing.
+/// Sends the admin API request for one membership step; a step that needs no request does nothing. Returns the new
+/// member's identity if the leader assigned one.
 pub(crate) async fn ask(
     client: AdminClient,
     layouts: MemberLayouts,
@@ -60,5 +60,6 @@ pub(crate) async fn ask(
         .await
 }
 
-/// A status request is cheap. A member that takes longer is paused or hung, and must not delay the others.
+/// Timeout of a status request. The request is cheap, so a member that takes longer is paused or hung, and must not
+/// delay the others.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);

@@ -98,12 +98,12 @@ async fn restore_from(mut args: RestoreArgs, backup: Backup, file: PathBuf) -> a
         trial::trial(&file, service).await?;
         writeln!(
             std::io::stdout(),
-            "a temporary group was restored from it, served, and was removed"
+            "the test restore succeeded: a temporary group was restored from it, served, and was removed"
         )?;
         return Ok(());
     }
     if args.local.restore.is_some() {
-        bail!("the backup is named twice: remove --restore");
+        bail!("`restore` already takes the backup as FILE or --archive: remove --restore");
     }
     if args.local.services.iter().any(|named| *named != service) {
         bail!("the backup belongs to a {service} group: name no other service");

@@ -14,7 +14,7 @@ pub(crate) struct Signals {
 impl Signals {
     /// Catches the signals from now on.
     pub(crate) fn catch() -> anyhow::Result<Self> {
-        let catch = |kind| signal(kind).context("listening to signals");
+        let catch = |kind| signal(kind).context("installing signal handlers");
         Ok(Self {
             interrupt: catch(SignalKind::interrupt())?,
             terminate: catch(SignalKind::terminate())?,

@@ -146,7 +146,7 @@ async fn supervise(
         hangs.notified().now_or_never();
         let how = match spawn(&program) {
             Ok(mut child) => {
-                // `Child::wait` would close standard input, and so end the member.
+                // Keep standard input open: `Child::wait` would close it, and the member exits when it closes.
                 let stdin = child.stdin.take();
                 notify(Event::Started {
                     name: name(),
@@ -186,7 +186,7 @@ async fn supervise(
     }
 }
 
-/// Resolves when the order is `least` or later, or when all senders are gone.
+/// Resolves when the requested state has reached at least `least`, or when all senders are gone.
 pub(crate) async fn ordered(orders: &mut watch::Receiver<Order>, least: Order) {
     orders.wait_for(|order| *order >= least).await.ok();
 }
@@ -204,8 +204,8 @@ fn spawn(program: &ProcessSpec) -> anyhow::Result<Child> {
     let mut command = std::process::Command::new(&program.file);
     command
         .args(&program.arguments)
-        // See sd_listen_fds(3). `LISTEN_PID` cannot be known before the fork. If it is unset, the member accepts the
-        // sockets.
+        // Pass the sockets as in sd_listen_fds(3), but without `LISTEN_PID`, which is not known before the fork. The
+        // member accepts the sockets when that variable is unset.
         .env("LISTEN_FDS", program.sockets.len().to_string())
         .env_remove("LISTEN_PID")
         .env_remove("LISTEN_FDS_FIRST_FD")
@@ -297,10 +297,12 @@ const RESTART_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// A member that ran for this long started successfully, which resets the backoff.
 const QUICK_DEATH: Duration = Duration::from_secs(5);
 
-/// Time for the leadership transfer, draining transfers (1 s), and a final fsync.
+/// How long a member may take to stop before it is killed: enough for the leadership transfer, draining (1 s), and a
+/// final fsync.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// About a minute: each poll times out after 0.5 s, and the next one starts 0.25 s later.
+/// Number of consecutive missed status polls after which a member counts as hung. That is about a minute: each poll
+/// times out after 0.5 s, and the next one starts 0.25 s later.
 const MISSED_POLLS_MAX: u32 = 80;
 
 /// How much of the log's end is read to find its last line. This is enough for two long lines.

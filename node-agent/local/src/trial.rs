@@ -56,7 +56,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
     let mut is_bootstrapped = false;
     loop {
         let outcome = match is_bootstrapped {
-            // The request is idempotent.
+            // The bootstrap request is idempotent, so it is safe to repeat until it succeeds.
             false => client.initialize(&group).await.map(|_| is_bootstrapped = true),
             true => match client.status().await {
                 Ok(status) => match status.detail {
@@ -78,7 +78,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
         );
         ensure!(
             Instant::now() < give_up,
-            "the group does not serve after {} s",
+            "the restored group still does not serve after {} s",
             TRIAL_MAX.as_secs()
         );
         tokio::time::sleep(POLL_INTERVAL).await;

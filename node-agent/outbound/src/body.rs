@@ -60,8 +60,8 @@ impl Body {
     }
 }
 
-/// The failure of a stalled request. It also removes the connection from the pool, since an HTTP/2 retry would reuse
-/// it.
+/// Builds the error for a request that made no progress. It also removes the connection from the pool, since an HTTP/2
+/// retry would reuse it.
 pub(crate) fn stalled(connection: &CaptureConnection, waited: Duration) -> Failure {
     if let Some(connection) = &*connection.connection_metadata() {
         connection.poison();
@@ -69,7 +69,8 @@ pub(crate) fn stalled(connection: &CaptureConnection, waited: Duration) -> Failu
     Failure::Transient(anyhow!("timed out: no progress for {waited:?}"))
 }
 
-/// The body of a request. It hands out small chunks, so that the connection's demand for more shows progress.
+/// The body of a request. It is handed to the connection in small chunks, so that each request for the next chunk shows
+/// that the upload is making progress.
 pub(crate) struct Upload {
     rest: Bytes,
     unsent: watch::Sender<usize>,
@@ -115,5 +116,5 @@ impl hyper::body::Body for Upload {
     }
 }
 
-/// The payload of one TLS record, and of one HTTP/2 frame.
+/// Size of an upload chunk: the payload of one TLS record, and of one HTTP/2 frame.
 const CHUNK_BYTES: usize = 16 << 10;

@@ -113,7 +113,7 @@ pub(crate) async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<Tc
         stream.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))
     };
     let (mut waiting, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
-    let mut last_error = io::Error::other("the name has no address");
+    let mut last_error = io::Error::other("the host name resolves to no IP address");
     loop {
         attempts.extend(waiting.next().map(attempt));
         tokio::select! {
@@ -180,7 +180,7 @@ impl Write for ServerStream {
 /// The connect timeout for one address. Linux sends at least four SYNs in this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The delay that RFC 8305 §5 recommends.
+/// Delay before the next address is tried in parallel, as RFC 8305 §5 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum number of addresses tried: twice as many as Amazon S3 has for a name.

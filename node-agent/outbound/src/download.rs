@@ -95,9 +95,12 @@ where
     }
 
     async fn resume(&mut self) -> Result<Body, Failure> {
-        let (name, value) = self.validator.clone().context("there is no validator")?;
-        let range =
-            HeaderValue::try_from(format!("bytes={}-", self.delivered)).context("building a range")?;
+        let (name, value) = self
+            .validator
+            .clone()
+            .context("the server sent neither ETag nor Last-Modified")?;
+        let range = HeaderValue::try_from(format!("bytes={}-", self.delivered))
+            .context("building the Range header")?;
         let headers = HeaderMap::from_iter([(header::RANGE, range), (header::IF_RANGE, value.clone())]);
         let response = (self.get_again)(headers).await?;
         // Some S3 servers ignore `If-Range`. A 206 need not repeat `Last-Modified` (RFC 9110 §15.3.7).

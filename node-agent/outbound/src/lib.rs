@@ -126,7 +126,8 @@ impl Client {
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Failure> {
         let (mut head, content) = request.into_parts();
         head.headers.insert(header::USER_AGENT, USER_AGENT);
-        // Only for plain http: an https request is tunnelled, so the server would receive this header.
+        // Add the proxy's credentials only for plain http. An https request is tunnelled, so the header would reach the
+        // server instead of the proxy.
         if let Some(proxy) = self.proxies.for_uri(&head.uri)?
             && let Some(authorization) = &proxy.authorization
             && head.uri.scheme_str() == Some("http")
@@ -175,7 +176,7 @@ impl Client {
             true => "cannot connect",
             false => "the connection broke",
         };
-        // The outermost error only repeats `what` in hyper's terms.
+        // Skip hyper's outermost error, which says the same as `what`.
         let causes = anyhow::Chain::new(&error).skip(1);
         let causes: String = causes.map(|cause| format!(": {cause}")).collect();
         Failure::Transient(anyhow!("{what}{causes}"))
@@ -192,5 +193,6 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 /// an HTTP/1.1 response.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A proxy may buffer a whole upload and forward it slowly. The response timeout allows for forwarding at this rate.
+/// The slowest rate at which a proxy is assumed to forward an upload that it has buffered. The response timeout is
+/// extended accordingly.
 const DRAINED_BYTES_PER_SECOND: u64 = 32 << 10;

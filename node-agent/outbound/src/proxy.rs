@@ -28,7 +28,8 @@ pub(crate) struct Proxy {
 /// The parsed value of `HTTP_PROXY` or `HTTPS_PROXY`.
 #[derive(Debug)]
 struct ProxyVariable {
-    /// An unusable value fails the requests that need it. It must not keep a member from starting.
+    /// The proxy, or why the variable's value is invalid. The error is deferred to the requests that need the proxy, so
+    /// that it cannot keep a member from starting.
     proxy: Result<Proxy, String>,
     /// Intercepts every host that `NO_PROXY` does not name.
     matcher: Matcher,
@@ -43,7 +44,7 @@ impl Proxies {
             values.find(|value| !value.is_empty())
         };
         let exempt = read("NO_PROXY").unwrap_or_default();
-        // The matcher applies `*` to names only, and not to IP addresses.
+        // Handle `NO_PROXY=*` here, because hyper's matcher applies `*` only to host names and not to IP addresses.
         if exempt == "*" {
             return Self::default();
         }
@@ -51,7 +52,8 @@ impl Proxies {
             Some(ProxyVariable {
                 proxy: Proxy::parse(&read(name)?)
                     .map_err(|error| format!("{name} cannot be used: {error:#}")),
-                // Only its `NO_PROXY` rules are used: it would silently ignore a proxy that it cannot parse.
+                // Use the matcher only for its `NO_PROXY` rules, with a dummy proxy: it would silently ignore a proxy
+                // URL that it cannot parse.
                 matcher: Matcher::builder().all("proxy").no(exempt.as_str()).build(),
             })
         };

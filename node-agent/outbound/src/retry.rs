@@ -82,7 +82,7 @@ impl Backoff {
         tracing::info!(
             error = format!("{error:#}"),
             ?pause,
-            "a request failed and is retried"
+            "an outgoing HTTP request failed; retrying"
         );
         tokio::time::sleep(pause).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);

@@ -102,8 +102,9 @@ pub(crate) fn refusal(error: &(dyn Error + 'static), setting: &str) -> Option<an
     })
 }
 
-/// rustls's checks, except that a certificate which is itself in the CA file needs no issuer, as with curl.
-/// `openssl req -x509` marks a self-signed certificate as a CA, and rustls rejects a CA certificate for a server.
+/// A certificate verifier that applies rustls's checks, but also accepts a server certificate that is itself in the CA
+/// file, as curl does. This is needed because `openssl req -x509` marks a self-signed certificate as a CA, and rustls
+/// rejects a CA certificate from a server.
 #[derive(Debug)]
 struct Verifier {
     trust: Trust,

@@ -15,13 +15,14 @@ use tokio::time::Instant;
 
 use super::{Admin, ErrorResponse};
 
-/// A backup that may have to be fetched first.
+/// The archived backup that a new group is restored from, and the state of its download.
 pub(crate) struct Archived {
     from: ArchivedBackup,
     /// Where the downloaded backup is kept until the group exists.
     file: PathBuf,
-    /// Whether a missing directory is an error rather than an empty archive. On a machine, it may be a file system that
-    /// is not mounted yet. In a pod, it is a folder of a mounted volume, which the first backup creates.
+    /// Whether a missing archive directory is an error rather than an empty archive. It is an error on a plain machine,
+    /// where the file system may not be mounted yet. It is normal in a pod, where the first backup creates the
+    /// directory on a mounted volume.
     must_exist: bool,
     download: Mutex<Download>,
 }
@@ -85,7 +86,10 @@ impl Archived {
         };
         match ended.unwrap_or_else(|error| Err(error.into())) {
             Ok(Some(name)) => {
-                tracing::info!(name, "the backup was fetched");
+                tracing::info!(
+                    name,
+                    "downloaded the backup from which the group will be restored"
+                );
                 Ok(Fetched::Backup)
             }
             Ok(None) => {
@@ -116,7 +120,8 @@ impl BackupSource for Archived {
 }
 
 impl Admin {
-    /// Waits for the archived backup, if there is one, so that a running download gets a response that clients retry.
+    /// Waits briefly for the download of the archived backup, if one is configured. While the download is still
+    /// running, returns an error response that clients retry.
     pub(super) async fn fetch_archived_backup(&self) -> Result<(), ErrorResponse> {
         match &self.archived {
             Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await.map(drop),
@@ -125,10 +130,12 @@ impl Admin {
     }
 }
 
-/// How long a caller waits for the backup. The operator waits for 10 s.
+/// How long a request waits for the backup's download before it gets a response. This must be below the operator's
+/// request timeout of 10 s.
 const RESPOND_AFTER: Duration = Duration::from_secs(5);
 
-/// Delay after a failed download. Seeds retry five times a second, and S3 bills each request.
+/// Delay before a failed download is retried. Without it, each bootstrap attempt (five a second) would send requests to
+/// S3, which bills them.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -38,8 +38,8 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Parameters {
-    /// Minimum log index that the backup must include. With the leader's commit index, it holds every acknowledged
-    /// write.
+    /// Minimum log index that the backup must include. A caller passes the leader's commit index to get every
+    /// acknowledged write.
     #[serde(default)]
     at_least: u64,
     /// Whether the caller fetches the content of a TFTP group's files separately, from `/v1/content`.
@@ -84,7 +84,7 @@ fn chunks(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
         let mut to = BufWriter::with_capacity(CHUNK_BYTES, BodyWriter { sender, runtime });
         let written = backup.write(&mut to).and_then(|()| to.flush());
         if let Err(error) = written {
-            debug!(%error, "a backup was not read to its end");
+            debug!(%error, "a backup download ended before the whole backup was sent");
         }
     });
     ReceiverStream::new(receiver).map(Ok)
@@ -127,10 +127,14 @@ impl Admin {
     async fn keep_sent_backup(&self, body: &mut ByteStream) -> Result<(), ErrorResponse> {
         let refuse = |reason: &str| Err(ErrorResponse::new(StatusCode::CONFLICT, reason));
         let Some(file) = &self.sent_backup else {
-            return refuse("this member accepts no backup: its configuration has no acceptsBackup");
+            return refuse(
+                "this member accepts no backup upload, because its configuration has no acceptsBackup",
+            );
         };
         if self.control.status().node_id.is_some() {
-            return refuse("this member is in a group already: a backup is for a new one");
+            return refuse(
+                "this member is in a group already: a backup can only be restored into a new group",
+            );
         }
         let staged = stage(file, body).await?;
         self.check_and_commit(staged, file).await
@@ -143,7 +147,8 @@ impl Admin {
             let invalid = |error: replication::BackupError| {
                 ErrorResponse::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
             };
-            // This read only validates. The bootstrap reads the file again, with the real time.
+            // Pass 0 as the current time, because this read only validates the file. The bootstrap reads it again with
+            // the real time.
             read(staged.path(), 0)
                 .and_then(|backup| backup.header.check_service(service))
                 .map_err(invalid)?;
@@ -198,7 +203,7 @@ async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, ErrorRe
         if bytes > STATE_BYTES_MAX {
             return Err(ErrorResponse::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("a backup has at most {STATE_BYTES_MAX} bytes"),
+                format!("an uploaded backup must have at most {STATE_BYTES_MAX} bytes"),
             ));
         }
         out.write_all(&chunk).await.map_err(failed)?;

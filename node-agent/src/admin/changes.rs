@@ -47,6 +47,6 @@ pub(super) async fn carry_out(State(changes): State<Changes>, request: Request, 
     })
 }
 
-/// Maximum number of concurrent changes: as many as connections. A change counts until it ends, even if its client has
-/// disconnected.
+/// Maximum number of concurrent mutating requests; the same as the admin port's connection limit. A request counts
+/// until it ends, even if its client has disconnected.
 const CHANGES_MAX: usize = 256;

@@ -36,10 +36,11 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
     /// Whether any access rules are configured.
     fn has_access_rules(&self) -> bool;
-    /// Whether the service would serve `client` exactly this file, or report that it does not exist.
+    /// Whether `client` may learn about `path` without the token. That is so if the service would send `client` exactly
+    /// this file, or tell it that the file does not exist.
     fn is_public(&self, path: &str, client: IpAddr) -> bool;
-    /// Stores a file, replacing the one at that path. A source can replace only its own files. `length` is the
-    /// announced size. A body that ends with an error changes nothing.
+    /// Stores a file, replacing the one at that path. A sync source can replace only the files that it uploaded.
+    /// `length` is the size that the client announced. A body that ends with an error changes nothing.
     fn put(
         &self,
         path: String,
@@ -51,7 +52,7 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
     /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
-    /// Removes a file; for a source, only one that came from it.
+    /// Removes a file. If a sync source asks (`source`), the file must have come from that source.
     fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
     /// The paths of the files whose content is not on this member's disk, sorted.
     fn missing(&self) -> Vec<String>;
@@ -64,11 +65,12 @@ type SourceQuery = Result<Query<Parameters>, QueryRejection>;
 
 #[derive(Debug, Default, Deserialize)]
 struct Parameters {
-    /// `None` for an administrator's manual requests.
+    /// The sync source that makes the change; `None` for an administrator's manual request.
     source: Option<Source>,
 }
 
-/// File sources that use this API. Sources in the configuration are synchronized by the leader itself.
+/// The sync sources (directories that files are imported from) that upload through this API. Sources in the member's
+/// configuration do not use the API: the leader synchronizes them itself.
 #[derive(Debug, Clone, Copy, Deserialize)]
 enum Source {
     #[serde(rename = "local --tftp-root")]
@@ -116,7 +118,7 @@ pub(crate) enum FileError {
     Unavailable(String),
 }
 
-/// The routes; without files they return 404.
+/// Builds the routes of the file API. They return 404 if the service has no files.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/files", get(list))
@@ -143,7 +145,8 @@ async fn list(State(admin): Shared, reader: Reader) -> Result<Response, ErrorRes
                 json.extend_from_slice(std::mem::replace(&mut comma, ",").as_bytes());
                 serde_json::to_writer(&mut json, file)?;
             }
-            // Yield explicitly: pages that are filtered to nothing never wait for the socket.
+            // Yield to other tasks. If access rules hide every file of a page, nothing is written to the socket, so the
+            // loop would never pause.
             tokio::task::yield_now().await;
             let next = files
                 .list(Some(last.path.clone()))
@@ -184,8 +187,10 @@ async fn explain(
                 "a query for an address other than yours ({client})"
             )));
         }
-        // Hide the steps: they quote the rules, and name files that the client may not read.
-        explained.steps = vec!["the steps need the group's token".to_owned()];
+        // Hide the name resolution steps: they quote the rules, and name files that the client may not read.
+        explained.steps = vec![
+            "the steps of the name resolution are hidden: send the group's token to see them".to_owned(),
+        ];
     }
     Ok(axum::Json(explained))
 }
@@ -203,14 +208,17 @@ async fn read(
     let found = admin.files()?.get(path.clone()).await;
     // Check access after the read, because the rules for a name depend on which files the member has.
     if !admin.shows(&path, reader) {
-        return Err(needs_token("the access rules deny you this name, so it"));
+        return Err(needs_token(
+            "the access rules deny your address this file, so reading it",
+        ));
     }
     found
         .map(|(info, bytes)| content(&info.sha256, info.size, bytes))
         .map_err(|error| admin.file_refusal(error))
 }
 
-/// Needs the token, because content has no name to which access rules could apply.
+/// Serves file content by its SHA-256. This always needs the token, because access rules apply to names, and a digest
+/// has none.
 async fn read_content(
     State(admin): Shared,
     _: Authorized,
@@ -296,7 +304,8 @@ impl Admin {
         })
     }
 
-    /// The caller's IP address, if access rules apply to it.
+    /// Returns the caller's IP address if access rules limit what the caller may read; `None` if it may read
+    /// everything.
     pub(super) fn restricted(&self, reader: Reader) -> Option<IpAddr> {
         match reader {
             Reader::Anonymous(client) if self.files.as_ref()?.has_access_rules() => Some(client),

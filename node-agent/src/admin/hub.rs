@@ -1,5 +1,5 @@
-//! `/v1/adc`: lists a hub's users, and accepts moderation orders. Every route needs the token, because the data is
-//! personal.
+//! `/v1/adc`: lists a chat hub's users, and accepts moderation commands (orders), such as a kick or a ban. Every route
+//! needs the token, because the data is personal.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use replication::NodeId;
 use super::membership::Body;
 use super::{Admin, Authorized, ErrorResponse, Shared};
 
-/// The author of orders that come through this API, as the hub's audit names it.
+/// The author that the hub's audit log records for moderation commands from this API.
 pub(crate) const BY_ADMIN: &str = "the admin port";
 
-/// A hub, as its admin port sees it.
+/// The operations on an ADC chat hub that the admin API needs.
 pub(crate) trait HubControl: Send + Sync + 'static {
     /// The users on the hub, as far as this member knows.
     fn users(&self) -> Vec<HubUser>;
@@ -27,11 +27,11 @@ pub(crate) trait HubControl: Send + Sync + 'static {
     fn accounts(&self) -> Vec<HubAccount>;
     /// The audit log of operators' actions.
     fn audit(&self) -> Vec<HubAudit>;
-    /// Executes an order. Returns a description of the result.
+    /// Executes a moderation command, such as a kick or a ban. Returns a description of the result.
     fn order(&self, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>>;
 }
 
-/// Why an order was not carried out.
+/// Why a moderation command was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HubError {
     /// This member is not the leader.
@@ -40,15 +40,15 @@ pub(crate) enum HubError {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The order is invalid, or what it names does not exist.
+    /// The command is invalid, or its target does not exist.
     #[error("{0}")]
     Refused(String),
-    /// It is unknown whether the order was carried out, or this member cannot do it.
+    /// It is unknown whether the command was carried out, or this member cannot execute it.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// The routes; without a hub they return 404.
+/// Builds the routes of the hub API. They return 404 if the service is not an ADC hub.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/adc/users", get(users))

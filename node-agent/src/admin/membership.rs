@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::{Admin, Authorized, ErrorResponse, Shared, Step};
 
-/// The routes; all of them change something.
+/// Builds the routes of the membership API. Each of them changes the membership or the leadership.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/membership/initialize", post(initialize))
@@ -65,14 +65,14 @@ async fn transfer(State(admin): Shared, _: Authorized, Body(body): Body<MemberRe
     done(take(admin.control.transfer(body.node_id)).await)
 }
 
-/// Waits for a step, for at most [`STEP_TIMEOUT`].
+/// Waits for a membership change to finish, for at most [`STEP_TIMEOUT`].
 async fn take<T>(step: Step<'_, T>) -> Result<T, ErrorResponse> {
     match tokio::time::timeout(STEP_TIMEOUT, step).await {
         Ok(outcome) => outcome.map_err(ErrorResponse::from),
         Err(_) => Err(ErrorResponse::new(
             StatusCode::GATEWAY_TIMEOUT,
             format!(
-                "the step was not done within {} s; it may still complete: retry it",
+                "the membership change did not finish within {} s, but may still complete: retry the request",
                 STEP_TIMEOUT.as_secs()
             ),
         )),
@@ -103,8 +103,12 @@ pub(super) fn group_id(text: &str) -> Result<Uuid, ErrorResponse> {
 }
 
 fn node_id(body: &MemberRef) -> Result<u64, ErrorResponse> {
-    body.node_id
-        .ok_or_else(|| ErrorResponse::new(StatusCode::BAD_REQUEST, "nodeId is missing: it names the member"))
+    body.node_id.ok_or_else(|| {
+        ErrorResponse::new(
+            StatusCode::BAD_REQUEST,
+            "nodeId is missing: set it to the node ID of the member to change",
+        )
+    })
 }
 
 fn identity_json(identity: &replication::Identity) -> Response {
@@ -141,7 +145,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
             Err(_) => {
                 return Err(ErrorResponse::new(
                     StatusCode::REQUEST_TIMEOUT,
-                    "the body did not arrive in time",
+                    "the request body did not arrive in time",
                 ));
             }
         };
@@ -149,7 +153,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
         serde_json::from_slice(bytes).map(Self).map_err(|error| {
             ErrorResponse::new(
                 StatusCode::BAD_REQUEST,
-                format!("the body is not as expected: {error}"),
+                format!("the JSON request body is not as expected: {error}"),
             )
         })
     }
@@ -158,7 +162,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
 /// Maximum size of a request body. Real ones have a few hundred bytes.
 const JSON_BYTES_MAX: usize = 64 << 10;
 
-/// How long the body of a request may take to arrive. It fits into one packet.
+/// How long a request body may take to arrive. This is generous, since a body fits into one packet.
 const JSON_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of a membership change. A promotion waits until the member has caught up, which may need a snapshot; the

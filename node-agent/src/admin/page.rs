@@ -211,7 +211,7 @@ const SCRIPT: &str = include_str!("page/live.js");
 /// Reload interval without JavaScript: long enough to read the page.
 const RELOAD_SECONDS: u32 = 10;
 
-/// The size of the page for a group of three without transfers.
+/// Initial capacity of the page's buffer: the page's size for three members without running transfers.
 const PAGE_BYTES_USUAL: usize = 32 << 10;
 
 #[cfg(test)]

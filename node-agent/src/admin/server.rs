@@ -52,7 +52,7 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, until: Shutdown
             }
             Err(error) => {
                 // The process is out of file descriptors, or the client has already disconnected. Neither is fatal.
-                tracing::warn!(%error, "accepting an admin connection");
+                tracing::warn!(%error, "cannot accept a connection on the admin port; retrying");
                 tokio::time::sleep(ACCEPT_RETRY_AFTER).await;
             }
         }
@@ -91,7 +91,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: 
         }
     };
     if let Err(error) = outcome {
-        tracing::debug!(%error, "an admin connection broke");
+        tracing::debug!(%error, "a connection to the admin port ended with an error");
     }
 }
 

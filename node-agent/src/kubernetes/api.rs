@@ -1,8 +1,8 @@
 //! A client of the Kubernetes API server that reads, replaces and watches one EndpointSlice.
 //!
-//! Four requests do not need the `kube` crate, which speaks HTTP/1: a new leader would have to open a
-//! connection before it can write. This client speaks HTTP/2, so that the leader writes over the connection
-//! that the watch keeps open.
+//! It does not use the `kube` crate, because it needs only four kinds of request, and `kube` speaks HTTP/1. With
+//! HTTP/1, a new leader would have to open a connection before it can write. With HTTP/2, the leader writes over the
+//! connection that the watch keeps open.
 
 use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock};
@@ -32,10 +32,10 @@ pub(crate) struct ApiServer {
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ApiError {
-    #[error("the slice does not exist")]
+    #[error("the EndpointSlice does not exist")]
     NotFound,
-    /// The slice has changed since it was read.
-    #[error("the slice was changed by another writer")]
+    /// The EndpointSlice has changed since it was read.
+    #[error("the EndpointSlice was changed by another writer")]
     Conflict,
     /// The API server or an admission policy refused.
     #[error("the API server refused: {0}")]
@@ -45,12 +45,12 @@ pub(crate) enum ApiError {
     Unreachable(String),
 }
 
-/// A change of the watched slice.
+/// A change of the watched EndpointSlice.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Change {
-    /// The slice after the change.
+    /// The EndpointSlice after the change.
     Is(Value),
-    /// The slice does not exist.
+    /// The EndpointSlice does not exist.
     Gone,
 }
 
@@ -72,13 +72,13 @@ impl ApiServer {
         })
     }
 
-    /// Reads a slice.
+    /// Reads an EndpointSlice.
     pub(crate) async fn get(&self, name: &str) -> Result<Value, ApiError> {
         self.body(Method::GET, &format!("/{name}"), Bytes::new()).await
     }
 
-    /// Reads a slice, if it exists, and the resource version from which to watch it. That is the list's version,
-    /// because the slice's own may already be compacted.
+    /// Reads an EndpointSlice, if it exists, and the resource version at which to start watching it. The version is
+    /// that of the list response, because the object's own version may already have been compacted.
     pub(crate) async fn list(&self, name: &str) -> Result<(Option<Value>, String), ApiError> {
         let path = format!("?fieldSelector=metadata.name%3D{name}");
         let mut list = self.body(Method::GET, &path, Bytes::new()).await?;
@@ -94,14 +94,14 @@ impl ApiServer {
         Ok((found, version))
     }
 
-    /// Replaces a slice, unless it has another version than `slice` by then.
+    /// Replaces an EndpointSlice. Fails with a conflict if its resource version no longer matches that of `slice`.
     pub(crate) async fn replace(&self, name: &str, slice: &Value) -> Result<Value, ApiError> {
         let path = format!("/{name}?fieldManager={AGENT_FIELD_MANAGER}");
         self.body(Method::PUT, &path, slice.to_string().into()).await
     }
 
-    /// Streams every change of a slice after `version`. The stream ends after `duration` or earlier, or with
-    /// an error.
+    /// Streams every change of an EndpointSlice after the resource version `version`. The stream ends after `duration`
+    /// or earlier, or with an error.
     pub(crate) async fn watch(
         &self,
         name: &str,
@@ -267,12 +267,16 @@ impl Lines {
             }
             if self.read.len() > OBJECT_BYTES_MAX {
                 return Err(ApiError::Unreachable(
-                    "a line of the watch is too long".to_owned(),
+                    "an event of the EndpointSlice watch exceeds the size limit".to_owned(),
                 ));
             }
             match self.body.frame().await {
                 None => return Ok(None),
-                Some(Err(error)) => return Err(ApiError::Unreachable(format!("the watch broke: {error}"))),
+                Some(Err(error)) => {
+                    return Err(ApiError::Unreachable(format!(
+                        "the connection of the EndpointSlice watch failed: {error}"
+                    )));
+                }
                 Some(Ok(frame)) => {
                     if let Some(data) = frame.data_ref() {
                         self.read.extend_from_slice(data);
@@ -284,13 +288,16 @@ impl Lines {
 }
 
 fn change(line: &[u8]) -> Result<Option<Change>, ApiError> {
-    let mut event: Value = serde_json::from_slice(line)
-        .map_err(|error| ApiError::Unreachable(format!("the watch is unreadable: {error}")))?;
+    let mut event: Value = serde_json::from_slice(line).map_err(|error| {
+        ApiError::Unreachable(format!(
+            "an event of the EndpointSlice watch cannot be parsed: {error}"
+        ))
+    })?;
     match event["type"].as_str() {
         Some("ADDED" | "MODIFIED") => Ok(Some(Change::Is(event["object"].take()))),
         Some("DELETED") => Ok(Some(Change::Gone)),
         Some("ERROR") => Err(ApiError::Unreachable(format!(
-            "the watch ended: {}",
+            "the API server ended the EndpointSlice watch: {}",
             event["object"]["message"].as_str().unwrap_or_default()
         ))),
         _ => Ok(None),

@@ -1,7 +1,7 @@
 //! The HTTPS client for the API server (rustls with ring).
 //!
-//! The API server is near, and a new leader must not wait for a dead connection. So this client gives up within
-//! seconds and takes no proxy, unlike [`outbound`].
+//! The API server is on the local network, and a new leader must not wait for a dead connection. So this client times
+//! out within seconds and uses no proxy, unlike [`outbound`].
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use rustls::{ClientConfig, RootCertStore};
 /// An HTTPS client that keeps connections open between requests.
 pub(crate) type HttpsClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
-/// A client that trusts these CAs. Requests share one connection where the server speaks HTTP/2, and
-/// a connection that died is noticed within [`PING_EVERY`] and [`PING_TIMEOUT`], also when nothing is sent.
+/// Builds a client that trusts the CAs in `roots`. If the server speaks HTTP/2, requests share one connection. Pings
+/// then detect a dead connection within [`PING_EVERY`] plus [`PING_TIMEOUT`], even while it is idle.
 pub(crate) fn client(roots: RootCertStore) -> anyhow::Result<HttpsClient> {
     let provider = rustls::crypto::ring::default_provider();
     let tls = ClientConfig::builder_with_provider(provider.into())

@@ -1,4 +1,4 @@
-//! Metrics that show how well the leader is published in a slice.
+//! Metrics that show how quickly and reliably the leader's address is written to an EndpointSlice.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::api::ApiError;
 
-/// The metrics of one slice. Clones share them.
+/// The metrics of one EndpointSlice. Clones share them.
 #[derive(Debug, Clone)]
 pub(super) struct RouteMetrics {
     term: IntGauge,
@@ -24,7 +24,7 @@ pub(super) struct RouteMetrics {
 }
 
 impl RouteMetrics {
-    /// Registers the metrics of a slice.
+    /// Registers the metrics of the EndpointSlice named `slice`.
     pub(super) fn register(registry: &Registry, slice: &str) -> Result<Self, prometheus::Error> {
         let options = |name: &str, help: &str| Opts::new(name, help).const_label("slice", slice);
         let histogram = |name: &str, help: &str| {
@@ -34,30 +34,31 @@ impl RouteMetrics {
         let metrics = Self {
             term: IntGauge::with_opts(options(
                 "quorate_route_term",
-                "The term of the leader that the slice names, as this member knows; 0 for none.",
+                "Raft term of the leader in the EndpointSlice, as last seen by this member; 0 for none.",
             ))?,
             node_id: IntGauge::with_opts(options(
                 "quorate_route_node_id",
-                "The node id of the leader that the slice names, as this member knows; 0 for none.",
+                "Node ID of the leader in the EndpointSlice, as last seen by this member; 0 for none.",
             ))?,
             writes: IntCounterVec::new(
                 options(
                     "quorate_route_writes_total",
-                    "Writes of the slice by this member, by result.",
+                    "Writes of the EndpointSlice by this member, by result.",
                 ),
                 &["result"],
             )?,
             write_seconds: histogram(
                 "quorate_route_write_seconds",
-                "Time from a write of the slice to the API server's response.",
+                "Time from a write of the EndpointSlice to the API server's response.",
             )?,
             publish_seconds: histogram(
                 "quorate_route_publish_seconds",
-                "Time from the leader's open listener, or a foreign change of the slice, to the slice that names it.",
+                "Time until the EndpointSlice names the leader, after the leader opened its listener or \
+                 another writer changed the EndpointSlice.",
             )?,
             lag: Lag::new(options(
                 "quorate_route_lag_seconds",
-                "For how long this member has led without the slice naming it; 0 when all is well.",
+                "For how long this member has led without being listed in the EndpointSlice; 0 when all is well.",
             ))?,
         };
         for result in RESULTS {
@@ -72,14 +73,14 @@ impl RouteMetrics {
         Ok(metrics)
     }
 
-    /// Sets which leader the slice names, if any.
+    /// Records which leader the EndpointSlice currently names, if any.
     pub(super) fn observed(&self, epoch: Option<LeaderEpoch>) {
         let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         self.term.set(epoch.map_or(0, |epoch| signed(epoch.term)));
         self.node_id.set(epoch.map_or(0, |epoch| signed(epoch.node_id)));
     }
 
-    /// Counts a write of the slice by its outcome, and records how long it took.
+    /// Counts a write of the EndpointSlice by its outcome, and records how long it took.
     pub(super) fn wrote(&self, outcome: &Result<Value, ApiError>, took: Duration) {
         let result = match outcome {
             Ok(_) => "written",
@@ -92,19 +93,19 @@ impl RouteMetrics {
         self.write_seconds.observe(took.as_secs_f64());
     }
 
-    /// Records how long it took until the slice named this leader.
+    /// Records how long it took until the EndpointSlice named this leader.
     pub(super) fn published(&self, after: Duration) {
         self.publish_seconds.observe(after.as_secs_f64());
     }
 
-    /// Sets since when this member leads without the slice naming it. `None` when it does not lead, or is
-    /// named.
+    /// Records since when this member has been the leader without being listed in the EndpointSlice. Pass `None` if it
+    /// is listed, or does not lead.
     pub(super) fn unpublished_since(&self, since: Option<Instant>) {
         *self.lag.since.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
 }
 
-/// A gauge whose value is the time that has passed at the moment of the scrape.
+/// A gauge that reports the time elapsed since a given instant, computed at each scrape.
 #[derive(Debug, Clone)]
 struct Lag {
     since: Arc<Mutex<Option<Instant>>>,
@@ -135,7 +136,8 @@ impl Collector for Lag {
 
 const RESULTS: [&str; 5] = ["written", "conflict", "missing", "refused", "unreachable"];
 
-/// Histogram buckets, from a write on an open connection to one that waits for an API server restart.
+/// Histogram buckets in seconds. They range from a fast write on an open connection to a write that waits for an API
+/// server restart.
 const SECONDS: [f64; 12] = [
     0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 30.0,
 ];

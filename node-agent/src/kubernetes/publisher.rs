@@ -1,7 +1,7 @@
-//! Keeps one EndpointSlice up to date: the member that leads writes itself into it, and repairs it.
+//! Keeps one EndpointSlice up to date: the leader writes its own address into it, and undoes changes by other writers.
 //!
-//! Every member watches the slice, so that the one that is elected knows its version and has an open
-//! connection: it publishes with a single write. The service itself never waits for any of this.
+//! Every member watches the EndpointSlice. So a newly elected leader already knows the resource version and has an open
+//! connection, and needs only a single write. The service never waits for the publisher.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,18 +17,19 @@ use super::api::{ApiError, ApiServer, Change};
 use super::metrics::RouteMetrics;
 use super::slice::{Decision, Pod, PodRouting, decide, epoch_of, is_older, routing, with_unreachable};
 
-/// Publishes this member in one slice while it leads.
+/// Writes this member's address into one EndpointSlice while the member leads.
 pub(super) struct Publisher {
     pub(super) api: Arc<ApiServer>,
     pub(super) pod: Arc<Pod>,
     pub(super) slice: String,
     pub(super) node: Node,
-    /// Names of the group's unreachable members. They are written into the slice, where the operator sees them.
+    /// Names of the group's unreachable members. They are written into an annotation of the EndpointSlice, where the
+    /// operator sees them.
     pub(super) silent: watch::Receiver<String>,
     pub(super) metrics: RouteMetrics,
-    /// Receives whether the slice sends clients to this pod, and since when.
+    /// Tells the rest of the agent whether the EndpointSlice routes clients to this pod, and since when.
     pub(super) routing: watch::Sender<(PodRouting, Instant)>,
-    /// How long a former leader stays in the slice after a leadership transfer.
+    /// How long a former leader stays in the EndpointSlice after a leadership transfer.
     pub(super) listed: Duration,
 }
 
@@ -53,7 +54,7 @@ impl Publisher {
 struct State {
     publisher: Publisher,
     listening: watch::Receiver<Option<u64>>,
-    /// The slice as last seen; none when it is unknown or gone.
+    /// The EndpointSlice as last seen; `None` if it has not been read yet or was deleted.
     observed: Option<Value>,
     led: Option<Tenure>,
     /// Number of consecutive failed requests.
@@ -64,24 +65,25 @@ struct State {
     complaint: String,
 }
 
-/// This member's leadership, and whether the slice shows it.
+/// This member's current leadership, and whether the EndpointSlice shows it.
 #[derive(Clone, Copy)]
 struct Tenure {
     epoch: LeaderEpoch,
     since: Instant,
     is_published: bool,
-    /// The former leader that transferred leadership to this member, for as long as it stays in the slice.
+    /// The former leader that transferred leadership to this member, while it is still listed in the EndpointSlice to
+    /// drain.
     drains: Option<NodeId>,
-    /// When that earlier leader has to leave the slice. `None` until the slice names this member as the
-    /// leader.
+    /// When the former leader must be removed from the EndpointSlice. `None` until the EndpointSlice names this member
+    /// as the leader.
     drains_until: Option<Instant>,
 }
 
 /// What the publisher waits for before it acts again.
 enum Next {
-    /// A change of the slice or of the leadership.
+    /// A change of the EndpointSlice or of the leadership.
     Change,
-    /// A change of the slice or of the leadership, or this deadline.
+    /// A change of the EndpointSlice or of the leadership, or this deadline, whichever comes first.
     Until(Instant),
 }
 
@@ -117,7 +119,8 @@ impl State {
         }
     }
 
-    /// Notes whether the service's listener is open, and for which term.
+    /// Updates whether this member serves as the leader, and in which term. It does so while the service's listener is
+    /// open.
     fn look_whether_led(&mut self) {
         let term = *self.listening.borrow_and_update();
         let epoch = term.and_then(|term| {
@@ -146,7 +149,7 @@ impl State {
     fn observe(&mut self, change: Change) {
         let seen = match change {
             Change::Gone => None,
-            // The response to a write or a read may be newer than a watch event.
+            // Ignore a stale watch event: the response to a write or a read may have delivered a newer version already.
             Change::Is(seen) if self.observed.as_ref().is_some_and(|known| is_older(&seen, known)) => return,
             Change::Is(seen) => Some(seen),
         };
@@ -167,13 +170,14 @@ impl State {
         self.observed = seen;
     }
 
-    /// Writes or reads the slice, if that is needed. Returns what to wait for.
+    /// Writes or reads the EndpointSlice, if necessary. Returns what to wait for before the next call.
     async fn act(&mut self) -> Next {
         let Some(led) = self.led else {
             return Next::Change;
         };
         let Some(observed) = &self.observed else {
-            // Read the slice directly: after an outage, the watch backs off for longer than a leader should wait.
+            // Read the EndpointSlice instead of waiting for the watch. After an outage, the watch backs off for longer
+            // than a leader should wait.
             if Instant::now() >= self.not_before {
                 self.read().await;
             }
@@ -198,7 +202,7 @@ impl State {
             Decision::Deposed(later) => {
                 let epoch = led.epoch;
                 self.complain(&format!(
-                    "a later leader ({later}) has published itself; this one is {epoch}"
+                    "the EndpointSlice already names a newer leader (term.node {later}) than this member ({epoch})"
                 ));
                 Next::Change
             }
@@ -207,7 +211,7 @@ impl State {
                 Next::Change
             }
             Decision::Write(_) if Instant::now() < self.not_before => Next::Until(self.not_before),
-            // A process that was paused may not know yet that it was deposed.
+            // Write only with a valid leader lease: a process that was paused may not know yet that it was deposed.
             Decision::Write(_) if !self.publisher.node.status().serving => {
                 Next::Until(Instant::now() + LEASE_RECHECK)
             }
@@ -231,7 +235,7 @@ impl State {
         }
     }
 
-    /// Records that the slice is as it should be. `drains` is the earlier leader that is still in it, if any.
+    /// Records that the EndpointSlice is up to date. `drains` is the former leader that is still listed in it, if any.
     fn keep(&mut self, led: Tenure, drains: Option<NodeId>) -> Next {
         if !led.is_published {
             let metrics = &self.publisher.metrics;
@@ -271,7 +275,8 @@ impl State {
                 }
                 self.failures = self.failures.saturating_add(1);
                 self.not_before = Instant::now() + self.pause(&error);
-                // The slice shows whether the write arrived after all, and what to write next.
+                // The failed write may still have been applied. Read the EndpointSlice again to decide what to write
+                // next.
                 match self.publisher.api.get(&self.publisher.slice).await {
                     Ok(seen) => self.see(Some(seen)),
                     Err(ApiError::NotFound) => self.see(None),
@@ -281,7 +286,7 @@ impl State {
         }
     }
 
-    /// Reads a slice that is unknown or was deleted.
+    /// Reads the EndpointSlice when no copy is cached, because it was never read or was deleted.
     async fn read(&mut self) {
         match self.publisher.api.get(&self.publisher.slice).await {
             Ok(seen) => {
@@ -310,20 +315,20 @@ impl State {
             .min(max)
     }
 
-    /// Logs why the leader is not published, unless that was logged last.
+    /// Logs why the leader's address is not in the EndpointSlice, unless the same reason was logged last time.
     fn complain(&mut self, what: &str) {
         if self.complaint != what {
             what.clone_into(&mut self.complaint);
             tracing::warn!(
                 slice = self.publisher.slice,
                 reason = what,
-                "the leader's address is not published"
+                "the leader's address is not published in the EndpointSlice, so the Service may not reach the leader"
             );
         }
     }
 }
 
-/// Sends every change of the slice, until the receiver is dropped.
+/// Watches the EndpointSlice and sends every change to `changes`, until the receiver is dropped.
 async fn watch_slice(api: Arc<ApiServer>, slice: String, changes: mpsc::Sender<Change>) {
     let mut failures = 0u32;
     while !changes.is_closed() {
@@ -348,7 +353,7 @@ async fn watch_slice(api: Arc<ApiServer>, slice: String, changes: mpsc::Sender<C
     }
 }
 
-/// Sends the slice as it is, and then every change until the watch ends.
+/// Runs one watch: sends the current EndpointSlice, and then every change until the watch ends.
 async fn watch_once(api: &ApiServer, slice: &str, changes: &mpsc::Sender<Change>) -> Result<(), ApiError> {
     let (found, version) = api.list(slice).await?;
     let first = found.map_or(Change::Gone, Change::Is);
@@ -366,7 +371,7 @@ async fn watch_once(api: &ApiServer, slice: &str, changes: &mpsc::Sender<Change>
     Ok(())
 }
 
-/// How many changes of the slice may wait to be handled.
+/// Capacity of the queue of EndpointSlice changes that wait to be handled.
 const CHANGES_MAX: usize = 16;
 
 /// Backoff after a leader's failed request: initial delay, growth and limits. The last limit applies when the API
@@ -385,7 +390,7 @@ const DRAIN_LOOK: Duration = Duration::from_millis(50);
 /// Interval at which a leader whose lease has expired checks it again before it writes.
 const LEASE_RECHECK: Duration = Duration::from_millis(50);
 
-/// Duration of a watch, after which the slice is read again.
+/// Duration of a watch, after which the EndpointSlice is read again.
 const WATCH_TIME: Duration = Duration::from_secs(300);
 
 /// Backoff before a watch is reopened, and its limit while the API server is unreachable.

@@ -28,12 +28,13 @@ pub(crate) struct Pod {
     pub uid: String,
     /// Name of the node that the pod runs on.
     pub node: String,
-    /// The pod's IP addresses. The first of each IP family goes into the slices.
+    /// The pod's IP addresses. The first of each IP family is written into the EndpointSlices.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Pod {
-    /// Describes the pod of a valid configuration. `leads_to` are addresses that go into the slices instead of its own.
+    /// Describes the pod of a valid configuration. If `leads_to` has addresses, the EndpointSlices get those instead of
+    /// the pod's own.
     pub(crate) fn new(config: &KubernetesConfig, leads_to: Vec<IpAddr>) -> Result<Self, String> {
         let own = config.addresses()?;
         Ok(Self {
@@ -46,24 +47,24 @@ impl Pod {
     }
 }
 
-/// What the leader is to do about a slice.
+/// What the leader must do with an EndpointSlice.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Decision {
-    /// Nothing: the slice names this leader.
+    /// Do nothing: the EndpointSlice already names this leader.
     Keep,
-    /// Replace the slice by this one. The API server refuses that if the slice has another resource version
-    /// by then.
+    /// Replace the EndpointSlice with this value. The API server rejects the write if the resource version has changed
+    /// meanwhile.
     Write(Value),
-    /// Nothing: this later leader has published itself.
+    /// Do nothing: a newer leader, with this term and node ID, has already written the EndpointSlice.
     Deposed(LeaderEpoch),
-    /// The slice cannot be written, for this reason.
+    /// The EndpointSlice cannot be written, for this reason.
     Unable(String),
 }
 
-/// Decides what `pod`, which leads as `epoch`, does about the `observed` slice. `drains` is the former leader that
-/// transferred leadership to `pod` and must stay in the slice.
+/// Decides whether and how the leader `pod` updates the `observed` EndpointSlice. `epoch` is the leader's term and node
+/// ID. `drains` is the former leader that transferred leadership to `pod` and must stay listed.
 pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Option<NodeId>) -> Decision {
-    // A malformed epoch annotation was edited by hand, and names no leader.
+    // A malformed leader annotation can only come from a manual edit. Treat it as naming no leader.
     let published = epoch_of(observed);
     if let Some(later) = published.filter(|published| *published > epoch) {
         return Decision::Deposed(later);
@@ -71,7 +72,7 @@ pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Op
     let family = observed["addressType"].as_str().unwrap_or_default();
     let Some(address) = pod.addresses.iter().find(|address| is_of(**address, family)) else {
         return Decision::Unable(format!(
-            "the slice wants an address of the type `{family}`, and the pod has none: it has {:?}",
+            "the EndpointSlice needs an address of the type `{family}`, but the pod has only {:?}",
             pod.addresses
         ));
     };
@@ -102,7 +103,8 @@ pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Op
     Decision::Write(wanted)
 }
 
-/// Returns the slice annotated with the comma-separated names of unreachable members; `None` if it is up to date.
+/// Returns the EndpointSlice with an annotation that lists the unreachable members, separated by commas. Returns `None`
+/// if the annotation is already up to date.
 pub(crate) fn with_unreachable(observed: &Value, silent: &str) -> Option<Value> {
     let told = observed["metadata"]["annotations"][SILENT_MEMBERS_ANNOTATION].as_str();
     if told.unwrap_or_default() == silent {
@@ -118,16 +120,16 @@ pub(crate) fn with_unreachable(observed: &Value, silent: &str) -> Option<Value> 
     Some(wanted)
 }
 
-/// Whether the slice is for UDP. When an endpoint leaves the slice, the nodes drop its UDP flows but keep its TCP
-/// connections.
+/// Whether the EndpointSlice is for UDP. This matters when an endpoint is removed: the Kubernetes nodes drop its UDP
+/// flows, but keep its TCP connections.
 fn is_connectionless(slice: &Value) -> bool {
     let ports = slice["ports"].as_array().map_or(&[][..], Vec::as_slice);
     ports.iter().any(|port| port["protocol"] == "UDP")
 }
 
-/// The endpoint of an earlier leader, marked as terminating, if it is to stay in the slice. It is the first
-/// endpoint when `pod` takes over from that leader (`is_from_it`), and the second one after `pod` has written
-/// the slice itself (`is_mine`).
+/// Returns the former leader's endpoint, marked as terminating, if it must stay in the EndpointSlice. When `pod` is
+/// just taking over from that leader (`is_from_it`), this is the first endpoint. Once `pod` has written the
+/// EndpointSlice (`is_mine`), it is the second.
 fn leaving(slice: &Value, pod: &Pod, is_mine: bool, is_from_it: bool) -> Option<Value> {
     let found = match endpoints(slice) {
         [_, second] if is_mine => second,
@@ -140,7 +142,7 @@ fn leaving(slice: &Value, pod: &Pod, is_mine: bool, is_from_it: bool) -> Option<
     is_another.then_some(leaving)
 }
 
-/// The epoch of the leader that last wrote the slice, as its annotation says.
+/// The term and node ID of the leader that last wrote the EndpointSlice, read from its annotation.
 pub(crate) fn epoch_of(slice: &Value) -> Option<LeaderEpoch> {
     slice["metadata"]["annotations"][LEADER_EPOCH_ANNOTATION]
         .as_str()?
@@ -148,7 +150,7 @@ pub(crate) fn epoch_of(slice: &Value) -> Option<LeaderEpoch> {
         .ok()
 }
 
-/// Which clients a slice routes to a pod.
+/// Which clients an EndpointSlice routes to a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PodRouting {
     /// All clients.
@@ -159,7 +161,7 @@ pub(crate) enum PodRouting {
     Elsewhere,
 }
 
-/// Finds out which clients a slice sends to `pod`.
+/// Determines which clients an EndpointSlice routes to `pod`.
 pub(crate) fn routing(slice: &Value, pod: &Pod) -> PodRouting {
     let mut endpoints = endpoints(slice).iter();
     match endpoints.find(|endpoint| endpoint["targetRef"]["uid"] == pod.uid.as_str()) {

@@ -38,12 +38,13 @@ impl AdvertiseAddress {
         })
     }
 
-    /// Finds this machine among the seeds (`host:port`). A machine that is not a seed uses its source address towards
-    /// them, and `port`.
+    /// Determines this machine's address by finding it among the seeds (`host:port`). A machine that is not a seed uses
+    /// `port` and the local IP address from which it reaches the seeds.
     pub(super) fn find(seeds: &[String], port: u16) -> anyhow::Result<Self> {
         let (mut own, mut reached_from) = (Vec::new(), None);
         for seed in seeds {
-            // A name that does not resolve now belongs to another machine, which may be off.
+            // Skip a seed name that does not resolve: assume that it belongs to another machine, which may be powered
+            // off.
             for address in seed.to_socket_addrs().into_iter().flatten() {
                 match source_towards(address) {
                     Some(source) if source == address.ip() => own.push(seed),
@@ -55,7 +56,7 @@ impl AdvertiseAddress {
         match *own {
             [own] => Self::new(own),
             [_, _, ..] => bail!(
-                "{} are all this machine: say with --advertise which one this member is",
+                "the seeds {} are all this machine: choose this member's address with --advertise",
                 own.iter()
                     .map(|seed| seed.as_str())
                     .collect::<Vec<_>>()
@@ -108,7 +109,8 @@ impl AdvertiseAddress {
     }
 }
 
-/// The source address of packets to `address`, which equals `address` if that is local. Sends nothing.
+/// The local IP address that the kernel would use to reach `address`. It equals `address` if that belongs to this
+/// machine. No packet is sent.
 fn source_towards(address: SocketAddr) -> Option<IpAddr> {
     let any = match address {
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

@@ -100,7 +100,8 @@ impl Cache {
         }))
     }
 
-    /// The HTTP/2 flow-control window of each connection. With a rate limit, it is at most one second's worth.
+    /// The HTTP/2 flow-control window of each connection, in bytes. A download rate limit reduces it to one second's
+    /// worth of data.
     pub(crate) fn window(&self) -> u32 {
         let rate = self.rate.and_then(|rate| u32::try_from(rate).ok());
         rate.unwrap_or(WINDOW_MAX).clamp(WINDOW_MIN, WINDOW_MAX)
@@ -112,7 +113,8 @@ impl Cache {
         line.await.map_err(|error| anyhow!(error))
     }
 
-    /// Writes the members' addresses for this machine's commands, once the members have responded.
+    /// Writes the members' addresses to `group.json` for the CLI commands on this machine, once the members have
+    /// responded.
     pub(super) async fn describe(self, line: UpstreamLink, config: AgentConfig) {
         let kind = config.service.kind();
         let mut members = vec![MemberAddress {
@@ -165,8 +167,9 @@ fn tell_once(told: String, why: String) -> String {
     why
 }
 
-/// HTTP/2's initial window (RFC 9113 §6.9.2), and a window that suffices for 10 Mbit/s at 200 ms per connection. Data
-/// in flight when the link fails is downloaded again.
+/// Bounds of the HTTP/2 flow-control window. The minimum is the protocol's initial window (RFC 9113 §6.9.2). The
+/// maximum suffices for 10 Mbit/s per connection at 200 ms. A larger window would waste more data, because data in
+/// flight is downloaded again after a link failure.
 const WINDOW_MIN: u32 = 65_535;
 const WINDOW_MAX: u32 = 256 << 10;
 

@@ -1,4 +1,5 @@
-//! Writes the members' addresses to a file for this machine's commands, as `quorate-agent local` does for its groups.
+//! Writes the members' addresses to `group.json`, where CLI commands on this machine find the group.
+//! `quorate-agent local` writes the same file for its groups.
 
 use cli::group::{GroupDescription, MemberAddress};
 use operator_api::AgentConfig;
@@ -50,7 +51,8 @@ fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
         return vec![own()];
     }
     let known = status.members.into_iter().map(|known| {
-        // Without a quorum the group cannot record that this member has moved.
+        // Use this member's configured address. The Raft membership may have an old one, because recording an address
+        // change needs a quorum.
         if Some(known.id) == status.node_id {
             own()
         } else {

@@ -30,13 +30,18 @@ pub(super) async fn follow(node: Node, discovery: Discovery) {
         let recorded = node.record(id, member.name.clone(), facts.peer_address, facts.admin_address);
         if let Err(error) = recorded.await {
             let (member, why) = (&member.name, error.to_string());
-            tracing::warn!(member, why, "the new address of a member is not recorded yet");
+            tracing::warn!(
+                member,
+                why,
+                "cannot record a member's new address in the Raft membership; retrying"
+            );
             sleep(AGAIN_AFTER).await;
         }
     }
 }
 
-/// Finds a member whose published name or address differs from the recorded one, and its node id.
+/// Finds a member whose name or address in gossip differs from that in the Raft membership. Returns it with its node
+/// ID.
 fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(NodeId, &'a Member)> {
     let group = group.to_string();
     recorded.iter().find_map(|recorded| {
@@ -46,7 +51,8 @@ fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(No
                 && facts.node_id == Some(recorded.id)
                 && facts.group_id.as_ref() == Some(&group)
         });
-        // For a moment after a move, the incarnation at the old address also counts as alive.
+        // Require exactly one match: just after an address change, gossip still considers the process at the old
+        // address alive.
         let (Some(member), None) = (named.next(), named.next()) else {
             return None;
         };
@@ -60,8 +66,9 @@ fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(No
 /// Polling interval.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// A follower's new address is recorded after this many consecutive polls. It may be a clone that booted just before
-/// its original, and the member at the recorded address counts as the original.
+/// A follower's new address is recorded only after this many consecutive polls. The machine at the new address may be a
+/// clone that booted just before the original. The delay lets the original appear at the recorded address, which takes
+/// precedence.
 const SETTLES_AFTER_LOOKS: u32 = 5;
 
 /// Delay before a failed address change is retried.

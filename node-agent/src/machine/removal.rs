@@ -25,7 +25,11 @@ pub(super) async fn follow(node: Node, after: Duration) {
             Err(error) => {
                 let why = error.to_string();
                 if why != refused {
-                    tracing::warn!(member, why, "cannot remove an unreachable member yet");
+                    tracing::warn!(
+                        member,
+                        why,
+                        "cannot remove an unreachable member yet; retrying later"
+                    );
                     refused = why;
                 }
             }

@@ -43,7 +43,8 @@ impl Files {
         }
     }
 
-    /// Whether the files hold this CA (PEM), and a certificate with the key that belongs to it.
+    /// Whether the files on disk already hold the CA certificate `ca` (PEM), and a member certificate with its matching
+    /// key.
     fn has_certificate_of(&self, ca: &str) -> bool {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let key = KeyPair::from_pem(&read(&self.key));
@@ -66,7 +67,7 @@ impl Files {
     }
 }
 
-/// Bytes of a derived key.
+/// Tells HKDF the length of a derived key.
 struct Length;
 
 impl KeyType for Length {
@@ -123,7 +124,8 @@ impl Secret {
         Ok([trusted, shown, own.serialize_pem()])
     }
 
-    /// Writes the keys and this member's certificate, unless they are there: a member must start on a full disk.
+    /// Writes the keys and this member's certificate. Files that are up to date are not rewritten, so that a member can
+    /// start on a full disk.
     pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
         let made = self.certificates();
         let [ca, certificate, key] =
@@ -135,7 +137,8 @@ impl Secret {
         }
         write(&files.key, &key)?;
         write(&files.certificate, &certificate)?;
-        // The CA goes last: it tells the next start which secret the certificate was made from.
+        // Write the CA last: the next start compares it to decide whether the certificate was made from the current
+        // secret.
         write(&files.ca, &ca)
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>>
     Ok(Some(addresses))
 }
 
-/// Holds the virtual IPs while this member leads. Dropping it releases them a moment later.
+/// Holds the virtual IPs while this member leads. When this value is dropped, they are released shortly afterwards.
 pub(super) struct VirtualIps {
     task: JoinSet<()>,
     stop: Shutdown,

@@ -77,8 +77,9 @@ impl BackgroundTasks {
         self.discovery.clone()
     }
 
-    /// Stops routing clients to this member, and announces its leave. The service must keep running until this returns,
-    /// by `drain_end` at the latest. `another_leads` says whether clients have a leader to go to.
+    /// Stops routing clients to this member, and announces by gossip that it is leaving. Returns by `drain_end` at the
+    /// latest; the service must keep running until then. `another_leads` says whether clients have a new leader to go
+    /// to.
     pub(super) async fn leave(&mut self, another_leads: bool, drain_end: Instant) {
         if let Some(routing) = &self.routing {
             timeout_at(drain_end, unrouted(&routing.route, another_leads))
@@ -102,6 +103,7 @@ async fn unrouted(route: &Route, another_leads: bool) {
     tokio::time::sleep(ROUTE_SETTLES).await;
 }
 
-/// How long kube-proxy may need to apply a change: it does so at once when it has been idle, and otherwise
-/// after up to a second (its `minSyncPeriod`). A pod that is deleted without grace does not live that long.
+/// How long kube-proxy may need to apply an EndpointSlice change. An idle kube-proxy applies it at once; a busy one
+/// waits up to a second (`minSyncPeriod`). A pod that is deleted with no grace period is killed before this time is
+/// over.
 const ROUTE_SETTLES: Duration = Duration::from_millis(1500);

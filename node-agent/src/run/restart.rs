@@ -1,4 +1,4 @@
-//! Restarts a member that has stopped for disaster recovery, which its next start completes.
+//! Restarts a member that has stopped for disaster recovery. The recovery is completed during the next start.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
@@ -7,11 +7,12 @@ use operator_api::AgentConfig;
 
 use super::EXIT_FAILED;
 
-/// Replaces this process by a new one with the same arguments, so that recovery needs no service manager. Where that is
-/// not possible, returns the exit code at which the supervisor restarts the member.
+/// Re-executes this process with the same arguments, so that disaster recovery needs no service manager. Where that is
+/// not possible, returns an exit code that makes the supervisor restart the member.
 pub(super) fn restart(config: &AgentConfig, reason: &str) -> ExitCode {
     tracing::warn!(member = config.name, reason, "the member restarts");
-    // `local` passes sockets to each new process, and a pod with a virtual IP must start as root.
+    // Re-executing does not work in two cases: under `local`, which must pass sockets to each new process, and in a pod
+    // with a virtual IP, which must start as root.
     let needs_supervisor =
         config.exit_with_stdin || (config.kubernetes.is_some() && !config.addresses.is_empty());
     if !needs_supervisor {
@@ -19,7 +20,8 @@ pub(super) fn restart(config: &AgentConfig, reason: &str) -> ExitCode {
             Ok(binary) => Command::new(binary).args(std::env::args_os().skip(1)).exec(),
             Err(error) => error,
         };
-        tracing::error!(member = config.name, %error, "the member cannot restart itself: start it again");
+        tracing::error!(member = config.name, %error, "the member's process cannot restart itself: start \
+            the agent again");
     }
     ExitCode::from(EXIT_FAILED)
 }

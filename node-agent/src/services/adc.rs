@@ -1,5 +1,5 @@
-//! Connects the ADC hub to the agent: its options, its users and orders behind `/v1/adc`, and its part of the
-//! status.
+//! Connects the ADC hub to the agent: its options, its user list and moderation commands under `/v1/adc`, and its part
+//! of the status.
 
 mod admin;
 
@@ -113,7 +113,7 @@ fn read_files(adc: &AdcConfig) -> anyhow::Result<(Option<PasswordKey>, Option<Tl
             .redirect_when_full
             .as_deref()
             .is_none_or(are_addresses),
-        "adc option redirectWhenFull: addresses begin with adc://, adcs:// or dchub://, and are separated by commas"
+        "adc option redirectWhenFull: addresses must begin with adc://, adcs:// or dchub://, and be separated by commas"
     );
     let tls = adc
         .tls
@@ -126,7 +126,8 @@ fn read_files(adc: &AdcConfig) -> anyhow::Result<(Option<PasswordKey>, Option<Tl
             password_key.is_some(),
             "adc option usersFile: the passwords need a passwordKeyFile"
         );
-        // An invalid file must prevent the start: any user could take an unregistered owner's nick.
+        // Refuse to start with an invalid users file. The owners would stay unregistered, so any user could take their
+        // nicks.
         admin::read_users(file)?;
     }
     Ok((password_key, tls))

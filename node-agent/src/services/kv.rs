@@ -81,14 +81,15 @@ pub(super) async fn start(kv: &KvConfig, member: Member<'_>) -> anyhow::Result<S
 fn quota(wanted: Bytes) -> u64 {
     if wanted > KV_STORAGE_BYTES_MAX {
         warn!(
-            "storageBytesMax is {wanted}, and a store may hold {KV_STORAGE_BYTES_MAX}: this member takes that. A larger state \
-             could neither be sent to a new member nor be restored from a backup"
+            "storageBytesMax is {wanted}, but a store may hold {KV_STORAGE_BYTES_MAX} at most, so this \
+             member uses that limit. A larger state could neither be sent to a new member nor be \
+             restored from a backup"
         );
     }
     wanted.min(KV_STORAGE_BYTES_MAX).0
 }
 
-// The MVCC history takes up to a quarter of the quota in addition.
+// A full store must fit into a snapshot, including its MVCC history, which adds up to a quarter of the quota.
 const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_MAX);
 
 /// The options that follow from the configuration alone.

@@ -75,7 +75,8 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     let naming = Arc::new(naming::naming(tftp)?);
     naming.restrict_caches(&files);
     let options = Options {
-        // In a pod, clients send to a Service's address, which the nodes translate to the leader's.
+        // In a pod, clients send to a Service's address, which the Kubernetes nodes translate (NAT) to the leader's
+        // address.
         address_moves: moving_address(config, route)?,
         absent: cache.clone().map(cache::absent),
         ..options(tftp, socket, (&files, store), (naming.clone(), metrics.clone()))?
@@ -258,8 +259,9 @@ fn uploads(tftp: &TftpConfig) -> anyhow::Result<Uploads> {
     })
 }
 
-/// Why this member is not ready; `None` when it is. A member that lacks content must not count as a replica of it. A
-/// leader that has not imported a new group's sources yet has nothing to serve.
+/// Returns why this member is not ready; `None` when it is. A member that lacks some file content is not ready, so that
+/// it is not counted as a full replica. Nor is the leader of a new group before its first import from the sync sources,
+/// since it has nothing to serve.
 fn lacks(files: &Files, pending: &PendingSources) -> Option<String> {
     let missing = files.lacking();
     if missing > 0 {
@@ -385,8 +387,8 @@ impl FileStore for Adapter {
             if after.is_some() {
                 return Ok(self.replica.local(page));
             }
-            // A linearizable read, so that a file that was just put is listed. A follower's own view may be
-            // older, so a follower refuses and names the leader.
+            // Use a linearizable read, so that a file that was just uploaded is listed. A follower's copy may be stale,
+            // so a follower refuses the request and names the leader.
             let listed = self.replica.read(page);
             listed.await.map_err(|error| match error {
                 replication::ReadError::NotLeader { leader } => FileError::NotLeader { leader },

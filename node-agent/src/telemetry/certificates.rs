@@ -80,7 +80,8 @@ impl Certificates {
         }
     }
 
-    /// Keeps the last values for an unreadable file, whose error the TLS code reports.
+    /// Updates the metrics and the expiry alarm of one certificate. If its file is unreadable, the previous values
+    /// stay; the TLS code reports that error.
     fn note(&self, shown: &ServedCertificate, life: Option<Validity>, now: Timestamp, health: &Health) {
         let Some(life) = life else { return };
         self.from.with_label_values(&[shown.to]).set(life.from);

@@ -1,4 +1,4 @@
-//! The disk on which the member keeps its data.
+//! Metrics of the size and free space of the member's data disk.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ struct Disk {
     free: IntGauge,
 }
 
-/// Measures the disk of this directory from now on.
+/// Registers metrics for the disk that holds `data_dir`.
 pub(crate) fn watch_disk(data_dir: PathBuf, registry: &Registry) -> Result<(), prometheus::Error> {
     let disk = Disk {
         data_dir,

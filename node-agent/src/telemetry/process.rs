@@ -1,4 +1,4 @@
-//! What the kernel says about this process, under the names that Prometheus' own client libraries use.
+//! Process metrics from the kernel, under the same names as in the official Prometheus client libraries.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -56,7 +56,7 @@ impl ProcessMetrics {
         })
     }
 
-    /// Reads the present values. What cannot be read keeps its last value: a scrape must not fail for it.
+    /// Updates the metrics. A value that cannot be read keeps its previous value, so that the scrape does not fail.
     pub(super) fn refresh(&self) {
         let used = rustix::time::clock_gettime(ClockId::ProcessCPUTime);
         if let Ok(used) = Duration::try_from(used) {
@@ -81,7 +81,7 @@ pub(crate) fn resident_bytes() -> u64 {
     field(&status, "VmRSS:").unwrap_or(0).saturating_mul(1024)
 }
 
-/// A number of `/proc/self/status` (proc_pid_status(5)): `VmRSS:     1234 kB`.
+/// Parses one numeric field of `/proc/self/status` (proc_pid_status(5)), such as `VmRSS: 1234 kB`.
 fn field(status: &str, name: &str) -> Option<u64> {
     status
         .lines()

@@ -61,8 +61,8 @@ struct CachedCredentials {
 }
 
 impl CredentialProvider {
-    /// Finds static keys: in `dir`, else in the endpoint's URL, else in the environment, which is only used without a
-    /// `dir`.
+    /// Finds static access keys. It looks in `dir` first, then in the endpoint's URL. The environment is the last
+    /// resort, and is used only if no `dir` is given.
     pub(super) fn fixed(
         dir: Option<&Path>,
         in_url: Option<Credentials>,
@@ -104,7 +104,8 @@ impl CredentialProvider {
                     .context("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?,
                 session: environment("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "quorate".to_owned()),
             };
-            // Never default to the bucket's endpoint: its owner could use the token to assume the role at Amazon.
+            // Never use the bucket's endpoint as the default STS endpoint: its owner could use the ServiceAccount token
+            // to assume the role at Amazon.
             let (url, trust) = match url_in("AWS_ENDPOINT_URL_STS")? {
                 Some(url) => (url, trust.clone()),
                 None => (
@@ -122,7 +123,8 @@ impl CredentialProvider {
                 token_file: environment("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from),
                 token: environment("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
             };
-            // The service runs on this node. A proxy could not reach it, and must not see the token.
+            // Use no proxy: the credential service runs on this Kubernetes node, where a proxy could not reach it, and
+            // a proxy must not see the token.
             (url, Client::new(&system()?, Proxies::default(), timing)?, auth)
         } else {
             return Ok(None);
@@ -283,5 +285,5 @@ const TOKEN: &str = "AWS_SESSION_TOKEN";
 /// Temporary credentials are renewed after half their lifetime, or after this time.
 const RENEW_AFTER_MAX: Duration = Duration::from_secs(1800);
 
-/// Credentials with a session token have a few kilobytes.
+/// Size limit of the credential service's response. Credentials with a session token take a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;

@@ -23,7 +23,8 @@ pub(super) fn locate(
         }
         Some(endpoint) => (endpoint, UrlStyle::Path),
         None if is_dns_label(name) => (amazon("s3", &region), UrlStyle::VirtualHost),
-        // Amazon's certificate for `*.s3.REGION.amazonaws.com` matches one label only.
+        // Use a path-style URL for a bucket name with dots: Amazon's certificate for `*.s3.REGION.amazonaws.com`
+        // matches only one DNS label.
         None => (amazon("s3", &region), UrlStyle::Path),
     };
     let mut url = userinfo::parse(&endpoint).context("the endpoint")?;

@@ -202,7 +202,8 @@ impl S3Client {
                 .iter()
                 .map(|(name, value)| (*name, value.as_str())),
         );
-        // The query has `+` for a space. Not every server reads that as the `%20` that was signed.
+        // Encode spaces as `%20`, as they were signed. The URL library writes `+`, which not every server treats as
+        // equivalent.
         let query = url.query().unwrap_or_default().replace('+', "%20");
         let mut request = Request::builder()
             .method(call.method.to_str())
@@ -296,5 +297,5 @@ const SIGNED_FOR: Duration = Duration::from_secs(900);
 /// Size limit of a response document: enough for a listing of 1,000 objects.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
-/// Amazon S3 redirects once.
+/// Maximum number of redirects per request. Amazon S3 needs only one.
 const REDIRECTS_MAX: usize = 3;

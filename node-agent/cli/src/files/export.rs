@@ -68,7 +68,7 @@ async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> any
     archive.commit(target, Fsync::IfSupported).with_context(writing)
 }
 
-/// Converts a name from the member into a relative path that cannot escape its directory.
+/// Converts a file name that the group reported into a relative path that cannot escape the export directory.
 fn inside(name: &str) -> anyhow::Result<&Path> {
     let path = Path::new(name);
     let is_inside = path.components().all(|part| matches!(part, Component::Normal(_)));

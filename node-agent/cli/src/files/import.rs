@@ -27,12 +27,13 @@ pub struct Imported {
     pub same: usize,
     /// The total size of the uploaded and the unchanged files.
     pub bytes: u64,
-    /// With a source: the number of its files that were removed because they are no longer in the directory.
+    /// The number of previously imported files that were removed because the directory no longer has them. Only an
+    /// import for a sync source removes files.
     pub removed: usize,
-    /// With a source: the names of files that it does not own. They are not overwritten.
+    /// The names of files that were not overwritten, because they belong to a manual upload or another sync source.
     pub kept: Vec<String>,
-    /// With a source whose directory is empty: the number of its files in the group. They are kept, because the disk
-    /// may only be unmounted.
+    /// The number of previously imported files that were kept although the sync source's directory is now empty. An
+    /// empty directory may only mean that its disk is not mounted.
     pub orphans: usize,
     /// The files that were skipped, each with the reason.
     pub left_out: Vec<String>,
@@ -88,7 +89,8 @@ pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -
     Ok(imported)
 }
 
-/// Uploads one file, unless it is unchanged. A problem with this file alone is a result; an error aborts the import.
+/// Uploads one file, unless it is unchanged. A problem that affects only this file is returned as `Ok`; an `Err` aborts
+/// the whole import.
 async fn import_file(
     leader: &Leader,
     file: &ImportedFile,
@@ -99,8 +101,9 @@ async fn import_file(
     let failed =
         |error: &anyhow::Error| FileOutcome::Failed(left_out_as(&file.source, &format!("{error:#}")));
     if let Some(known) = known {
-        // A manual import takes over a source's file, which would otherwise be removed with that source. Files from
-        // `--tftp-root` outlive their source anyway.
+        // A manual import takes ownership of a file that came from a sync source. Otherwise the file would be deleted
+        // when that source is removed. Files from `--tftp-root` are never deleted in that way, so they keep their
+        // owner.
         let takes_over = source.is_none() && known.source.as_deref().is_some_and(|of| of != LOCAL_ROOT);
         if known.size == file.size && !takes_over {
             match digest_of(file.source.clone()).await {
@@ -188,7 +191,10 @@ impl Imported {
             text.push_str(&format!(", {} unchanged", self.same));
         }
         if self.removed > 0 {
-            text.push_str(&format!(", {} removed that it no longer has", self.removed));
+            text.push_str(&format!(
+                ", {} removed that the directory no longer has",
+                self.removed
+            ));
         }
         if self.orphans > 0 {
             text.push_str(&format!(
@@ -277,7 +283,7 @@ mod tests {
             ..Imported::default()
         };
         let text = imported.summary(Path::new("root"));
-        let expected = "1 file imported from root, 2 unchanged, 3 removed that it no longer has; 1 not \
+        let expected = "1 file imported from root, 2 unchanged, 3 removed that the directory no longer has; 1 not \
                         overwritten because they came from elsewhere: switch.cfg; after `quorate-agent files rm`, \
                         the directory's files replace them; 22 left out: \"0\\t\" (why), ";
         assert!(text.starts_with(expected), "{text}");

@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct Descendants(Vec<OwnedFd>);
 
 impl Descendants {
-    /// Adds the current descendants of `ancestor`. Call it before `ancestor` exits: they are reparented then.
+    /// Adds the current descendants of `ancestor`. Call it before `ancestor` exits, because its children then get a new
+    /// parent and can no longer be found.
     pub(super) fn add(&mut self, ancestor: Pid) {
         let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = processes.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));

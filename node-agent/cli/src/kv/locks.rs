@@ -188,7 +188,7 @@ async fn run_holding(
             }
         }
     };
-    // Wait for the command first, since it may stop its children itself.
+    // Wait for the command before its descendants, since the command may stop them itself.
     let ended = async {
         child.wait().await.ok();
         descendants.send(Signal::TERM);
@@ -259,7 +259,7 @@ struct StopSignals {
 impl StopSignals {
     /// Catches the signals from now on.
     fn catch() -> anyhow::Result<Self> {
-        let catch = |kind| unix::signal(kind).context("listening to signals");
+        let catch = |kind| unix::signal(kind).context("installing signal handlers");
         Ok(Self {
             interrupt: catch(SignalKind::interrupt())?,
             terminate: catch(SignalKind::terminate())?,

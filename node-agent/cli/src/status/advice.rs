@@ -3,7 +3,7 @@
 use operator_api::membership::recovery::{Quorum, quorum};
 use operator_api::{MemberStatus, ServiceKind};
 
-/// Returns warnings about the quorum of each group of these members; empty if all groups are healthy.
+/// Returns quorum warnings for every group that `members` belong to; empty if all groups are healthy.
 pub(super) fn advice(members: &[MemberStatus]) -> String {
     let lines = ServiceKind::ALL.into_iter().flat_map(|service| {
         let answers = || members.iter().filter(move |member| member.service == service);
@@ -21,7 +21,7 @@ pub(super) fn advice(members: &[MemberStatus]) -> String {
     lines.collect()
 }
 
-/// Whether too few voters of any group respond to elect a leader.
+/// Whether some group has too few responding voters to elect a leader.
 pub(super) fn lacks_quorum(members: &[MemberStatus]) -> bool {
     ServiceKind::ALL.into_iter().any(|service| {
         let answers = members.iter().filter(|member| member.service == service);
@@ -29,7 +29,7 @@ pub(super) fn lacks_quorum(members: &[MemberStatus]) -> bool {
     })
 }
 
-/// Returns warnings about members that the leader cannot reach, and if the group cannot survive another failure.
+/// Returns a warning for each member that the leader cannot reach, and one if the group cannot survive another failure.
 fn risks(leader: &MemberStatus) -> Vec<String> {
     let members = || leader.detail.iter().flat_map(|detail| &detail.members);
     let away = members().filter_map(|member| {

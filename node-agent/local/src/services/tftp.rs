@@ -148,5 +148,5 @@ fn block_size(text: &str) -> Result<u16, String> {
     let bytes: Bytes = text.parse()?;
     let size = u16::try_from(bytes.0).ok();
     size.filter(|size| (8..=65_464).contains(size))
-        .ok_or_else(|| format!("{bytes} is not in 8..=65464"))
+        .ok_or_else(|| format!("the block size must be 8 to 65464 bytes, not {bytes}"))
 }

@@ -28,7 +28,8 @@ struct Cell {
     is_number: bool,
 }
 
-/// Writes the part of the service, if there is one. Fields in `hidden` are left out.
+/// Renders the service-specific section of the status page, if the service reports any details. Fields in `hidden` are
+/// left out.
 pub(super) fn write(
     page: &mut String,
     title: &str,
@@ -102,7 +103,7 @@ const fn class(is_number: bool) -> &'static str {
     if is_number { " class=\"number\"" } else { "" }
 }
 
-/// The columns of all rows that are shown: first texts, then numbers.
+/// Collects the column names of the displayed rows: text columns first, then numeric ones.
 fn columns(rows: &[Vec<Cell>]) -> Vec<(&str, bool)> {
     let mut columns: Vec<(&str, bool)> = Vec::new();
     for cell in rows.iter().flatten() {
@@ -178,7 +179,7 @@ fn cell(name: &str, value: &Value, now: Now) -> Cell {
     }
 }
 
-/// A value as HTML, whatever its name.
+/// Renders a JSON value as HTML, without the special formats that some field names select.
 fn plain(value: &Value) -> String {
     match value {
         Value::Null => "–".to_owned(),

@@ -14,7 +14,7 @@ const EVENTS_MAX: usize = 50;
 /// Equal events that follow each other within this time become one, with a count.
 const MERGED_WITHIN: Duration = Duration::from_secs(60);
 
-/// One thing that happened.
+/// One entry in the status page's list of recent events.
 #[derive(Debug, Clone, PartialEq)]
 struct Event {
     /// When the event was noticed, as machine uptime. For merged events, this is the latest occurrence.
@@ -28,7 +28,7 @@ struct Event {
     times: f64,
 }
 
-/// The latest events, and what the next status is compared with.
+/// The recent events, and the previous status from which the next events are derived.
 #[derive(Default)]
 pub(super) struct Events {
     kept: VecDeque<Event>,
@@ -48,7 +48,7 @@ impl Events {
     }
 
     fn changed(&mut self, at: Duration, before: &NodeStatus, now: &NodeStatus) {
-        // A member that starts may know its leader before it knows any names.
+        // Just after startup, a member may know its leader's node ID but not yet its name.
         let name = |id: NodeId| {
             now.members
                 .iter()
@@ -80,7 +80,7 @@ impl Events {
             (old, Some(alarm)) if old.as_ref() != Some(alarm) => {
                 self.repeat(at, Tone::Bad, "alarm", format!("needs help: {alarm}"), 1.0);
             }
-            (Some(_), None) => self.tell(at, Tone::Good, "has no alarm any more".to_owned()),
+            (Some(_), None) => self.tell(at, Tone::Good, "this member's alarm has cleared".to_owned()),
             _ => {}
         }
     }
@@ -91,7 +91,8 @@ impl Events {
         for member in &now.members {
             let (name, id) = (&member.name, member.id);
             let Some(old) = old.get(&id) else {
-                // A member that starts learns of all members at once: they did not join just now.
+                // Report no joins for the first member list: after startup, a member learns of all existing members at
+                // once.
                 if !before.members.is_empty() {
                     self.tell(at, Tone::Good, format!("{name} joined as node {id}"));
                 }

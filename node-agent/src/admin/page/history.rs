@@ -1,4 +1,5 @@
-//! The last ten minutes of a member, kept in its memory so that the page can show them at once.
+//! Samples of a member's metrics from the last ten minutes. They are kept in memory, so that the status page can plot
+//! them as soon as it is opened.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
@@ -20,7 +21,7 @@ pub(super) const SPAN: Duration = Duration::from_secs(600);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Number of status polls between two samples of the plotted values.
 const LOOKS_PER_SAMPLE: u32 = 5;
-/// Samples that are kept: those of [`SPAN`], and one before it.
+/// Number of samples kept: enough to cover [`SPAN`], plus one earlier sample.
 const SAMPLES_MAX: usize = 121;
 /// Two samples further apart than this have a gap between them: the member was paused, or its machine was
 /// suspended.
@@ -37,7 +38,7 @@ pub(super) struct Recorded {
     pub(super) events: Events,
 }
 
-/// The plotted values at one moment, in the order of the measures; none where there was nothing to measure.
+/// The values of all plots at one moment, in the order of the plots. A value is `None` if there was nothing to measure.
 struct Sample {
     at: Duration,
     values: Vec<Option<f64>>,
@@ -54,7 +55,7 @@ impl History {
     }
 
     pub(super) fn kept(&self) -> MutexGuard<'_, Recorded> {
-        // After a panic half a sample may be missing, which does no harm.
+        // Ignore a poisoned lock: after a panic, part of one sample may be missing, which does no harm.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -84,7 +85,7 @@ impl Recorded {
         self.service.measures.iter().chain(COMMON)
     }
 
-    /// Reads the metrics.
+    /// Records one sample of the plotted metrics, and turns increases of the event counters into events.
     pub(super) fn sample(&mut self, at: Duration, families: &[MetricFamily]) {
         let counted = self.service.counted;
         let counters = counted.iter().map(|one| total(families, one.metric, one.label));
@@ -123,7 +124,7 @@ impl Recorded {
     /// Writes a plot for each measure. `leader` is a link to the page of another member that leads.
     pub(super) fn write(&self, page: &mut String, leader: Option<&str>, now: Now) -> fmt::Result {
         let leader = leader.map_or_else(String::new, |link| {
-            format!(" <small class=\"soft\">the leader's are on the page of {link}</small>")
+            format!(" <small class=\"soft\">the leader's charts are on the page of {link}</small>")
         });
         write!(
             page,
@@ -173,7 +174,7 @@ fn plot(page: &mut String, measure: &Measure, points: &[(Duration, Option<f64>)]
                 write!(line, "L{x:.0} {y:.1}")?;
                 write!(area, "L{x:.0} {y:.1}")?;
             }
-            // A line of no length is a dot, so that a single value is seen.
+            // Start with a zero-length line, which renders as a dot, so that an isolated value is visible.
             None => {
                 write!(line, "M{x:.0} {y:.1}h0")?;
                 write!(area, "M{x:.0} 100V{y:.1}")?;

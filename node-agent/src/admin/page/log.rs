@@ -67,7 +67,7 @@ fn write_entries(
         let names = match entry.words.names.as_str() {
             "" => String::new(),
             names if shows_names => format!(" <b>{}</b>", Text(names)),
-            _ => " <span class=\"soft\">(names need a token)</span>".to_owned(),
+            _ => " <span class=\"soft\">(names are hidden without a token)</span>".to_owned(),
         };
         let open = match entry.index > status.commit_index {
             true => " <span class=\"soft\">(not committed yet)</span>",

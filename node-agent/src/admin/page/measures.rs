@@ -15,7 +15,7 @@ pub(super) struct Measure {
 
 /// How a plotted value is computed from the named metric. Several series are summed.
 pub(super) enum Source {
-    /// A gauge, as it is.
+    /// The current value of a gauge.
     Present(&'static str),
     /// How much a counter grows in a second.
     Rate(&'static str),
@@ -25,7 +25,7 @@ pub(super) enum Source {
     Mean(&'static str, &'static str),
 }
 
-/// One sample of a measure's metric.
+/// One raw reading of the metric behind a plot.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Reading {
     sum: f64,
@@ -43,8 +43,8 @@ impl Source {
         }
     }
 
-    /// The value to plot at the end of `time`, from the readings at its start and its end. `None` for a mean without
-    /// observations, or a counter's first sample.
+    /// Computes the value to plot from two readings that are `time` apart. Returns `None` for a mean without
+    /// observations, and for a counter's first reading.
     pub(super) fn value(&self, before: Option<Reading>, now: Reading, time: Duration) -> Option<f64> {
         let rate = |before: Reading| (now.sum - before.sum).max(0.0) / time.as_secs_f64();
         match self {
@@ -60,7 +60,7 @@ impl Source {
     }
 }
 
-/// The sum over all series of a metric, or over those that have this value of a label.
+/// Sums all series of a metric. With `label`, only series that have this label value are included.
 pub(super) fn total(families: &[MetricFamily], name: &str, label: Option<&str>) -> Option<Reading> {
     let family = families.iter().find(|family| family.name() == name)?;
     let is_meant = |metric: &&Metric| {

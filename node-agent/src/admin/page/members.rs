@@ -1,4 +1,4 @@
-//! All members of the group at a glance.
+//! The status page's overview of the group: a health summary, alarms, and a table of the members.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
@@ -81,10 +81,10 @@ impl<'a> Group<'a> {
         match (self.leader, responding.checked_sub(majority)) {
             (Some(leader), Some(spare)) => {
                 let spare = match spare {
-                    0 if all == 1 => "It may not fail.".to_owned(),
-                    0 => "None of them may fail.".to_owned(),
-                    1 => "One of them may fail.".to_owned(),
-                    more => format!("{more} of them may fail."),
+                    0 if all == 1 => "The group stops if this member fails.".to_owned(),
+                    0 => "The group cannot tolerate a further failure.".to_owned(),
+                    1 => "The group tolerates the failure of one of them.".to_owned(),
+                    more => format!("The group tolerates the failure of {more} of them."),
                 };
                 let tone = if responding == all { Tone::Good } else { Tone::Bad };
                 (tone, format!("{} leads. {responses} {spare}", leader.name))
@@ -194,7 +194,7 @@ impl<'a> Group<'a> {
         seen.unwrap_or(member)
     }
 
-    /// Describes a member's state, with its phi value if gossip runs.
+    /// Describes a member's state. If gossip runs, this includes the failure detector's suspicion level (phi).
     fn state(&self, member: &GroupMember) -> (Tone, String) {
         let (tone, state) = self.as_reported(member);
         let mut neighbours = self
@@ -234,7 +234,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Log entries that a member lacks, as its leader knows.
+    /// How many log entries a member is behind, according to the leader.
     fn behind(&self, member: &GroupMember) -> Option<u64> {
         let last = self.leader?.detail.as_ref()?.last_log_index;
         Some(last.saturating_sub(self.as_led(member).matched_index?))

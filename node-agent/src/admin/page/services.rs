@@ -1,4 +1,5 @@
-//! What the page shows of each service: plots, and the counters whose growth is an event.
+//! The status page's definitions for each service: which metrics are plotted, and which counters produce an event when
+//! they increase.
 
 use serde_json::Value;
 
@@ -8,17 +9,17 @@ use super::text::Unit;
 /// One service, as the page presents it.
 pub(super) struct Service {
     pub(super) name: &'static str,
-    /// Title of the service's own list, if its part of the status is a list.
+    /// The heading of the table that shows the service's status details, if those are a list.
     pub(super) list: &'static str,
     pub(super) measures: &'static [Measure],
     pub(super) counted: &'static [Counted],
 }
 
-/// A counter whose growth is worth an event.
+/// A counter that adds an event to the status page whenever it increases.
 pub(super) struct Counted {
     /// Name of the counter.
     pub(super) metric: &'static str,
-    /// Value of one of its labels. Without it all series count.
+    /// Only series with this label value are counted; with `None`, all series are.
     pub(super) label: Option<&'static str>,
     /// The event's text, in the singular.
     pub(super) says: &'static str,
@@ -32,7 +33,7 @@ const fn counted(metric: &'static str, label: &'static str, says: &'static str) 
     }
 }
 
-/// Measures that every member has.
+/// The plots that are shown for every service.
 pub(super) const COMMON: &[Measure] = &[
     Measure {
         title: "Log entries",
@@ -80,7 +81,7 @@ pub(super) const TFTP: Service = Service {
         counted(
             "quorate_tftp_requests_total",
             "busy",
-            "request refused: too many transfers run",
+            "request refused: too many concurrent transfers",
         ),
         counted(
             "quorate_tftp_requests_total",
@@ -245,7 +246,7 @@ pub(super) const ADC: Service = Service {
         Counted {
             metric: "quorate_adc_turned_away_connections_total",
             label: None,
-            says: "connection refused: beyond a limit",
+            says: "connection refused: a limit was reached",
         },
         Counted {
             metric: "quorate_adc_slow_readers_total",

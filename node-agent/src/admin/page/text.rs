@@ -120,7 +120,7 @@ impl Unit {
 fn scaled(mut value: f64, step: f64, units: &[&str]) -> String {
     let mut units = units.iter();
     let mut unit = units.next().copied().unwrap_or_default();
-    // A value that would round up to a whole step is shown in the next unit.
+    // Switch to the next unit if rounding would reach it, so that 1023.6 B is not shown as 1,024 B.
     while value >= step - 0.5
         && let Some(next) = units.next()
     {
@@ -130,7 +130,7 @@ fn scaled(mut value: f64, step: f64, units: &[&str]) -> String {
     format!("{} {unit}", rounded(value))
 }
 
-/// Two digits at least: `0.25`, `1.5`, `12`, `1,330`.
+/// Rounds a value for display, keeping at least two significant digits: `0.25`, `1.5`, `12`, `1,330`.
 fn rounded(value: f64) -> String {
     let decimals = match value {
         ..0.995 => 2,

@@ -16,20 +16,20 @@ use tokio::time::Instant;
 
 use crate::admin::hub::{BY_ADMIN, HubControl, HubError};
 
-/// How often the leader reads the file of registered users: often enough for a Secret that changes.
+/// How often the leader re-reads the users file, so that it notices updates of a mounted Secret.
 const USERS_FILE_EVERY: Duration = Duration::from_secs(5);
 /// How often a member checks whether it leads, because only the leader reads the file.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Names the file of registered users in the member's health.
+/// The key under which problems with the users file are reported in the member's health.
 const USERS_FILE: &str = "users file";
 /// Example shown in the error about a malformed users file.
 const EXAMPLE: &str = r#"[{"nick": "ada", "password": "...", "class": "operator"}]"#;
 /// The error about an unknown class.
-const CLASSES: &str = "a class is registered, operator or owner";
-/// The author of orders that come from the file of registered users, as the hub's audit names it.
+const CLASSES: &str = "a user's class must be `registered`, `operator` or `owner`";
+/// The author that the hub's audit log records for account changes that come from the users file.
 const BY_FILE: &str = "the file of registered users";
 
-/// The hub as the admin port sees it.
+/// Exposes the hub to the admin API.
 pub(super) struct Adapter(pub(super) HubAdmin);
 
 impl HubControl for Adapter {
@@ -193,8 +193,8 @@ pub(super) async fn follow_users_file(
     loop {
         if !hub.leads() {
             if hub.has_leader() {
-                // The leader's service waits for its users, and no member opens its listener before that
-                // service runs.
+                // Let a follower open at once. Only the leader must register the users first, and no member opens its
+                // listener before the leader's service runs.
                 open();
             }
             // A member that becomes leader reads the file at once.
@@ -204,7 +204,7 @@ pub(super) async fn follow_users_file(
                 Err(problem) => {
                     health.trouble(
                         USERS_FILE,
-                        format!("{problem:#}; the users that were registered before still are"),
+                        format!("{problem:#}; the previously registered users are kept"),
                     );
                     read_at = Some(Instant::now());
                 }
@@ -251,8 +251,8 @@ pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
     listed.into_iter().map(registration).collect()
 }
 
-/// Registers the users of the file, and removes those that were registered from it and are not in it. Returns
-/// the nicks that the hub refused, each with the reason.
+/// Makes the hub's accounts match the users file. It registers the listed users, and removes accounts that came from
+/// the file but are no longer listed. Returns the nicks that the hub refused, each with the reason.
 async fn bring(hub: &HubAdmin, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
     let mut refused = Vec::new();
     for user in users.iter().filter(|user| !hub.is_listed(user)) {

@@ -44,7 +44,7 @@ fn detail(cache: &KvCacheLink, replica: &Replica<KvState>, mut of_store: Value) 
     };
     let room = match cache.has_room(replica) {
         true => "for all keys",
-        false => "not for all keys: the last ones are with the group only",
+        false => "not for all keys: the remaining keys are not cached",
     };
     // Omit the quota fields, which apply only to the group.
     fields.retain(|name, _| !name.starts_with("quota"));

@@ -37,8 +37,8 @@ const VALUES: [(&str, &str, Read); 6] = [
     ),
 ];
 
-/// Makes a new counter for each scrape. A counter can only be added to, so two scrapes at the same time would
-/// both add to a shared one.
+/// Creates a fresh counter with the value `count` for each scrape. A Prometheus counter cannot be set, only increased,
+/// so concurrent scrapes would both add to a shared one.
 fn dropped(count: u64) -> Result<IntCounter, prometheus::Error> {
     let counter = IntCounter::new(
         "quorate_kv_outbox_dropped_total",
