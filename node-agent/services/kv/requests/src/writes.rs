@@ -170,7 +170,7 @@ impl Writes {
         let (Change::Txn(txn), true) = (change, change.reads()) else {
             return Ok(None);
         };
-        requester.grant.check_txn(txn).map_err(RequestError::Denied)?;
+        self.check(change, requester.grant)?;
         let bytes = self.replica.local(|state| state.response_bytes(txn));
         let claim = self.limits.responses.claim();
         if !claim.covers(bytes.ok_or(RequestError::ReadsTooMuch)?) {
