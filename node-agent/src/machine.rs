@@ -491,9 +491,6 @@ mod tests {
             json!({"seeds": ["127.0.0.1"], "secretFile": secret, "cache": {}, "service": {"kind": "tftp"}});
         std::fs::write(&file, both.to_string()).unwrap();
         let error = read(None, Some(&file), &Options::default()).err().unwrap();
-        assert!(
-            error.to_string().contains("says `\"role\": \"cache\"`"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("set `\"role\": \"cache\"`"), "{error}");
     }
 }
