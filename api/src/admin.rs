@@ -45,14 +45,15 @@ pub struct BackupDone {
     pub index: u64,
     /// Size of the state and of the content of all files, in bytes.
     pub bytes: u64,
-    /// Names of the backups that retention removed, by count or by age. Oldest first, and truncated so that the report
-    /// fits the 4,096 bytes of a pod's termination message.
+    /// Names of the backups that the retention policy removed, oldest first. The list is truncated so that the report
+    /// fits into a pod's termination message (4,096 bytes).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
     /// Number of removed backups, including those truncated from `removed`.
     #[serde(default)]
     pub removed_count: usize,
-    /// Name of the oldest remaining backup of this group's lineage, not counting backups that a user named.
+    /// Name of the oldest remaining backup of this group, or of a group related to it by a restore or recovery. Backups
+    /// that a user named are not counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_kept: Option<String>,
 }
@@ -81,14 +82,16 @@ pub struct MemberStatus {
     pub client_address: String,
     /// `host:port` of this member's admin port.
     pub admin_address: String,
-    /// Fields that only the member itself can report; `None` in a row that stands in for an unreachable member.
+    /// Fields that only the member itself can report. `None` if this status is a placeholder for an unreachable member.
     #[serde(flatten, default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<MemberDetail>,
 }
 
 impl MemberStatus {
-    /// Whether the member is the leader and holds its lease, so that it accepts membership changes. It may still be
-    /// unable to serve clients because it cannot open the client port; membership changes can then repair the group.
+    /// Whether the member is the leader and holds its lease, and therefore accepts membership changes.
+    ///
+    /// Also true if the leader cannot open its client port and so serves no clients, because a membership change can
+    /// then repair the group.
     #[must_use]
     pub fn leads(&self) -> bool {
         let detail = self.detail.as_ref();
@@ -110,8 +113,8 @@ pub struct MemberDetail {
     pub leader_id: Option<u64>,
     /// Whether the member serves clients: it is the leader, holds its lease, and has opened the client port.
     pub serving: bool,
-    /// Whether the member is the leader and holds its lease, even if its client port is closed. `None` from versions
-    /// that predate this field; use `serving` then.
+    /// Whether the member is the leader and holds its lease, even if its client port is closed. Older versions do not
+    /// report this field; fall back to `serving` if it is `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leading: Option<bool>,
     /// Whether the member has joined and has applied every entry that it knows to be committed. Same as `/readyz`.
@@ -130,7 +133,8 @@ pub struct MemberDetail {
     /// `peerTls.certFile`, each prefixed with its length (64 bits, little-endian). `None` without TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_certificates: Option<String>,
-    /// How the member became leader. `None` while it does not serve clients, and from versions that predate this field.
+    /// How the member became leader. `None` if the member does not serve clients, or runs a version that predates this
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succession: Option<Succession>,
     /// Uptime and memory use of the process. `None` from versions that predate this field.
@@ -317,13 +321,14 @@ pub struct AddLearner {
     pub admin_address: String,
 }
 
-/// The leader's response to [`AddLearner`], and the body of `POST /v1/membership/join` to the new member.
+/// A member's identity: its group and its node id. The leader returns it in response to [`AddLearner`], and the new
+/// member receives it in `POST /v1/membership/join`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
     /// The group's UUID.
     pub group_id: String,
-    /// The member's node id: the index of the log entry that admitted it, never used again.
+    /// The member's node id, which is the index of the log entry that added the member. Node ids are never reused.
     pub node_id: u64,
 }
 
@@ -354,7 +359,7 @@ impl Holdings {
     pub const MISSING_FILES_MAX: usize = 100;
 }
 
-/// The id of a log entry. Of two members of one group, the one whose last entry has the greater id has the newer log.
+/// The id of the last entry in a member's log. Within one group, the member with the greater id has the newer log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LogEnd {
@@ -366,11 +371,12 @@ pub struct LogEnd {
     pub index: u64,
 }
 
-/// `POST /v1/recovery`: the member restarts as the only voter of a new group that has its data.
+/// `POST /v1/recovery`: the member keeps its data and restarts as the only voter of a new group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recover {
-    /// UUID of the group that has lost its quorum. A member of another group refuses, so a retry recovers nothing twice.
+    /// UUID of the group that has lost its quorum. A member of any other group rejects the request, so a retry cannot
+    /// start a second recovery.
     pub group_id: String,
 }
 
@@ -410,7 +416,8 @@ pub struct FileInfo {
     pub sha256: String,
     /// Log index of the file's last change.
     pub version: u64,
-    /// Name of the file source that provided it; `None` if an administrator put it or a client uploaded it.
+    /// Name of the file source (a synced directory or URL) that provided the file. `None` if an administrator stored
+    /// the file or a client uploaded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
 }

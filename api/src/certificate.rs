@@ -1,4 +1,4 @@
-//! The validity period of an X.509 certificate. Pure.
+//! Parses the validity period of an X.509 certificate. Does no I/O.
 
 use yasna::tags::TAG_UTCTIME;
 use yasna::{ASN1Result, BERReaderSeq};
@@ -57,7 +57,7 @@ fn read_validity(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Validity> {
     life
 }
 
-/// Reads a time of RFC 5280 §4.1.2.5: until 2049 its year has two digits, from then on four.
+/// Reads a certificate time (RFC 5280 §4.1.2.5). Years up to 2049 have two digits, and later years have four.
 fn read_time(times: &mut BERReaderSeq<'_, '_>) -> ASN1Result<i64> {
     let time = times.next();
     if time.lookahead_tag()? == TAG_UTCTIME {

@@ -30,8 +30,8 @@ pub struct AgentConfig {
     /// The member's name, unique in its group and stable over restarts: a pod's name, or `tftp-0` under
     /// `local`.
     pub name: String,
-    /// Where the member keeps its identity, log, snapshots and files. A lock file makes sure that only one
-    /// process uses it.
+    /// Directory for the member's identity, log, snapshots and files. A lock file ensures that only one process uses
+    /// the directory.
     pub data_dir: PathBuf,
     /// The peer port, which carries Raft traffic.
     pub peer: Endpoint,
@@ -46,7 +46,7 @@ pub struct AgentConfig {
     /// Mutual TLS between peers; plain TCP without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<PeerTls>,
-    /// File with the bearer token that mutating admin requests must carry. Without it, they are all refused.
+    /// File with the bearer token that mutating admin requests must carry. If unset, all mutating requests are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     /// Format of log lines.
@@ -58,8 +58,7 @@ pub struct AgentConfig {
     /// Seconds for which a stopping member lets in-flight work finish after it has transferred leadership.
     #[serde(default = "default_drain_seconds")]
     pub drain_seconds: u32,
-    /// `host:port` where clients reach the leader, as the status shows it. Without it the status shows the
-    /// service's own address.
+    /// The leader's client address (`host:port`) to report in the member's status. Default: the service's own address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_address: Option<String>,
     /// Virtual IPs in CIDR notation (`10.0.0.100/24`), at most 8. They are assigned to the leader's machine.
@@ -68,9 +67,9 @@ pub struct AgentConfig {
     /// Network interface for the virtual IPs. Default: the interface that already has an address in their subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// Whether each virtual IPv4 address has its own MAC address, which moves with it. GRUB needs this to continue a
-    /// download after a failover to another machine. Many wireless networks and hypervisors drop frames from such
-    /// addresses.
+    /// Whether each virtual IPv4 address has its own MAC address, which moves with it on failover. The GRUB boot loader
+    /// needs this to continue a download from another machine. Many wireless networks and hypervisors drop frames from
+    /// such extra MAC addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_mac: bool,
     /// The member's pod, and where the leader publishes its address. Only in Kubernetes.
@@ -106,12 +105,12 @@ impl AgentConfig {
         texts.filter_map(|text| text.split('/').next()?.trim().parse().ok())
     }
 
-    /// The virtual IPs that a Kubernetes Service should route to instead of the leader's pod, if any. With a virtual IP
-    /// as the endpoint, the nodes' NAT needs no update after a failover, so the new leader resumes with the client at
-    /// once.
+    /// The virtual IPs that a Kubernetes Service should use as its endpoints instead of the leader's pod IP, if any. A
+    /// virtual IP stays the same after a failover, so the nodes' NAT entries stay valid and the new leader can resume
+    /// transfers at once.
     ///
-    /// This applies to UDP only. TCP connections do not survive a failover, and a former leader's pod keeps serving its
-    /// open ones, so TCP is routed to the pod.
+    /// This applies to UDP only. TCP is always routed to the pod: TCP connections do not survive a failover, and a
+    /// former leader's pod keeps serving the connections that it has open.
     pub fn service_leads_to(&self) -> impl Iterator<Item = IpAddr> {
         let has_connections = self.service.kind().protocol() == Protocol::Tcp;
         self.leader_addresses().filter(move |_| !has_connections)
@@ -146,12 +145,13 @@ pub struct ServerTls {
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum Timing {
-    /// For members at one site: heartbeats every 30 ms, an election 100 to 200 ms after the lease of 200 ms.
+    /// For members at one site. Heartbeats are sent every 30 ms. An election starts 100 to 200 ms after the leader's
+    /// 200 ms lease expires.
     #[default]
     #[serde(alias = "Lan")]
     Lan,
-    /// For slow or lossy links between members: heartbeats every 100 ms, an election 300 to 600 ms after the
-    /// lease of 600 ms.
+    /// For slow or lossy links between members. Heartbeats are sent every 100 ms. An election starts 300 to 600 ms
+    /// after the leader's 600 ms lease expires.
     #[serde(alias = "Edge")]
     Edge,
 }
@@ -184,8 +184,8 @@ pub struct PeerTls {
     pub key_file: PathBuf,
     /// The DNS name that every peer's certificate carries (subject alternative name).
     pub server_name: String,
-    /// Whether this member also accepts and connects to peers without TLS, for migrating a running group to mTLS. While
-    /// it is set, the peer port is unauthenticated.
+    /// Whether this member also accepts and opens peer connections without TLS. Used to migrate a running group to
+    /// mTLS. While this option is set, the peer port is unauthenticated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Annotation on the leader's EndpointSlices that holds the [`LeaderEpoch`]. It never decreases: the admission policy
-/// rejects a lower epoch, and a leader that finds a higher one than its own writes nothing.
+/// Annotation on the leader's EndpointSlices that holds the [`LeaderEpoch`], to fence off former leaders. The epoch
+/// never decreases: the admission policy rejects a lower one, and a leader does not overwrite an EndpointSlice whose
+/// epoch is higher than its own.
 pub const LEADER_EPOCH_ANNOTATION: &str = "quorate.dev/leader-epoch";
 
 /// The field manager under which members write to the API server.
@@ -12,8 +13,8 @@ pub const AGENT_FIELD_MANAGER: &str = "quorate-agent";
 
 /// Identifies one period of leadership. A later leader has a greater epoch; epochs compare by term, then by node id.
 ///
-/// Formatted as `<term>.<node id>`. The term alone is not enough, because a vote orders the candidates of one term by
-/// node id.
+/// Formatted as `<term>.<node id>`. The term alone is not unique: in this Raft variant, a candidate with a higher node
+/// id can supersede a leader of the same term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderEpoch {
     /// The Raft term.

@@ -1,19 +1,19 @@
-//! Plans membership changes, identically for every driver (`quorate-agent local`, the operator).
+//! The membership planner, shared by all programs that manage a group ("drivers"): `quorate-agent local` and the
+//! operator.
 //!
-//! A driver loops: it fetches every member's status, calls [`plan`], and executes the one [`Step`] that it returns.
-//! Every step is safe to retry, and [`Observed`] is the only state between iterations, so a driver may crash at any
-//! point.
+//! A driver runs a loop: it fetches every member's status, calls [`plan`], and executes the returned [`Step`]. Every
+//! step is safe to retry, and [`Observed`] is the only state between iterations, so a driver may crash at any point.
 //!
 //! The rules:
 //!
-//! - A group is bootstrapped once. A durable marker ([`Initialization`]) is written before the first attempt, and no
-//!   step ever bootstraps a second group from members that lost their disks.
-//! - A member's node id is stored on its disk. A member that responds without the id that the group recorded for it has
-//!   lost that disk for good: the id is removed, and the member rejoins under a new one. The dead id is removed first,
-//!   because it counts against the quorum and can never return.
-//! - An id is offered to the new member at most once. If the response is lost, the id is removed and a new one is
-//!   allocated: an id handed out twice could vote twice.
-//! - A voter is removed only if the remaining voters that respond form a quorum of the remaining voters.
+//! - A group is bootstrapped only once. The driver writes a durable marker ([`Initialization`]) before the first
+//!   attempt, so members that lost their disks never bootstrap a second group.
+//! - A member's node id is stored on its disk. A member that responds without its recorded id has therefore lost its
+//!   disk. The old id is removed first, because it counts towards the quorum size but can never vote again. The member
+//!   then rejoins under a new id.
+//! - A node id is sent to a new member at most once, because an id on two disks could vote twice. If the response is
+//!   lost, the id is removed and a new one is allocated.
+//! - A voter is removed only if a quorum of the remaining voters is reachable.
 //! - Only an administrator starts a disaster recovery ([`recovery`]). The marker is then updated to the recovered
 //!   group.
 
@@ -37,25 +37,27 @@ pub enum Step {
         /// What happened.
         why: String,
     },
-    /// Write [`Initialization::Asked`] durably (with a fresh UUID unless it is already written), then request that this
-    /// member bootstrap the group.
+    /// Bootstrap the group. First write [`Initialization::Asked`] durably with a fresh UUID, unless that marker already
+    /// exists. Then send the bootstrap request to this member.
     Initialize {
         /// The member's name.
         member: String,
     },
-    /// Write [`Initialization::Done`] durably.
+    /// Record durably that the group exists, by writing [`Initialization::Done`].
     RecordInitialized {
         /// The group's UUID.
         group_id: String,
     },
-    /// Request an identity for this member from the leader, and keep the response as [`Observed::offer`].
+    /// Ask the leader to add this member as a learner. Keep the identity that the leader returns in
+    /// [`Observed::offer`].
     AddLearner {
         /// The leader's name.
         leader: String,
         /// The new member.
         member: WantedMember,
     },
-    /// Drop the offer, then send this identity to the member. In this order, the identity is sent at most once.
+    /// Send the new member its identity. Clear `Observed::offer` before sending, so that the identity is sent at most
+    /// once.
     Join {
         /// The member's name.
         member: String,
@@ -93,7 +95,7 @@ pub enum Step {
         /// The member's name.
         member: String,
     },
-    /// The voters are exactly the wanted members.
+    /// Nothing to do: the voters are exactly the desired members.
     Done,
 }
 
@@ -121,7 +123,7 @@ impl Step {
 #[must_use]
 pub fn plan(observed: &Observed, wanted: &[WantedMember]) -> Step {
     let Some(first) = wanted.first() else {
-        let why = "no members are wanted".to_owned();
+        let why = "the list of desired members is empty".to_owned();
         return Step::Wait { why };
     };
     if let Some(group_id) = recovery::unrecorded_successor(observed) {
@@ -161,7 +163,8 @@ fn group_of(status: &MemberStatus) -> Option<&str> {
         .and_then(|detail| detail.group_id.as_deref())
 }
 
-/// Reports a member that belongs to another group. It must not be touched, because its disk holds that group's data.
+/// Detects a member that belongs to another group. Such a member must be left alone, because its disk holds the other
+/// group's data.
 fn foreign_member(observed: &Observed) -> Option<Step> {
     let mut ours = match &observed.initialization {
         Initialization::Never => None,
@@ -189,16 +192,16 @@ fn foreign_member(observed: &Observed) -> Option<Step> {
     None
 }
 
-/// Whether a group is the one that a member was asked to bootstrap with the UUID `asked`. A group that is restored from a
-/// backup takes the last part of its UUID from that backup, to keep its lineage.
+/// Whether `group_id` is the result of the bootstrap that was requested with the UUID `asked`. The last part of the
+/// UUID may differ: a group that is restored from a backup inherits that part from the backed-up group.
 fn is_bootstrapped_as(group_id: &str, asked: &str) -> bool {
     let parts = group_id.rsplit_once('-').zip(asked.rsplit_once('-'));
     parts.is_some_and(|((own, _), (asked, _))| own == asked)
 }
 
-/// The next step while the marker does not yet say that the group exists.
+/// The next step while the bootstrap marker does not yet record that the group exists.
 fn bootstrap(observed: &Observed, first: &WantedMember) -> Step {
-    // A member that has an identity proves that the group exists, whatever the marker says.
+    // A member that has an identity proves that the group exists, even if the bootstrap marker does not record that.
     if let Some(group_id) = answered(observed).find_map(group_of) {
         return Step::RecordInitialized {
             group_id: group_id.to_owned(),
@@ -270,7 +273,8 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
     }
 }
 
-/// Whether the disk that held this node id is gone: its member responds without the id, and no other member has it.
+/// Whether the disk that held this node id is gone. True if the member responds without the id, and no other member
+/// reports the id.
 fn is_lost(observed: &Observed, member: &GroupMember) -> bool {
     let own = observed.answers.get(&member.name).and_then(Option::as_ref);
     own.is_some() && !answered(observed).any(|status| status.node_id == Some(member.node_id))
@@ -366,8 +370,9 @@ impl<'a> Group<'a> {
                     leader: self.leader.name.clone(),
                     member: wanted.clone(),
                 }),
-                // A node id is the index of the entry that admitted it. The leader has applied that entry and
-                // does not know the id, so a later entry has removed it.
+                // The member's node id was removed from the group. A node id is the index of the log entry that added
+                // the member. The leader has applied that entry but does not list the id, so a later entry must have
+                // removed it.
                 Some(removed) if removed <= self.leader.applied_index => Some(Step::Reset {
                     member: wanted.name.clone(),
                 }),
@@ -375,7 +380,8 @@ impl<'a> Group<'a> {
             })
     }
 
-    /// Surplus members stay until all wanted ones vote: they may hold the only other copies.
+    /// Waits until all desired members are voters. Surplus members are not removed before then, because they may hold
+    /// the only other copies of the data.
     fn incomplete(&self) -> Option<Step> {
         let missing = self
             .wanted
@@ -428,7 +434,7 @@ impl<'a> Group<'a> {
         Some(Step::Retire { member: gone.clone() })
     }
 
-    /// Removes a node id, unless the remaining voters that respond would not form a quorum.
+    /// Removes a node id from the group, but only if a quorum of the remaining voters is reachable.
     fn remove(&self, member: &GroupMember) -> Step {
         let stay = || {
             self.detail
@@ -476,11 +482,11 @@ impl<'a> Group<'a> {
         member.matched_index.unwrap_or(0).max(applied)
     }
 
-    /// Whether a learner is so close to the leader that as a voter it delays no commit. It must hold at least
-    /// the entry that admitted it.
+    /// Whether a learner has caught up enough to be promoted without delaying commits. Its log must at least include
+    /// the entry that added it to the group.
     fn has_caught_up(&self, member: &GroupMember) -> bool {
         let progress = self.progress(member);
-        // The service may need data beyond the log, such as file content. Without it the learner is no usable replica.
+        // A learner is a usable replica only once it also has the service's data outside the log, such as file content.
         let answer = self
             .answer(&member.name)
             .and_then(|answer| answer.detail.as_ref());
@@ -490,8 +496,8 @@ impl<'a> Group<'a> {
     }
 }
 
-/// How many log entries a learner may be behind when it is promoted. Under load it is always some entries
-/// behind; a hundred are one or two messages of replication.
+/// Maximum lag, in log entries, at which a learner is promoted. Under load a learner always lags a little. A hundred
+/// entries fit into one or two replication messages.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 100;
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ macro_rules! services {
     };
 }
 
-// New services are added at the end: the ports under `local` follow from the order.
+// Add new services at the end: `quorate-agent local` derives each service's ports from its position in this list.
 services! {
     /// A TFTP server (RFC 1350 and its extensions).
     Tftp(TftpConfig) in tftp;
@@ -136,7 +136,7 @@ impl ServiceKind {
         self.description().protocol
     }
 
-    /// The client port of an unprivileged listener, in pods and under `local`.
+    /// The default client port in pods and under `quorate-agent local`. Binding it needs no privileges.
     #[must_use]
     pub const fn client_port(self) -> u16 {
         self.description().client_port
@@ -148,27 +148,27 @@ impl ServiceKind {
         self.description().service_port
     }
 
-    /// The admin port of the first member under `local`; each further member has the next one.
+    /// The first member's admin port under `quorate-agent local`. The other members use the following ports.
     #[must_use]
     pub const fn local_admin_port(self) -> u16 {
         9401 + LOCAL_PORTS * self as u16
     }
 
-    /// The peer port of the first member under `local`; each further member has the next one.
+    /// The first member's peer port under `quorate-agent local`. The other members use the following ports.
     #[must_use]
     pub const fn local_peer_port(self) -> u16 {
         7401 + LOCAL_PORTS * self as u16
     }
 
-    /// Under `local`, the offset of the first member's own client port from the leader's port; each further member has
-    /// the next port. `None` if members have no client port of their own.
+    /// Offset from the leader's client port to the first member's own client port, under `quorate-agent local`. The
+    /// other members use the following ports. `None` if members have no client port of their own.
     #[must_use]
     pub const fn local_member_port_offset(self) -> Option<u16> {
         self.description().local_member_port_offset
     }
 
-    /// Whether a backup of the replicated state is a backup of the whole service. For TFTP it is not: the
-    /// files' content is not in that state.
+    /// Whether the replicated state contains all of the service's data, so that a backup of the state is complete.
+    /// False for TFTP, which stores file content separately.
     #[must_use]
     pub const fn state_is_everything(self) -> bool {
         self.description().state_is_everything

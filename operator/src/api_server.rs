@@ -15,7 +15,7 @@ use tower::{BoxError, ServiceBuilder};
 
 use crate::metrics::Metrics;
 
-/// A client with connections of its own. Its requests are counted under `purpose`.
+/// Creates an API client with its own connections. The request metrics label its requests with `purpose`.
 pub(crate) async fn connect(metrics: &Metrics, purpose: &'static str) -> anyhow::Result<Client> {
     let client = ClientBuilder::try_from(with_timeouts(infer().await?, READ_TIMEOUT))
         .context(PREPARING)?
@@ -24,8 +24,8 @@ pub(crate) async fn connect(metrics: &Metrics, purpose: &'static str) -> anyhow:
     Ok(client)
 }
 
-/// Like [`connect`], for watches. A watch is idle for minutes while nothing changes, so TCP keepalives detect dead
-/// connections. A read timeout alone would reopen each of some thirty watches twice a minute.
+/// Like [`connect`], but for watches. A watch can be idle for minutes, so dead connections are detected by TCP
+/// keepalives instead of a short read timeout. Such a timeout would reopen each of about thirty watches twice a minute.
 pub(crate) async fn connect_for_watches(metrics: &Metrics, purpose: &'static str) -> anyhow::Result<Client> {
     let config = infer().await?;
     let mut tcp = HttpConnector::new();
@@ -57,7 +57,7 @@ async fn infer() -> anyhow::Result<Config> {
         .context("reading the credentials for the API server (in a pod, or KUBECONFIG)")
 }
 
-/// Counts the requests that pass.
+/// Counts each request to the API server in the operator's metrics.
 fn count(
     metrics: &Metrics,
     purpose: &'static str,
@@ -74,7 +74,7 @@ fn with_timeouts(mut config: Config, read_timeout: Duration) -> Config {
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = Some(read_timeout);
     config.write_timeout = Some(read_timeout);
-    // Otherwise the connection's idle time before the request would count toward the read timeout.
+    // Restart the read timeout with each request. Otherwise the connection's earlier idle time would count toward it.
     config.reset_reader_on_write = true;
     config
 }

@@ -1,4 +1,5 @@
-//! Writes to the cluster: server-side apply of the child objects, and the one action of a plan. Does I/O.
+//! Writes to the cluster: applies a group's child objects (server-side apply), and executes the planned action. Does
+//! I/O.
 
 pub(crate) mod caches;
 pub(crate) mod certificates;
@@ -52,7 +53,7 @@ pub(crate) enum Apply {
     #[error(transparent)]
     Secret(#[from] ReadSecret),
     /// A membership request to a member failed.
-    #[error("the group's members could not be changed")]
+    #[error("changing the group's membership failed")]
     Member(#[from] StepError),
     /// The storage class does not let volumes grow.
     #[error(
@@ -152,8 +153,8 @@ pub(crate) async fn secret(
         if found.initialization == Initialization::Never && reported != Initialization::Never {
             return record(client, group, &found, reported).await;
         }
-        // The operator usually reads an existing group's Secret only once, so this is when it checks that the password
-        // key has a copy.
+        // Check here that the hub's password key has its backup Secret. The operator usually reads an existing group's
+        // Secret only once, so the check is not repeated at every reconcile.
         if matches!(found.initialization, Initialization::Done { .. }) {
             password_key::keep(client, group).await;
         }
@@ -302,7 +303,8 @@ pub(crate) async fn create_slice(
 ) -> Result<(), Apply> {
     let wanted = build::leader_slice(group, family, leader);
     match create(client, group, &wanted, "creating the leader's endpoint slice").await {
-        // The slice exists but is not in the watch cache: its labels were removed, or it was created a moment ago.
+        // The EndpointSlice exists but is not in the watch cache: its labels were removed, or it was created a moment
+        // ago.
         Err(error) if error.is_conflict() => {}
         outcome => return outcome.map(drop),
     }
@@ -321,7 +323,8 @@ pub(crate) async fn create_slice(
     }
 }
 
-/// Points the slice at the leader, on the leader's behalf. Fails with a conflict if the leader writes at the same time.
+/// Points the EndpointSlice at the leader when the leader has not done so itself. Fails with a conflict if the leader
+/// writes at the same time.
 pub(crate) async fn repair_slice(
     client: &Client,
     group: &Validated,
@@ -345,8 +348,8 @@ pub(crate) async fn repair_slice(
     }
 }
 
-/// Removes the slice's endpoints, so that clients do not reach an unrelated pod that reuses a former leader's IP. The
-/// epoch is kept. Fails with a conflict on a concurrent write.
+/// Removes the EndpointSlice's endpoints, so that clients do not reach an unrelated pod that reuses a former leader's
+/// IP. Keeps the leader epoch annotation. Fails with a conflict on a concurrent write.
 pub(crate) async fn empty_slice(
     client: &Client,
     group: &Validated,
@@ -370,7 +373,7 @@ pub(crate) async fn empty_slice(
     }
 }
 
-/// Deletes a slice, provided that it has not changed since it was observed.
+/// Deletes an EndpointSlice, provided that it has not changed since it was observed.
 pub(crate) async fn delete_slice(
     client: &Client,
     group: &Validated,
@@ -444,7 +447,7 @@ impl ActionExecutor<'_> {
                 };
                 *self.secret = record(self.client, self.group, self.secret, asked).await?;
             }
-            // An identity is sent at most once.
+            // Forget the new member's identity before sending it, so that it is sent at most once.
             Step::Join { .. } => memory.offer = None,
             _ => {}
         }
@@ -475,8 +478,8 @@ impl ActionExecutor<'_> {
         })
     }
 
-    /// Deletes the volume claim of a pod. It disappears when the pod is gone, and the next pod gets an empty
-    /// volume.
+    /// Deletes the volume claim of a pod. Kubernetes removes the claim once the pod is gone, and the next pod gets an
+    /// empty volume.
     async fn delete_disk(&self, pod: &str) -> Result<(), Apply> {
         let name = format!("{DATA_CLAIM}-{pod}");
         let api: Api<PersistentVolumeClaim> =
@@ -521,5 +524,5 @@ pub(crate) async fn status<K: Group>(
     })
 }
 
-/// The field manager of status.
+/// The server-side apply field manager for status writes.
 const STATUS_MANAGER: &str = "quorate-operator-status";

@@ -66,7 +66,8 @@ impl Backups {
         let now = Timestamp::now();
         let recorded = former.and_then(|former| former.last_backup_trial.as_ref());
         let last_trial = plan::last_trial(&taken, recorded);
-        // Only the first backup waits for a leader. A group that has lost its quorum needs its backups most.
+        // Only the first backup waits for a leader. Later ones are taken even without a leader, because a group that
+        // has lost its quorum needs backups most.
         let exists = matches!(observed.initialization, Initialization::Done { .. })
             && (observed.leader().is_some() || !taken.is_empty());
         if exists && !group.is_paused && !group.hibernates && plan::is_due(group, &taken, now.as_second()) {

@@ -53,7 +53,7 @@ impl Child {
         }
     }
 
-    /// Wraps an object of an API that has no type here.
+    /// Wraps an untyped object, for an API that has no Rust type in this crate.
     pub(crate) fn dynamic(api: ApiResource, object: &DynamicObject) -> Self {
         Self {
             api,
@@ -74,14 +74,15 @@ pub(crate) struct BuildInputs {
     /// Size in the StatefulSet's volume claim template, which is immutable: see `plan/volumes.rs`. `None` uses the
     /// resource's size.
     pub volume_size: Option<Quantity>,
-    /// Value of [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION), which is kept.
+    /// Current value of [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION) on the
+    /// StatefulSet. It is carried over unchanged, so that the pods do not restart.
     pub pods_certificates: Option<String>,
     /// Whether the StatefulSet is being deleted, to be created again.
     pub is_between_stateful_sets: bool,
 }
 
-/// Builds every object that is applied as a whole, each after its dependencies. The Secrets and the leader's
-/// EndpointSlice are excluded, because their content must not be regenerated.
+/// Builds the objects that the operator applies in full, with dependencies first. Excludes the Secrets and the leader's
+/// EndpointSlice, because their content must not be regenerated.
 pub(crate) fn children(group: &Validated, inputs: &BuildInputs) -> Vec<Child> {
     let mut children = vec![
         Child::of(&rbac::service_account(group)),

@@ -11,7 +11,7 @@ use rcgen::{
 
 use crate::build::{Ca, PeerCertificates};
 
-/// A new token.
+/// Generates a random token.
 pub(crate) fn token() -> String {
     let bytes: [u8; TOKEN_BYTES] = rand::random();
     hex::encode(bytes)

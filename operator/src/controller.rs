@@ -135,7 +135,7 @@ async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<
         .ok();
     let uid = resource.uid().unwrap_or_default();
     if resource.meta().deletion_timestamp.is_some() {
-        // Kubernetes deletes the objects of a deleted resource.
+        // The resource is being deleted. Kubernetes garbage-collects its child objects, so there is nothing to do.
         return Ok(Action::await_change());
     }
     let (memory, seen) = context.memories.take(&uid);
@@ -214,5 +214,5 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Maximum backoff after a failed reconcile.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
-/// 2^9 s is already more than `BACKOFF_MAX`.
+/// Maximum exponent of the backoff: 2^9 s already exceeds `BACKOFF_MAX`.
 const BACKOFF_EXPONENT_MAX: u32 = 9;

@@ -18,12 +18,12 @@ pub(crate) struct Candidate {
     api: Api<Lease>,
     name: String,
     identity: String,
-    /// The record as it was last seen, and since when it has not changed.
+    /// The Lease spec as last seen, and the time since which it has been unchanged.
     seen: Option<(LeaseSpec, Instant)>,
 }
 
 impl Candidate {
-    /// `identity` must belong to this process alone.
+    /// Creates a candidate for the Lease. `identity` must be unique to this process.
     pub(crate) fn new(client: Client, namespace: &str, name: String, identity: String) -> Self {
         Self {
             api: Api::namespaced(client, namespace),
@@ -69,12 +69,14 @@ impl Candidate {
         }
     }
 
-    /// Renews the Lease, and returns when it is lost. Another replica may then be active, so this process must exit.
+    /// Keeps renewing the Lease, and returns only when the Lease is lost. Another replica may then be active, so this
+    /// process must exit.
     pub(crate) async fn keep(&mut self) {
         let mut renewed = Instant::now();
         loop {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            // Measured from before the request. Other replicas measure from when they see its effect, which is later.
+            // Count the renewal from before the request is sent. Other replicas count from when they see the write,
+            // which is later, so this replica gives up first.
             let began = Instant::now();
             let deadline = renewed + RENEW_DEADLINE;
             // One hanging request must not use up the whole renewal deadline.
@@ -89,7 +91,7 @@ impl Candidate {
                     tracing::warn!(
                         lease = self.name,
                         error = error_chain(&error),
-                        "the lease was not renewed"
+                        "renewing the leader election lease failed; retrying"
                     );
                 }
                 Err(_) if Instant::now() < deadline => {
@@ -120,7 +122,7 @@ impl Candidate {
             tracing::warn!(
                 lease = self.name,
                 error = error_chain(&error),
-                "the lease was not released"
+                "releasing the leader election lease failed; a standby takes over once the lease expires"
             );
         }
     }
@@ -148,7 +150,8 @@ impl Candidate {
             return Ok(false);
         }
         lease.spec = Some(self.record(Some(&record)));
-        // The resource version inside makes this a compare-and-swap: of two candidates one is refused.
+        // The Lease carries its resource version, so this write is a compare-and-swap: if two candidates race, one gets
+        // a conflict.
         is_done(self.api.replace(&self.name, &PostParams::default(), &lease).await)
     }
 
@@ -178,7 +181,7 @@ impl Candidate {
     }
 }
 
-/// Whether a record that was seen unchanged for so long may be taken over.
+/// Whether this process may take over a Lease whose spec has not changed for the duration `unchanged`.
 fn is_free(record: &LeaseSpec, unchanged: Duration) -> bool {
     let is_released = record.holder_identity.as_deref().is_none_or(str::is_empty);
     let seconds = record
@@ -188,7 +191,7 @@ fn is_free(record: &LeaseSpec, unchanged: Duration) -> bool {
     is_released || unchanged >= Duration::from_secs(seconds)
 }
 
-/// A conflict means that another candidate was faster.
+/// Whether a write to the Lease succeeded. A conflict gives `false`: another candidate wrote first.
 fn is_done<T>(outcome: Result<T, kube::Error>) -> Result<bool, kube::Error> {
     match outcome {
         Ok(_) => Ok(true),
@@ -200,7 +203,8 @@ fn is_done<T>(outcome: Result<T, kube::Error>) -> Result<bool, kube::Error> {
 /// Duration of the Lease. It is the default of client-go's leader election, which other controllers use.
 const LEASE_SECONDS: i32 = 15;
 
-/// A holder that cannot renew for this long stops, well before another replica may take over.
+/// The holder stops if it cannot renew the Lease for this long. That is well before the Lease expires and another
+/// replica may take over.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Timeout for one attempt to read and write the Lease.

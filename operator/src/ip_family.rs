@@ -20,7 +20,7 @@ impl IpFamily {
         }
     }
 
-    /// Kubernetes' name of the family. An EndpointSlice has the same as its address type.
+    /// The Kubernetes name of the IP family, which is also an EndpointSlice's `addressType`.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::V4 => "IPv4",

@@ -61,7 +61,7 @@ pub(crate) trait Group:
         Ok(None)
     }
 
-    /// Volumes that members of this kind mount besides those of every member.
+    /// Additional volumes that members of this kind mount, beyond those common to all kinds.
     fn mounts(&self) -> Vec<Mount> {
         Vec::new()
     }
@@ -76,7 +76,7 @@ pub(crate) trait Group:
         None
     }
 
-    /// Whether the group's secret also holds a key for passwords.
+    /// Whether the group's Secret also holds a key that encrypts user passwords.
     fn keeps_passwords(&self) -> bool {
         false
     }
@@ -86,7 +86,7 @@ pub(crate) trait Group:
         Vec::new()
     }
 
-    /// Volumes that caches of this kind mount besides those of every member.
+    /// Additional volumes that edge caches of this kind mount, beyond those common to all kinds.
     fn cache_mounts(&self) -> Vec<Mount> {
         Vec::new()
     }
@@ -133,7 +133,7 @@ pub(crate) struct ClientPort {
 }
 
 impl ClientPort {
-    /// The port of a resource's clients.
+    /// Derives the main client port from a resource's spec.
     pub(crate) fn of<K: Group>(resource: &K) -> Result<Self, Invalid> {
         let service = K::SERVICE;
         let given = &resource.group().service;
@@ -159,7 +159,8 @@ impl ClientPort {
         })
     }
 
-    /// An HTTP port that every member serves. `field` is the path of its number in the resource, for errors.
+    /// Describes an HTTP port that every member serves. `field` is the spec field that sets the port number, for error
+    /// messages.
     fn web(given: &ServiceSpec, field: &'static str, service_port: u16) -> Result<Self, Invalid> {
         check_port(given, field, service_port, None)?;
         let pod_port = pod_port(given, WEB_PORT, service_port);
@@ -173,21 +174,21 @@ impl ClientPort {
         })
     }
 
-    /// The ports of the pod, each once.
+    /// The distinct pod ports: the leader's port, and the port that every member serves if that differs.
     pub(crate) fn pod_ports(&self) -> impl Iterator<Item = u16> {
         let another = self.member_port.filter(|port| *port != self.pod_port);
         std::iter::once(self.pod_port).chain(another)
     }
 
-    /// The port of the leader's pod that the client Service targets. It is the port that every member keeps open, if
-    /// there is one, so that a former leader refuses no connections while nodes learn the new route.
+    /// The `targetPort` of the client Service. Prefers the port that every member keeps open, if the service has one. A
+    /// former leader then still accepts connections while the nodes update their routes.
     pub(crate) fn route_port(&self) -> u16 {
         self.member_port.unwrap_or(self.pod_port)
     }
 }
 
-/// The pod port. Traffic to a virtual IP is not translated by any node, so with one the pod listens on the Service's
-/// port.
+/// The port on which the pod listens. With a virtual IP this is the Service's port, because no node translates the port
+/// of traffic to a virtual IP.
 fn pod_port(given: &ServiceSpec, inner: u16, service_port: u16) -> u16 {
     if given.addresses.is_empty() {
         inner

@@ -52,7 +52,7 @@ fn main() -> anyhow::Result<ExitCode> {
             .worker_threads(THREADS)
             .enable_all()
             .build()
-            .context("starting the threads")?
+            .context("starting the async runtime")?
             .block_on(run::run(*args)),
         Command::Crds { out } => crds::write(&out).map(|()| ExitCode::SUCCESS),
     }

@@ -22,7 +22,8 @@ pub(crate) struct Members {
 pub(crate) struct AdminEndpoint {
     /// The member's name, which is its pod's name.
     pub name: String,
-    /// `ip:port` of the pod. The DNS name of a new pod takes seconds to resolve, and DNS may be down.
+    /// The pod's `ip:port`. The DNS name is not used, because a new pod's name takes seconds to resolve, and DNS may be
+    /// down.
     pub address: String,
 }
 
@@ -66,7 +67,8 @@ impl StepError {
 
 impl Members {
     pub(crate) fn new() -> Self {
-        // With a thousand groups, idle connections would dominate memory use, for one request in ten seconds each.
+        // No connection pool: each member gets only one request every ten seconds, and with a thousand groups the idle
+        // connections would dominate memory use.
         Self {
             transport: Arc::new(Tcp::unpooled(CONNECT_TIMEOUT)),
         }
@@ -136,12 +138,13 @@ fn suspected_by(status: &MemberStatus) -> impl Iterator<Item = String> {
 /// Maximum concurrent status requests per group; more than a group has members.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-/// Members are on the same network as the operator.
+/// Timeout for connecting to a member. It can be short, because members are on the same network as the operator.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Short timeouts, because the reconcile waits for these requests.
 const TIMEOUTS: Timeouts = Timeouts {
-    // A status is computed at once; a member that takes longer is stalled or partitioned.
+    // A healthy member returns its status immediately, so a slow response means that the member is stalled or
+    // partitioned.
     status: Duration::from_secs(1),
     // A promotion waits for the member to catch up. A step that times out is retried.
     membership: Duration::from_secs(10),

@@ -48,14 +48,15 @@ pub(crate) struct ResourceState {
     pub has_no_network_policy: bool,
     /// The ConfigMaps that were current when the old ones were last pruned.
     pub pruned_for: Vec<String>,
-    /// The state that each StatefulSet's volume claims were last reconciled against, by StatefulSet name.
+    /// For each StatefulSet name, the inputs with which its volume claims were last reconciled. The claims are reread
+    /// only when the inputs change.
     pub claims: BTreeMap<String, ClaimInputs>,
     /// The states of the leader's EndpointSlices.
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
     /// The status that was last written, and when.
     pub status: Option<(GroupStatus, Instant)>,
     pub progress: Since<Progress>,
-    /// Whether pods are missing.
+    /// Whether any of the group's pods are missing, and since when.
     pub are_pods_missing: Since<bool>,
     /// Number of consecutive failed reconciles.
     pub failures: u32,
@@ -144,7 +145,8 @@ impl ResourceStates {
 }
 
 impl ResourceState {
-    /// Forgets children that were changed or deleted since they were applied, so that they are applied again.
+    /// Drops the apply fingerprints of child objects that were changed or deleted since their last apply, so that they
+    /// are applied again.
     pub(crate) fn notice(&mut self, seen: ChildEvents) {
         if seen.is_incomplete {
             self.applied.clear();
@@ -211,7 +213,7 @@ mod tests {
         assert!(is_applied_after(&Event::Apply(child(3, "101"))));
         assert!(!is_applied_after(&Event::Apply(child(4, "101"))));
         assert!(!is_applied_after(&Event::Delete(child(3, "101"))));
-        // The watch starts again: what was deleted in the meantime is not reported.
+        // The watch restarted, and does not report objects that were deleted in the meantime.
         assert!(!is_applied_after(&Event::Init));
     }
 }

@@ -138,14 +138,14 @@ impl Metrics {
     }
 }
 
-/// Labels of the API request counter, one for each client: `work` for resources, and `lease`, the only one
-/// that writes all the time.
+/// Values of the `purpose` label on the API request counter, one for each API client. `work` reconciles resources.
+/// `lease` renews the leader election Lease, and is the only client that writes continuously.
 pub(crate) const PURPOSES: [&str; 2] = ["work", "lease"];
 
 /// Methods whose counters exist from the start, at 0, so that rates include the first request.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
-/// Serves until the process ends.
+/// Serves metrics and probes until the process exits.
 pub(crate) async fn serve(address: SocketAddr, metrics: Metrics) -> anyhow::Result<()> {
     let listener = bind(address)
         .await
@@ -171,8 +171,7 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// The operator is ready when it could take over: it has reached the API server and found the CRDs. Standby replicas
-/// are ready too.
+/// Readiness probe. A replica is ready once it has reached the API server and found the CRDs, even if it is on standby.
 async fn readyz(State(metrics): State<Metrics>) -> Response {
     if metrics.is_ready.load(Ordering::Relaxed) {
         "ok\n".into_response()

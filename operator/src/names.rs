@@ -14,8 +14,8 @@ pub(crate) const MANAGER: &str = "quorate-operator";
 /// Label selector for all objects that the operator creates.
 pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by=quorate-operator";
 
-/// Value of the label `endpointslice.kubernetes.io/managed-by` on the leader's slice. With it no controller
-/// of Kubernetes touches the slice, and the admission policy recognises it.
+/// Value of the label `endpointslice.kubernetes.io/managed-by` on the leader's EndpointSlice. It keeps Kubernetes' own
+/// controllers from changing the EndpointSlice, and the admission policy matches on it.
 pub(crate) const SLICE_MANAGER: &str = "quorate.dev";
 
 /// Annotation of a resource. With the value `true`, the operator only observes and changes nothing.
@@ -24,21 +24,26 @@ pub(crate) const PAUSE_ANNOTATION: &str = "quorate.dev/pause";
 /// Label of scheduled backups, which are subject to retention.
 pub(crate) const SCHEDULED_LABEL: &str = "quorate.dev/scheduled";
 
-/// Annotation of the group's Secret that holds the bootstrap marker. The status has a copy, but is lost when the
-/// resource is restored from a cluster backup.
+/// Annotation of the group's Secret that holds the bootstrap marker (the record that the group exists). The copy in the
+/// resource's status is not enough, because restoring the resource from a cluster backup drops the status.
 pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 
-/// Annotation of a volume claim: the UUID of the group whose data it holds. The operator deletes no claim of another group.
+/// Annotation of a volume claim: the UUID of the group whose data it holds. The operator never deletes a claim that
+/// holds another group's data.
 pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 
-/// Annotation of the StatefulSet: the generation of the custom resource that it was built from. Until it is current,
-/// the operator cannot tell whether pods must be replaced. It is not on the pod template, so changing it restarts no
-/// pod. Scheduled backups have it too: a failed one is retried when the resource changes.
+/// Annotation of the StatefulSet: the generation of the custom resource that it was built from. The operator waits for
+/// the current generation before it decides which pods to replace. The annotation is not on the pod template, so
+/// changing it restarts no pod.
+///
+/// Scheduled backups also carry it, so that a failed backup is retried when the resource changes.
 pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 
-/// Annotation of the StatefulSet: hash of the configuration in its pod template, which the operator does not keep in
-/// memory. It can change while the resource does not: with the operator's version, and while a group enables mTLS. On a
-/// backup's Job it is the hash of the Job's spec.
+/// Annotation of the StatefulSet: a hash of the configuration in its pod template. The operator reads this hash because
+/// it does not cache pod templates. The configuration can change even if the resource does not: after an operator
+/// upgrade, and while a group enables mTLS.
+///
+/// On a backup's Job, the annotation holds a hash of the Job's spec.
 pub(crate) const CONFIG_ANNOTATION: &str = "quorate.dev/configuration";
 
 /// Legacy pod annotation with a hash of the certificates, which earlier operators changed to restart a hub's pods. An
@@ -128,7 +133,8 @@ impl Names {
         BTreeMap::from([
             ("app.kubernetes.io/name".to_owned(), "quorate".to_owned()),
             ("app.kubernetes.io/component".to_owned(), component),
-            // On caches this is not the resource's name, because users select the members by this label alone.
+            // Edge caches get a different `instance` value than the resource's name, because users select the members
+            // by this label alone.
             ("app.kubernetes.io/instance".to_owned(), self.stateful_set()),
         ])
     }
@@ -143,7 +149,7 @@ impl Names {
         pairs.join(",")
     }
 
-    /// The labels of every object of the group, those for caches too. Pods have [`Self::pod_labels`].
+    /// Labels of all the group's objects, including those of its edge caches. Pods use [`Self::pod_labels`] instead.
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
         let members = Self {
             cache: None,
@@ -164,7 +170,7 @@ impl Names {
         labels
     }
 
-    /// The labels of these pods.
+    /// Labels of the pods in this set (the members, or the edge caches at one site).
     pub(crate) fn pod_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.selector();
         labels.insert(
@@ -174,7 +180,7 @@ impl Names {
         labels
     }
 
-    /// The StatefulSet of these pods. Their clients' Service and their NetworkPolicy have the same name.
+    /// Name of the StatefulSet. The pods' client Service and NetworkPolicy have the same name.
     pub(crate) fn stateful_set(&self) -> String {
         match &self.cache {
             None => self.resource.clone(),
@@ -187,12 +193,12 @@ impl Names {
         format!("{}-cache-", self.resource)
     }
 
-    /// The pod with this ordinal. Its member or cache has the same name.
+    /// Name of the pod with this ordinal, which is also the name of its member or edge cache.
     pub(crate) fn pod(&self, ordinal: i32) -> String {
         format!("{}-{ordinal}", self.stateful_set())
     }
 
-    /// The ordinal of one of these pods; `None` if the name is not that of such a pod.
+    /// Parses the ordinal from a pod name; `None` if the pod does not belong to this StatefulSet.
     pub(crate) fn ordinal(&self, pod: &str) -> Option<i32> {
         let ordinal = pod.strip_prefix(&self.stateful_set())?.strip_prefix('-')?;
         ordinal.parse().ok()
@@ -203,16 +209,16 @@ impl Names {
         format!("{DATA_CLAIM}-{}", self.pod(ordinal))
     }
 
-    /// The headless Service that names every member.
+    /// Name of the headless Service that gives each member a DNS name.
     fn members_service(&self) -> String {
         format!("{}-members", self.resource)
     }
 
-    /// The headless Service that names each of these pods.
+    /// Name of the headless Service that gives each pod of this StatefulSet a DNS name.
     pub(crate) fn pods_service(&self) -> String {
         match &self.cache {
             None => self.members_service(),
-            // Not `-cache-`, which is the prefix of the caches' client Services.
+            // Use `-caches-`, because `-cache-` is already taken by the edge caches' client Services.
             Some(entry) => format!("{}-caches-{entry}", self.resource),
         }
     }
@@ -238,7 +244,8 @@ impl Names {
         format!("{}-token", self.resource)
     }
 
-    /// The Secret with the copy of the password key. It outlives the resource, as the volumes may.
+    /// Name of the Secret with a copy of the password encryption key. The Secret outlives the resource, because
+    /// retained volumes need the key.
     pub(crate) fn password_key_secret(&self) -> String {
         format!("{}-password-key", self.resource)
     }
@@ -253,9 +260,9 @@ impl Names {
         format!("{}-peer-tls", self.resource)
     }
 
-    /// Name of the ConfigMap with the pods' configuration, which includes the hash of its text. A pod that restarts
-    /// during an upgrade thus keeps the configuration of its own revision, and a rollback restores image and
-    /// configuration together.
+    /// Name of the ConfigMap with the pods' configuration. The name includes a hash of the configuration, so each
+    /// revision has its own ConfigMap. A pod that restarts during an upgrade thus keeps its configuration, and a
+    /// rollback restores image and configuration together.
     pub(crate) fn config_map(&self, config_hash: &str) -> String {
         format!("{}-config-{config_hash}", self.stateful_set())
     }

@@ -37,8 +37,8 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    /// Waits until the watches have listed every existing object once. Only one task may wait: kube 5.0 does
-    /// not wake all of several.
+    /// Waits until the watches have listed every existing object once. Call this from one task only: if several tasks
+    /// wait, kube 5.0 does not wake them all.
     pub(crate) async fn filled(&self) {
         // An error means that the store's writer is gone, and the controller is shutting down anyway.
         self.pods.wait_until_ready().await.ok();
@@ -188,14 +188,16 @@ fn last_refusal(events: &[core::Event], missing: &[String]) -> Option<String> {
         .max_by_key(|event| time(event))?
         .message
         .as_deref()?;
-    // `create Pod boot-0 in StatefulSet boot failed error: pods "boot-0" is forbidden: ...`
+    // Keep only the cause from a message such as
+    // `create Pod boot-0 in StatefulSet boot failed error: pods "boot-0" is forbidden: ...`.
     let why = message
         .split_once("failed error: ")
         .map_or(message, |(_, why)| why);
     Some(shortened(why))
 }
 
-/// An object that has a name the group needs, but another owner. The operator leaves it alone.
+/// A name conflict: an object with a name that the group needs exists, but has another owner. The operator leaves that
+/// object alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the {kind} {name} {whose}")]
 pub(crate) struct NotOurs {
@@ -221,16 +223,15 @@ impl NotOurs {
         let ours = &group.owner;
         let whose = match owners.into_iter().find(|owner| owner.controller == Some(true)) {
             Some(owner) if (&owner.kind, &owner.name) == (&ours.kind, &ours.name) => format!(
-                "belongs to a former {} {}, which is being deleted: waiting for that",
+                "belongs to a former {} {}, which is being deleted: waiting for the deletion to finish",
                 owner.kind, owner.name
             ),
             Some(owner) => format!(
                 "belongs to the {} {}: resources of one namespace share the names of their objects, so this one needs another name",
                 owner.kind, owner.name
             ),
-            None => {
-                "exists and belongs to no resource: rename this resource, or delete what is there".to_owned()
-            }
+            None => "exists and belongs to no resource: rename this resource, or delete the existing object"
+                .to_owned(),
         };
         Err(Self {
             kind: kind.to_owned(),
@@ -259,7 +260,8 @@ pub(crate) async fn observe(
     offer: Option<Offer>,
 ) -> Observed {
     let stateful_set = stateful_set(group, stores);
-    // Pods can outlive their StatefulSet. Also, the pods of removed members must terminate before a group hibernates.
+    // Look at every possible ordinal if the StatefulSet is missing, because pods can outlive it. Do the same for a
+    // hibernating group, which must wait for the pods of removed members to terminate.
     let seats = stateful_set
         .as_ref()
         .filter(|_| !group.hibernates)

@@ -46,7 +46,7 @@ pub(crate) struct Pod {
     pub trouble: Option<String>,
 }
 
-/// A StatefulSet of the group.
+/// The observed state of one of the group's StatefulSets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StatefulSet {
     pub uid: String,
@@ -133,7 +133,7 @@ impl Observed {
     }
 }
 
-/// The one thing to do now.
+/// The single action that a reconcile executes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
     Nothing,
@@ -147,7 +147,8 @@ pub(crate) enum Action {
         /// The reason, for the event.
         why: String,
     },
-    /// Delete a pod and its disk: its node id was removed from the group and never comes back.
+    /// Delete a member's pod and disk so that it rejoins empty. Its node id was removed from the group and cannot be
+    /// reused.
     Reset {
         pod: String,
         /// UID of the pod: a newer pod of the same name must not be deleted.
@@ -194,8 +195,8 @@ impl Plan {
         self.pods == 0
     }
 
-    /// Reports an otherwise complete group as progressing while its certificate rotation is waiting. A hibernating
-    /// group is exempt: its members read the newest certificates when they start.
+    /// Changes the progress from complete to progressing while a certificate rotation waits for members. Does not apply
+    /// to a hibernating group, whose members load the newest certificates when they start.
     pub(crate) fn wait_for_certificates(&mut self, what: Option<String>) {
         if let Some(what) = what
             && self.progress == Progress::Complete
@@ -232,8 +233,8 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     let upgrade = upgrade::next(group, observed, &step);
     let upgrading = upgrade.as_ref().and_then(|upgrade| upgrade.pod.clone());
     let (action, progress) = match (membership_action(observed, &step), upgrade) {
-        // Membership changes take priority. While they can only wait, an upgrade may proceed, because the members may
-        // be unable to run their current version at all.
+        // Membership changes take priority over upgrades. But if the membership step can only wait, the upgrade
+        // proceeds: the members may be waiting because their current version does not run at all.
         (Some(action), _) => (action, membership_progress(group, observed, &step)),
         (None, Some(upgrade)) => (upgrade.action, upgrade.progress),
         (None, None) => volumes::next(group, observed.stateful_set.as_ref())
@@ -256,16 +257,18 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     }
 }
 
-/// Whether too few members have responded to bootstrap the group safely. Without the bootstrap marker, only the
-/// members' disks show whether a group exists, and a majority of empty disks proves that it does not. With fewer
-/// responses, a group that lost its marker and one disk could be bootstrapped twice.
+/// Whether too few members have responded to bootstrap the group safely.
+///
+/// A missing bootstrap marker may have been lost, so only the members' disks show whether a group already exists. A
+/// majority of empty disks proves that none does. Without this check, a group that lost its marker and one disk could
+/// be bootstrapped twice.
 fn is_too_early(group: &Validated, observed: &Observed) -> bool {
     let answered = observed.answers.values().flatten().count();
     observed.initialization == Initialization::Never && answered <= group.replicas_usize() / 2
 }
 
-/// How many pods the StatefulSet should have now. It grows at once. It shrinks only when the members in the
-/// surplus pods have left the group.
+/// The `replicas` value that the StatefulSet should have now. Scaling up takes effect at once. Scaling down waits until
+/// the members in the surplus pods have left the group.
 fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
     let wanted = group.replicas;
     let there = match &observed.stateful_set {
@@ -286,8 +289,10 @@ fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
     }
 }
 
-/// Number of pods needed to run every voter of a leaderless group; 0 if it has a leader. A StatefulSet that was scaled
-/// or deleted by hand may lack voters that the resource no longer wants, but that an election needs.
+/// Number of pods needed to run every voter of a leaderless group; 0 if the group has a leader.
+///
+/// Scaling or deleting the StatefulSet by hand can stop members that are still voters. An election may need their
+/// votes, even if the resource no longer wants those members.
 fn pods_of_voters(group: &Validated, observed: &Observed) -> i32 {
     if observed.leader().is_some() {
         return 0;
@@ -301,11 +306,12 @@ fn pods_of_voters(group: &Validated, observed: &Observed) -> i32 {
     highest.map_or(0, |highest| highest.saturating_add(1))
 }
 
-/// The action for a membership step; `None` if an upgrade may proceed in the meantime.
+/// Converts a membership step into an action. `None` if the step needs no action now, so that an upgrade may proceed.
 fn membership_action(observed: &Observed, step: &Step) -> Option<Action> {
     match step {
         Step::Wait { .. } | Step::Stuck { .. } | Step::Done => None,
-        // The StatefulSet deletes the pods of members that left: see `pods`, and `claims.rs` for their volumes.
+        // Nothing to do here: scaling down the StatefulSet deletes the pods of removed members (see `pods`), and
+        // `claims.rs` handles their volumes.
         Step::Retire { .. } => Some(Action::Nothing),
         Step::Reset { member } => Some(match observed.pods.get(member) {
             Some(pod) if !pod.is_terminating => Action::Reset {

@@ -232,7 +232,9 @@ async fn end(mut controllers: JoinSet<()>, mut candidate: Candidate) -> ExitCode
         .await
         .is_err()
     {
-        tracing::warn!("the lease was not released in time");
+        tracing::warn!(
+            "timed out releasing the leader election lease; a standby takes over once the lease expires"
+        );
     }
     ExitCode::SUCCESS
 }
@@ -243,7 +245,7 @@ fn label(text: &str) -> Result<(String, String), String> {
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
-/// One scope for each namespace, or `None` alone for all namespaces.
+/// The scopes to run controllers for: one per namespace, or a single `None` to watch all namespaces.
 fn scopes(namespaces: &[String]) -> Vec<Option<String>> {
     let named: std::collections::BTreeSet<_> = namespaces
         .iter()

@@ -79,8 +79,8 @@ pub(crate) fn status(report: &Report<'_>, former: Option<&GroupStatus>, now: &Ti
     }
 }
 
-/// The status of a resource that the operator cannot reconcile, with the conditions' `reason` and message `why`. What
-/// `former` says about a running group is preserved.
+/// The status of a resource that the operator cannot reconcile. `reason` and `why` become the conditions' reason and
+/// message. Information about a running group is carried over from the previous status, `former`.
 pub(crate) fn blocked(
     former: Option<&GroupStatus>,
     generation: Option<i64>,
@@ -121,7 +121,7 @@ pub(crate) fn must_be_written(
 ) -> bool {
     let is_stored = stored == Some(status);
     match written {
-        // If the watch does not deliver a written status in time, the status was lost.
+        // Also write again if the watch has not delivered the last write in time, because that write was then lost.
         Some((written, age)) => written != status || (!is_stored && age >= WATCHED_WITHIN),
         None => !is_stored,
     }
@@ -229,7 +229,7 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
 fn available(report: &Report<'_>) -> ConditionValue {
     let detail = |leader: &MemberStatus| leader.detail.clone();
     match report.observed.leader() {
-        // For example, the leader cannot open its client port.
+        // There is a leader, but it serves no clients, for example because it cannot open its client port.
         Some(leader) if !detail(leader).is_some_and(|detail| detail.serving) => {
             let why = detail(leader).and_then(|detail| detail.alarm);
             let why = why.unwrap_or_else(|| "it reports no cause".to_owned());
@@ -408,8 +408,8 @@ fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, Stri
     (!troubles.is_empty()).then(|| ("MembersDisconnected", troubles.join("; ")))
 }
 
-/// The `ClientsMustRepeat` condition. Behind NAT a new leader cannot send first, so a transfer resumes only when the
-/// client retransmits.
+/// The `ClientsMustRepeat` condition: whether TFTP clients must retransmit to resume a transfer after a failover. They
+/// must if they are behind NAT, because a new leader cannot send the first packet through it.
 fn clients_must_repeat(report: &Report<'_>) -> Option<ConditionValue> {
     (report.group.names.kind == ServiceKind::Tftp).then(|| {
         if let Some(address) = report.group.agent.leader_addresses().next() {
@@ -437,8 +437,8 @@ fn backed_up(standing: &BackupHealth) -> ConditionValue {
     }
 }
 
-/// The `Hibernated` condition. It is present only while the group should have no pods; alerts on missing members check
-/// it.
+/// The `Hibernated` condition, which is present only while the group should have no pods. Alerts on missing members use
+/// it to skip hibernating groups.
 fn hibernated(report: &Report<'_>) -> Option<ConditionValue> {
     let (is_true, reason) = match report.plan.progress {
         Progress::Complete => (true, "NoPods"),
@@ -526,8 +526,8 @@ fn version(detail: &operator_api::admin::MemberDetail) -> Option<String> {
     (!detail.version.is_empty()).then(|| detail.version.clone())
 }
 
-/// How many log entries a member is behind; `None` if they are few. Under load the exact number changes all
-/// the time, and the status would change with it. So it is rounded up to a power of two.
+/// A member's replication lag in log entries; `None` if the lag is small. The lag is rounded up to a power of two,
+/// because under load the exact number would cause constant status writes.
 fn lag(status: &MemberStatus, committed: u64) -> Option<i64> {
     let lag = committed.saturating_sub(status.applied_index);
     (lag > LAG_TOLD_MIN).then(|| i64::try_from(lag.next_power_of_two()).unwrap_or(i64::MAX))
@@ -563,7 +563,8 @@ const MESSAGE_CHARS_MAX: usize = 1000;
 /// Maximum number of members in the status schema.
 const MEMBERS_MAX: usize = 16;
 
-/// A smaller lag is not reported. One or two replication messages hold as many log entries.
+/// Minimum replication lag, in log entries, that the status reports. This many entries fit into one or two replication
+/// messages.
 const LAG_TOLD_MIN: u64 = 1000;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Turns a custom resource into `Validated`, the one description of a group that all later steps use. Pure.
+//! Converts a custom resource into `Validated`, the description of a group that all later steps use. Pure.
 //!
-//! The API server has checked the resource against its schema and rules; what only the operator knows is
-//! added here.
+//! The API server has already checked the resource against its schema and rules. This module adds the checks and
+//! defaults that only the operator knows.
 
 mod caches;
 mod config_text;
@@ -56,7 +56,7 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Validated {
     pub names: Names,
-    /// The resource as the owner of its objects.
+    /// The owner reference that the resource's child objects carry.
     pub owner: OwnerReference,
     /// Generation of the spec that this was derived from.
     pub generation: Option<i64>,
@@ -78,14 +78,14 @@ pub(crate) struct Validated {
     pub service: ServiceShape,
     /// The ports that clients use.
     pub ports: Vec<ClientPort>,
-    /// Volumes that members of this kind mount besides those of every member.
+    /// Additional volumes that members of this kind mount, beyond those common to all kinds.
     pub mounts: Vec<Mount>,
     /// Whether the client Service routes to every member instead of only to the leader.
     pub serves_everywhere: bool,
-    /// Whether the group's secret also holds a key for passwords.
+    /// Whether the group's Secret also holds a key that encrypts user passwords.
     pub keeps_passwords: bool,
     pub agent: AgentConfig,
-    /// `agent` as the text of the ConfigMap.
+    /// The agent's configuration, serialized for the ConfigMap.
     pub config_text: String,
     /// Hash of `config_text`. It is a part of the ConfigMap's name.
     pub config_hash: String,
@@ -101,7 +101,7 @@ pub(crate) struct Validated {
     pub backup: Option<api::BackupSpec>,
     /// The backup schedule, if any.
     pub backup_schedule: Option<Schedule>,
-    /// The group's edge caches, one entry per site. Empty in an entry itself.
+    /// The group's edge caches, one entry per site. Empty if this value itself describes edge caches.
     pub caches: Vec<Self>,
 }
 
@@ -120,7 +120,7 @@ impl Validated {
         self
     }
 
-    /// The members, then the edge caches of each site.
+    /// Iterates over the group's sets of pods: first the members, then the edge caches of each site.
     pub(crate) fn sets(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.caches)
     }
@@ -173,7 +173,7 @@ pub(crate) struct ServiceShape {
     pub slices: Vec<IpFamily>,
 }
 
-/// Checks a resource and adds what the operator decides.
+/// Validates a resource and fills in the operator's defaults.
 pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Validated, Invalid> {
     let spec = resource.group();
     if !(1..=REPLICAS_MAX).contains(&spec.replicas) {
@@ -272,7 +272,7 @@ pub(crate) fn hash(config_text: &str) -> String {
     hex::encode(&Sha256::digest(config_text.as_bytes())[..HASH_BYTES])
 }
 
-/// The members' configuration, without what depends on the resource's ports and TLS.
+/// Builds the members' base configuration. Settings that depend on the resource's ports and TLS are added later.
 fn agent_config<K: Group>(
     resource: &K,
     names: &Names,
@@ -434,9 +434,9 @@ fn listen_address(service: &ServiceShape, addresses: &[String]) -> IpAddr {
     }
 }
 
-/// The schema has the same limit.
+/// Maximum number of members, as in the CRD schema.
 const REPLICAS_MAX: i32 = 7;
 
-/// Bytes of the configuration's SHA-256 in the name of its ConfigMap. They only need to distinguish the configurations
-/// of one resource.
+/// How many bytes of the configuration's SHA-256 go into the ConfigMap's name. A short hash is enough, because it only
+/// has to distinguish the configurations of one resource.
 const HASH_BYTES: usize = 5;

@@ -20,10 +20,10 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// A client of the group whose members have these admin addresses; one reachable member is enough. Requests are
-    /// retried for at most `wait` while there is no leader.
+    /// Creates a client for the group whose members have these admin addresses. One reachable member is enough. While
+    /// the group has no leader, each request is retried for at most `wait`.
     pub fn new(members: Vec<String>, token: Option<String>, wait: Duration) -> anyhow::Result<Self> {
-        let first = members.first().context("the group has no members")?.clone();
+        let first = members.first().context("no member addresses were given")?.clone();
         Ok(Self {
             client: AdminClient::new(first, token),
             members,
@@ -116,9 +116,11 @@ impl Leader {
     }
 }
 
-/// The leader's admin address. If a member reports that it is the leader and holds its lease, this is the address at
-/// which it responded, which may differ from the one that it advertises. Otherwise the member with the highest term is
-/// trusted to name the leader.
+/// Picks the leader's admin address from the members' statuses.
+///
+/// If a member reports that it is the leader and holds its lease, returns the address at which that member responded.
+/// That address may differ from the advertised one. Otherwise, returns the leader named by the member with the highest
+/// term.
 fn leader_address(responses: &[(&str, MemberStatus)]) -> Option<String> {
     let serving = responses.iter().filter(|(_, status)| status.leads());
     if let Some((address, _)) = serving.max_by_key(|(_, status)| status.term) {
@@ -137,7 +139,8 @@ fn leader_address(responses: &[(&str, MemberStatus)]) -> Option<String> {
     })
 }
 
-/// Delay between retries. An election takes a few hundred milliseconds, so this adds little latency and little load.
+/// Delay between retries. An election takes a few hundred milliseconds, so this delay adds little latency without
+/// loading the members.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

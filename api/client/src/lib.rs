@@ -39,7 +39,7 @@ pub struct AdminClient {
     token: Option<String>,
 }
 
-/// Omits the token.
+/// Omits the admin token from the debug output.
 impl std::fmt::Debug for AdminClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AdminClient")
@@ -196,7 +196,7 @@ impl AdminClient {
         self.change_member("transfer", node_id).await
     }
 
-    /// `GET /v1/recovery`.
+    /// `GET /v1/recovery`: reports which data the member could contribute to a disaster recovery.
     pub async fn holdings(&self) -> Result<Holdings, ClientError> {
         self.within(
             self.timeouts.membership,
@@ -205,13 +205,14 @@ impl AdminClient {
         .await
     }
 
-    /// `POST /v1/recovery`, to the survivor.
+    /// `POST /v1/recovery`: tells a surviving member to restart as the only voter of a new group.
     pub async fn recover(&self, body: &Recover) -> Result<(), ClientError> {
         let response = self.post(&["v1", "recovery"], body);
         self.within(self.timeouts.membership, response).await.map(drop)
     }
 
-    /// `GET /v1/files`: the files, and whether some may be left out because the request had no valid token.
+    /// `GET /v1/files`: lists the files. The flag is true if the request had no valid token, so that access rules may
+    /// have hidden some files.
     pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {
         let request = self.request(Method::GET, &["v1", "files"])?;
         let response = self.send(request, Body::new("")).await?;
@@ -229,8 +230,8 @@ impl AdminClient {
             .await
     }
 
-    /// `PUT /v1/files/{name}` with a body of `length` bytes, optionally on behalf of a file source. Safe to retry: the
-    /// last body wins.
+    /// `PUT /v1/files/{name}`: stores a file of `length` bytes. `source` names the file source (a synced directory or
+    /// URL) that provides the file, if any. Safe to retry: the last write wins.
     pub async fn put_file(
         &self,
         name: &str,
@@ -251,14 +252,15 @@ impl AdminClient {
         self.send(request, Body::new("")).await
     }
 
-    /// `DELETE /v1/files/{name}`, optionally on behalf of a file source.
+    /// `DELETE /v1/files/{name}`: removes a file. `source` names the file source (a synced directory or URL) on whose
+    /// behalf the file is removed, if any.
     pub async fn remove_file(&self, name: &str, source: Option<&str>) -> Result<(), ClientError> {
         let request = self.file_request(Method::DELETE, name, source)?;
         self.send(request, Body::new("")).await.map(drop)
     }
 
-    /// `GET /v1/backup`, to any member: the response body is a backup that includes at least the log index `at_least`.
-    /// The content of TFTP files is not in it; see [`Self::content`].
+    /// `GET /v1/backup`, to any member: downloads a backup that includes the log up to at least the index `at_least`.
+    /// The backup does not include the content of TFTP files; fetch that with [`Self::content`].
     pub async fn backup(&self, at_least: u64) -> Result<Response, ClientError> {
         let request = self.request_with(
             Method::GET,
@@ -287,7 +289,8 @@ impl AdminClient {
         self.get(&["v1", "adc", what], LIST_BYTES_MAX).await
     }
 
-    /// `POST /v1/adc/orders`, to the leader. Safe to retry: at worst the command has already taken effect.
+    /// `POST /v1/adc/orders`, to the leader: runs a moderation command. Safe to retry: at worst the command has already
+    /// taken effect.
     pub async fn hub_order(&self, order: &HubOrder) -> Result<HubDone, ClientError> {
         self.json(
             self.post(&["v1", "adc", "orders"], order).await?,
@@ -412,9 +415,10 @@ impl AdminClient {
     }
 }
 
-/// Splits a file's name into segments of a URL's path. `.` and `..` are refused, because they have a meaning
-/// in URLs. So are control characters: tabs and line breaks vanish from URLs, which would then name another
-/// file.
+/// Splits a file name into URL path segments.
+///
+/// Rejects the segments `.` and `..`, which have a special meaning in URLs. Also rejects control characters: URL
+/// parsers strip tabs and line breaks, so the URL would name a different file.
 fn file_path(name: &str) -> Result<Vec<&str>, ClientError> {
     if let Some(control) = name.chars().find(|character| character.is_control()) {
         return Err(ClientError::Invalid(format!(
@@ -458,22 +462,22 @@ const ENCODED: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// A member that takes longer to accept a connection is down or partitioned.
+/// Timeout for opening a connection. A member that takes longer is down or partitioned.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const DEFAULT_TIMEOUTS: Timeouts = Timeouts {
-    // A status is computed at once; a member that takes longer is stalled.
+    // A healthy member returns its status immediately, so a slow response means that the member is stalled.
     status: Duration::from_secs(2),
-    // Longer than the server's own limit for a membership step, so that the server's error arrives.
+    // Longer than the member's own timeout for a membership step, so that the caller gets the member's error message.
     membership: Duration::from_secs(70),
-    // A large file is replicated to a majority before the response starts.
+    // Long, because the leader replicates an uploaded file to a majority before it starts to respond.
     idle: Duration::from_secs(120),
 };
 
 /// Size limit of a JSON response other than a list. A status has a few kilobytes.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Size limit of a JSON list: more than a million files.
+/// Size limit of a JSON list response; enough to list more than a million files.
 const LIST_BYTES_MAX: usize = 512 << 20;
 
 #[cfg(test)]

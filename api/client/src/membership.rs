@@ -1,4 +1,5 @@
-//! Membership operations that take more than one plain request: steps of the planner, and waiting for a recovery.
+//! Higher-level membership operations: executing a step of the membership planner, and waiting for a disaster recovery
+//! to finish.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use tokio::time::{Instant, sleep};
 use crate::{AdminClient, ClientError};
 
 impl AdminClient {
-    /// Sends the request of a membership step. This must be the client of [`Step::recipient`]; a step without a
-    /// recipient sends nothing. Only [`Step::Initialize`] uses `group_id`.
+    /// Executes a membership step by sending its request. Call it on the client for the member that [`Step::recipient`]
+    /// names. A step without a recipient sends nothing. Only [`Step::Initialize`] uses `group_id`.
     ///
     /// After [`Step::AddLearner`], returns the identity that the leader allocated for the new member.
     pub async fn execute(&self, step: &Step, group_id: &str) -> Result<Option<Offer>, ClientError> {
@@ -77,5 +78,6 @@ impl AdminClient {
     }
 }
 
-/// The survivor reads its state twice and writes it once. This is enough for the largest store on a slow disk.
+/// Timeout for a disaster recovery, in which the surviving member reads its state twice and writes it once. Enough for
+/// the largest store on a slow disk.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);

@@ -11,7 +11,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-/// Why no response arrived, or none that can be decoded.
+/// A transport failure: no response arrived, or the response could not be decoded.
 pub type TransportError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The body of a request, as a [`Transport`] receives it.
@@ -19,8 +19,8 @@ pub type RequestBody = UnsyncBoxBody<Bytes, TransportError>;
 
 /// Carries HTTP requests to members. It must not follow redirects, which would send the group's token elsewhere.
 pub trait Transport: Send + Sync {
-    /// Sends a request to the member that the host of its absolute URI names, and returns when the response headers
-    /// have arrived. The caller enforces timeouts by dropping the future.
+    /// Sends a request, and returns when the response headers have arrived. The request's URI is absolute, and its host
+    /// identifies the member. The caller enforces timeouts by dropping the future.
     fn send(
         &self,
         request: Request<RequestBody>,

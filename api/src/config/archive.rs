@@ -38,8 +38,8 @@ pub struct ArchivedBackup {
     /// Consider only backups taken at or before this time (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// Bootstrap an empty group if the archive has no backup at all. This never applies to an archive that cannot be
-    /// read, or whose backups merely do not match `name` and `before`.
+    /// Bootstrap an empty group if the archive has no backups at all. The restore still fails if the archive cannot be
+    /// read, or if it has backups but none matches `name` and `before`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The variables that a configuration may name as `$(NAME)`: an environment variable of the agent, and the
-/// field of the pod (downward API) that it holds. So one configuration serves all pods of a StatefulSet.
+/// The variables that a configuration may reference as `$(NAME)`, so that all pods of a StatefulSet can share one
+/// configuration. Each entry pairs an environment variable of the agent with the pod field (downward API) that sets it.
 pub const VARIABLES: [(&str, &str); 6] = [
     ("POD_NAME", "metadata.name"),
     ("POD_NAMESPACE", "metadata.namespace"),
@@ -19,14 +19,14 @@ pub const VARIABLES: [(&str, &str); 6] = [
 /// UID and GID of members in pods: the conventional `nonroot` user of distroless images.
 pub const POD_USER: u32 = 65_532;
 
-/// A member's pod, and where the leader among the members publishes its address.
+/// A member's pod, and the EndpointSlices in which the member publishes its address when it becomes leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KubernetesConfig {
-    /// The namespace of the pod and of the slices.
+    /// The namespace of the pod and of the EndpointSlices.
     pub namespace: String,
-    /// Names of the leader's EndpointSlices, one for each IP family of the leader's Service. They exist
-    /// already; the leader writes its address of the slice's `addressType` into each.
+    /// Names of the leader's EndpointSlices, one for each IP family of the leader's Service. They must already exist.
+    /// Into each, the leader writes its address that matches the EndpointSlice's `addressType`.
     pub leader_slices: Vec<String>,
     /// The pod's name.
     pub pod_name: String,
@@ -90,8 +90,8 @@ impl KubernetesConfig {
     }
 }
 
-/// Whether this is a DNS subdomain (RFC 1123), as names of Kubernetes objects are. UIDs consist of the same
-/// characters.
+/// Whether `name` is a DNS subdomain (RFC 1123), the format of Kubernetes object names. Also used for UIDs, which
+/// consist of the same characters.
 fn is_name(name: &str) -> bool {
     let is_inner =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
@@ -107,7 +107,7 @@ fn default_service_account_dir() -> PathBuf {
     "/var/run/secrets/kubernetes.io/serviceaccount".into()
 }
 
-/// One slice for IPv4 and one for IPv6.
+/// Maximum number of the leader's EndpointSlices: one for IPv4 and one for IPv6.
 const LEADER_SLICES_MAX: usize = 2;
 
 /// The length limit of a DNS subdomain.

@@ -56,6 +56,7 @@ pub struct Observed {
     /// Status of every member that runs or should run, wanted or not, by name; `None` if it is unreachable. All
     /// statuses must have been requested after the previous step finished.
     pub answers: BTreeMap<String, Option<MemberStatus>>,
-    /// The identity made by the last [`super::Step::AddLearner`], until a [`super::Step::Join`] takes it.
+    /// The identity that the leader allocated in the last [`super::Step::AddLearner`]. Cleared when
+    /// [`super::Step::Join`] sends it to the new member.
     pub offer: Option<Offer>,
 }

@@ -38,7 +38,8 @@ pub struct Outage<'a> {
     pub voters: usize,
 }
 
-/// Judges a group by the statuses of its members. Members of a group that a recovered one has replaced do not count.
+/// Determines from the members' statuses whether a group has a quorum. Ignores members that still belong to an old
+/// group that disaster recovery has replaced.
 pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum<'a> {
     let is_member = |status: &&MemberStatus| status.role != Role::Cache && status.detail.is_some();
     let answers: Vec<_> = answers.into_iter().filter(is_member).collect();
@@ -83,8 +84,8 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
 }
 
 impl<'a> Quorum<'a> {
-    /// Returns the outage if disaster recovery is safe. With `force`, the administrator asserts that the unreachable
-    /// members are gone and that the others will not elect a leader.
+    /// Checks that disaster recovery is safe, and returns the outage to recover from. With `force`, the administrator
+    /// asserts that the unreachable members are gone and that the others will not elect a leader.
     ///
     /// # Errors
     /// The reason why the group must not be recovered.
@@ -151,11 +152,11 @@ impl<'a> Outage<'a> {
         }
     }
 
-    /// The survivor that becomes the new group: the `wanted` one, or the one with the newest log. `holdings` has an entry
-    /// for each of [`Outage::survivors`], in their order.
+    /// Chooses the survivor from which the new group is created: `wanted` if given, otherwise the one with the newest
+    /// log. `holdings` has one entry for each of [`Outage::survivors`], in the same order.
     ///
     /// # Errors
-    /// When `wanted` is no survivor, or another one has a newer log.
+    /// If `wanted` is not a survivor, or another survivor has a newer log.
     pub fn choose(&self, holdings: &[Holdings], wanted: Option<&str>) -> Result<&'a MemberStatus, String> {
         let all = || self.survivors.iter().copied().zip(holdings);
         let best = all().max_by_key(|(_, held)| (held.log_end, std::cmp::Reverse(held.missing_files_count)));
@@ -192,8 +193,8 @@ impl<'a> Outage<'a> {
     }
 }
 
-/// The result of a recovery, from the survivor's status `before` it and `now`: the new group's UUID, or the member's
-/// alarm. `None` while the recovery is still running.
+/// Compares the survivor's status `before` a recovery with its status `now`. Returns the new group's UUID on success,
+/// the member's alarm on failure, and `None` while the recovery is still running.
 #[must_use]
 pub fn outcome<'a>(before: &MemberStatus, now: &'a MemberStatus) -> Option<Result<&'a str, &'a str>> {
     let group = group_of(now)?;
@@ -250,8 +251,8 @@ pub fn check_removal(leader: &MemberStatus, member: &GroupMember) -> Result<(), 
     Ok(())
 }
 
-/// Whether `group` was recovered from the group of `member`, or from a successor of that group. Members decide the same
-/// in `replication::replaces`, which describes the UUID.
+/// Whether the group with the UUID `group` has replaced the group of `member`, through one or more disaster recoveries.
+/// Members make the same decision in `replication::replaces`, which documents the UUID format.
 #[must_use]
 pub fn replaces(group: &str, member: &MemberStatus) -> bool {
     let (Some(own), Some(node_id)) = (group_of(member), member.node_id) else {
@@ -260,7 +261,8 @@ pub fn replaces(group: &str, member: &MemberStatus) -> bool {
     own != group && is_same_lineage(group, own) && first_index(group).is_some_and(|first| node_id < first)
 }
 
-/// The UUID of a recovered group that has replaced the one in the bootstrap marker, if any member belongs to one.
+/// Detects a disaster recovery that the bootstrap marker does not record yet. Returns the recovered group's UUID if any
+/// member belongs to such a group.
 pub(super) fn unrecorded_successor(observed: &Observed) -> Option<&str> {
     let Initialization::Done { group_id: marked } = &observed.initialization else {
         return None;
@@ -275,7 +277,8 @@ pub(super) fn unrecorded_successor(observed: &Observed) -> Option<&str> {
     successors.max_by_key(|group| first_index(group))
 }
 
-/// Counts members of replaced groups as unreachable. They set their data aside by themselves, and restart empty.
+/// Treats members as unreachable if they still belong to a group that disaster recovery has replaced. They need no
+/// action: they move their old data aside and restart empty on their own.
 pub(super) fn without_replaced(observed: &Observed) -> Cow<'_, Observed> {
     let mut current = Cow::Borrowed(observed);
     if let Initialization::Done { group_id } = &observed.initialization {
@@ -297,7 +300,7 @@ fn first_index(group: &str) -> Option<u64> {
     start_ms.checked_mul(1000).filter(|_| version.starts_with('7'))
 }
 
-/// Groups of one lineage share the last part of their UUIDs.
+/// Whether two groups are related by restores or recoveries. Related groups share the last part of their UUIDs.
 fn is_same_lineage(one: &str, other: &str) -> bool {
     one.rsplit('-').next() == other.rsplit('-').next()
 }

@@ -26,8 +26,8 @@ pub struct BackupSpec {
     #[serde(default = "trial_interval_days")]
     #[schemars(range(min = 0, max = 365))]
     pub trial_interval_days: i32,
-    /// Write backups even if the group's folder in the archive holds backups of another group. Those are never removed.
-    /// Default: false.
+    /// Write backups even if the group's folder in the archive holds backups of another group. The other group's
+    /// backups are never removed. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt_archive: bool,
     /// Resource requests and limits of the backup pod. Default: the same as a member.
@@ -141,7 +141,8 @@ pub struct VolumeArchive {
     status = "BackupStatus",
     derive = "PartialEq",
     doc = "One backup of a group.",
-    // Only new objects are checked: the operator has to write the status of older ones.
+    // Validate the name only on creation, so that the operator can still write the status of existing objects with
+    // longer names.
     validation = Rule::new("self.metadata.name.size() <= 63 || oldSelf.hasValue()")
         .optional_old_self(true)
         .message("the name may have at most 63 characters: it names a Job"),
@@ -224,7 +225,7 @@ pub struct BackupTrial {
     pub backup: String,
     /// When the test ended.
     pub time: Time,
-    /// Whether a group was restored from the backup, and served.
+    /// Whether the test passed: a temporary group was restored from the backup and served its data.
     pub passed: bool,
 }
 
@@ -270,5 +271,5 @@ const fn trial_interval_days() -> i32 {
 /// Validation rule for all kinds: restoring from an archive requires `backup.archive`.
 pub(crate) fn archive_is_named() -> Rule {
     Rule::new("!has(self.restoreFrom) || self.restoreFrom.type != 'Archive' || has(self.backup)")
-        .message("`backup.archive` must say where the backup is, with type 'Archive' of `restoreFrom`")
+        .message("`backup.archive` must be set if `restoreFrom.type` is 'Archive'")
 }

@@ -7,7 +7,7 @@ pub(crate) const fn one() -> i32 {
     1
 }
 
-/// Rule on the resource: its name and a cache's name must fit into a pod name together.
+/// Validation rule: the resource's name and each edge cache's name must together fit into a pod name.
 pub(crate) fn cache_names() -> Rule {
     Rule::new(
         "!has(self.spec.caches) || self.spec.caches.all(cache, self.metadata.name.size() + cache.name.size() <= 45)",
@@ -25,7 +25,7 @@ pub(crate) fn caches_have_certificates() -> Rule {
     )
 }
 
-/// Rule on an entry of `caches`: its budget must fit on its disk.
+/// Validation rule for an entry of `caches`: its size limit (`budget`) must be smaller than its disk.
 pub(crate) fn budget_fits() -> Rule {
     Rule::new(
         "!has(self.budget) || quantity(string(self.budget)).compareTo(quantity(string(self.storage.size))) < 0",

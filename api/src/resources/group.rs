@@ -70,7 +70,8 @@ pub struct GroupSpec {
     #[serde(default)]
     pub pod: PodSpec,
     /// Labels and annotations for all objects that the operator creates for the resource, except the members' pods,
-    /// volumes, Secrets and EndpointSlices. Pods and the client Service can have more. A change restarts no pod.
+    /// volumes, Secrets and EndpointSlices. Use `pod` and `service` to set metadata on the pods and the client Service.
+    /// Changing this field restarts no pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_metadata: Option<InheritedMetadata>,
     /// How many members may be evicted at a time, for example while nodes are drained.
@@ -79,7 +80,8 @@ pub struct GroupSpec {
     /// The PodMonitor for the members, created if the Prometheus operator is installed.
     #[serde(default)]
     pub pod_monitor: PodMonitorSpec,
-    /// Which sources may connect. Default: all to the client and admin ports, only the group's own pods to the peer port.
+    /// The NetworkPolicy for the group's pods. By default, any source may reach the client and admin ports, but only
+    /// the group's own pods may reach the peer port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicySpec>,
     /// Mutual TLS between members.

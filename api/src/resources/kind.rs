@@ -101,7 +101,8 @@ macro_rules! resource {
         #[x_kube(validation = Rule::new("!self.hibernate || self.storage.type == 'PersistentVolume'").message(
             "`storage.type` must be 'PersistentVolume' with `hibernate`: other disks are lost with their pods"
         ))]
-        // Hibernating members cannot leave the group, and the remaining ones may have no majority without their votes.
+        // Removing a member requires a running group. After a scale-down during hibernation, the stopped members would
+        // still count as voters, and the remaining ones might not form a quorum.
         #[x_kube(validation = Rule::new("!oldSelf.hibernate || self.replicas >= oldSelf.replicas").message(
             "`replicas` may not be lowered while the group hibernates: members must be running to leave it"
         ))]

@@ -179,7 +179,7 @@ pub enum SeccompProfileType {
     RuntimeDefault,
     /// From a file on each node.
     Localhost,
-    /// There is none.
+    /// No seccomp profile is applied.
     Unconfined,
 }
 
@@ -205,8 +205,8 @@ pub struct InheritedMetadata {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodDisruptionBudgetSpec {
-    /// How many members may be unavailable after an eviction, 0 to 7. With 0, no member is evicted, and you must delete
-    /// the pod to drain its node. With half of the members or more, evictions can cost the quorum. Default: 1.
+    /// How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a
+    /// node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.
     #[serde(default = "default_max_unavailable")]
     #[schemars(range(min = 0, max = 7))]
     pub max_unavailable: i32,

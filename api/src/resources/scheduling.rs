@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::pods::PodPart;
 
-/// On which nodes pods may run, and how they are spread. They prefer different zones, unless a constraint in
-/// `topologySpreadConstraints` says otherwise.
+/// On which nodes pods may run, and how they are spread. By default the pods prefer different zones;
+/// `topologySpreadConstraints` can override that.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Scheduling {
@@ -37,8 +37,8 @@ pub struct Scheduling {
     /// Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<PodPart>,
-    /// How the pods are spread over racks, rooms or zones, at most 8 constraints. One for
-    /// `kubernetes.io/hostname` replaces `spread`; one for `topology.kubernetes.io/zone` replaces the usual
+    /// How the pods are spread over racks, rooms or zones, at most 8 constraints. A constraint on
+    /// `kubernetes.io/hostname` replaces `spread`. A constraint on `topology.kubernetes.io/zone` replaces the default
     /// preference for different zones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
@@ -111,8 +111,9 @@ pub struct Toleration {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub value: Option<String>,
-    /// The taint's effect. `NoSchedule`: new pods are not scheduled on the node. `PreferNoSchedule`: they are only if
-    /// no other node fits. `NoExecute`: running pods are evicted too. If unset, every effect matches.
+    /// The taint's effect. `NoSchedule`: new pods are not scheduled on the node. `PreferNoSchedule`: new pods are
+    /// scheduled there only if no other node fits. `NoExecute`: running pods are evicted too. If unset, every effect
+    /// matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<TolerationEffect>,
     /// Seconds for which a pod stays on a node after it is tainted; only with effect `NoExecute`. Default: forever.

@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
         .message("`loadBalancerClass` may not be changed while the type is 'LoadBalancer'"),
     validation = Rule::new("!has(self.addresses) || self.hostNetwork")
         .message("`service.addresses` may only be set with `service.hostNetwork`: virtual IPs are assigned to the node, not to the pod network"),
-    // The nodes would apply NAT to external clients of such a Service, and a new leader could not resume their
-    // transfers.
+    // With a NodePort or LoadBalancer Service, the nodes would apply NAT to external clients, and a new leader could
+    // not resume those clients' transfers.
     validation = Rule::new("!has(self.addresses) || self.type == 'ClusterIP'")
         .message("`service.addresses` may only be set with type 'ClusterIP': clients outside the cluster use the virtual IPs"),
     validation = Rule::new("!has(self.interface) || has(self.addresses)")
@@ -86,9 +86,9 @@ pub struct ServiceSpec {
     #[schemars(length(max = 2))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub ip_families: Vec<IpFamily>,
-    /// Pods use the network of their node, for clients that must see a node's address. Each member then needs
-    /// a node of its own, `scheduling.spread` must be `Required`, and the `restricted` pod security standard
-    /// does not allow it. Default: false.
+    /// Run the pods in their node's network, for clients that must see a node's address. Each member then needs a node
+    /// of its own, so `scheduling.spread` must be `Required`. The `restricted` pod security standard does not allow
+    /// host networking. Default: false.
     #[serde(default)]
     pub host_network: bool,
     /// Virtual IPs (VIPs) for clients outside the cluster, in CIDR notation such as `10.0.0.100/24`; IPv4 or IPv6, at
@@ -109,8 +109,9 @@ pub struct ServiceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 15))]
     pub interface: Option<String>,
-    /// Give each virtual IPv4 address its own MAC address, which moves with it. GRUB needs this to continue a download
-    /// when a whole node fails. Hypervisors may drop frames from such addresses. Default: false.
+    /// Give each virtual IPv4 address its own MAC address, which moves with it on failover. The GRUB boot loader needs
+    /// this to continue a download when a whole node fails. Hypervisors may drop frames from such extra MAC addresses.
+    /// Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_mac: bool,
 }

@@ -9,8 +9,8 @@ use super::backup::BackupTrial;
 use crate::admin::Role;
 use crate::membership::Initialization;
 
-/// The group's state as the operator last observed it. All of it can be rebuilt by observation, except
-/// `initialization`, which is also stored in a Secret.
+/// The group's state as the operator last observed it. The operator can rebuild every field by observing the group,
+/// except `initialization`, which it therefore also stores in a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupStatus {
@@ -165,7 +165,8 @@ impl From<Role> for MemberRole {
         match role {
             Role::Leader => Self::Leader,
             Role::Follower => Self::Follower,
-            // Members never report the role `Cache`; the arm only completes the match.
+            // Only edge caches report the role `Cache`, never members. It is listed here only to make the match
+            // exhaustive.
             Role::Learner | Role::Cache => Self::Learner,
             Role::Candidate => Self::Candidate,
         }
@@ -216,8 +217,8 @@ impl InitializationStatus {
         }
     }
 
-    /// Converts the status field to the bootstrap marker. The operator never writes `Asked` without a member; such a
-    /// value counts as `Done`, so that no second bootstrap is requested.
+    /// Converts the status field to the bootstrap marker. `Asked` without a member, which the operator never writes, is
+    /// treated as `Done`, so that the group cannot be bootstrapped twice.
     #[must_use]
     pub fn to_mark(&self) -> Initialization {
         let group_id = self.group_id.clone();

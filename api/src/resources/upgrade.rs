@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeSpec {
-    /// Who replaces the pods. `RollingUpdate`: the operator. `OnDelete`: you do, by deleting them.
-    /// Default: `RollingUpdate`.
+    /// Who replaces outdated pods. `RollingUpdate`: the operator replaces them. `OnDelete`: you replace them by
+    /// deleting them. Default: `RollingUpdate`.
     #[serde(default, rename = "type")]
     pub type_: UpgradeType,
     /// Seconds for which a restarted member must be ready and caught up before the next one is replaced, from 0 to

@@ -73,8 +73,8 @@ options! {
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
         network: Option<String> = None;
 
-        /// The hub's public IPv4 and IPv6 addresses. Dual-stack clients connect there to verify their second address
-        /// (HBRI). If unset, HBRI is disabled.
+        /// The hub's public IPv4 and IPv6 addresses. A dual-stack client connects to one of them to verify its own
+        /// address in the other IP family (the ADC extension HBRI). If unset, HBRI is disabled.
         #[serde(skip_serializing_if = "Option::is_none")]
         hybrid: Option<AdcHybrid> = None;
 
@@ -120,11 +120,12 @@ options! {
         exact_nicks: bool = false;
 
         /// Seconds that a client may take to log in.
-        // A client with a large share has taken more than 15 s for its first INF.
+        // The default is generous: a client that shares many files has been seen to take over 15 s to send its first
+        // INF (user information) message.
         setup_seconds_max: u32 = 30, 1..=3600;
 
         /// Seconds for which the users of a failed member keep their slots and nicks.
-        // AirDC++ reconnects 120 to 180 s after it loses its hub.
+        // The default covers the AirDC++ client, which reconnects 120 to 180 s after it loses its connection.
         grace_seconds: u32 = 200, 0..=86_400, "the log holds this time as a 32-bit number of milliseconds";
 
         /// Minimum share size of a user. Registered users are exempt.
@@ -155,7 +156,7 @@ options! {
         connections_per_address_max: u32 = 32, 0..=1_000_000;
 
         /// Length of the longest line that a client may send. Longer lines are dropped.
-        // The default is that of ADCH++.
+        // The default matches that of the ADCH++ hub software.
         line_bytes_max: Bytes = Bytes::kibi(16), Bytes::kibi(1)..=Bytes::mebi(1), "each connection may hold a line in memory";
 
         /// Maximum size of one user's send queue, or 4Ki per user of the hub if that is more. A user who reads too
@@ -167,14 +168,14 @@ options! {
 
         /// Idle seconds after which the hub sends a user an empty line as a keepalive. Must be less than the idle
         /// timeout of any load balancer. A dead connection is closed after about as long.
-        // The shortest usual limit of load balancers is 60 s.
+        // The default is below 60 s, the shortest idle timeout that is common among load balancers.
         keep_alive_seconds: u32 = 45, 1..=86_400;
 
         /// Rate limits per user, for each kind of message. Operators are exempt.
         flood_limits: AdcFloodLimits = AdcFloodLimits::default();
 
         /// Maximum number of registered users.
-        // A member's configuration accepts 0, which disables registration.
+        // Unlike the custom resource, a member's configuration file also accepts 0, which disables registration.
         #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 10_000_000)))]
         accounts_max: u32 = 100_000;
 
@@ -251,8 +252,8 @@ pub enum AdcFrontends {
 }
 
 /// Rate limits per user, for each kind of message.
-// AirDC++ leaves a hub in which one user makes more than 60 searches a minute, so the defaults stay well below;
-// the bursts never hit what a client does by itself.
+// The default search rate stays well below 60 a minute, because the AirDC++ client leaves a hub in which any user
+// searches more often. The default bursts are large enough for the messages that clients send automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
@@ -261,8 +262,8 @@ pub struct AdcFloodLimits {
     pub chat: AdcRate,
     /// Private messages.
     pub private: AdcRate,
-    /// Searches. A passive client sends each of them twice, to different audiences, so `burst` must be at
-    /// least 3.
+    /// Searches. A passive client (one that accepts no incoming connections) sends each search twice, to different
+    /// recipients, so `burst` must be at least 3.
     #[cfg_attr(
         feature = "resources",
         schemars(extend("x-kubernetes-validations" = [{
@@ -340,8 +341,8 @@ pub struct AdcHybrid {
 }
 
 impl AdcConfig {
-    /// Maximum of `usersMax` plus `reservedPlaces`. There are 2^20 SIDs, and most must stay free so that none is reused
-    /// soon.
+    /// Maximum of `usersMax` plus `reservedPlaces`. ADC has 2^20 session ids (SIDs), and most must stay free so that
+    /// none is reused soon.
     const PLACES_MAX: u32 = 100_000;
 
     /// The defaults, listening on `listen`, and on `member_listen` if there is one.
@@ -400,7 +401,7 @@ impl AdcFloodLimits {
         let rates = [
             ("chat", self.chat),
             ("private", self.private),
-            // Room for a passive client, which sends each search twice, and for one more search.
+            // The minimum burst is 3: two messages for one search by a passive client, plus one more search.
             ("search", self.search),
             ("info", self.info),
             ("other", self.other),

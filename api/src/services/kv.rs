@@ -35,8 +35,8 @@ options! {
         /// Maximum size of a value.
         value_bytes_max: Bytes = Bytes::kibi(1536), Bytes(1)..=Bytes::kibi(1536), "etcd's limit for a request";
 
-        /// Maximum concurrent client connections per member, on both addresses together. Further ones get status 503
-        /// after a second.
+        /// Maximum concurrent client connections per member, counting the leader's port and the member's own port
+        /// together. Further clients get status 503 after a second.
         connections_max: u32 = 10_000, 1..=1_000_000;
 
         /// Seconds that a request with an uncertain outcome waits beyond its timeout before it fails with `unknown`.
@@ -44,7 +44,7 @@ options! {
 
         /// Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Every
         /// member holds all data in memory. Capped at 8Gi.
-        // A member can be configured with 0, to accept nothing new.
+        // Unlike the custom resource, a member's configuration file also accepts 0, which refuses all new data.
         #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1)))]
         storage_bytes_max: Bytes = Bytes::mebi(256);
     }
@@ -61,8 +61,8 @@ pub struct KvConfig {
     /// Limits for values, clients and storage. Flattened into this struct.
     #[serde(flatten)]
     pub limits: KvLimits,
-    /// Conflict policies by key prefix, for a queued offline write whose key the quorum has written in the meantime.
-    /// The longest matching prefix applies.
+    /// Conflict policies by key prefix. A policy decides what happens to a queued offline write if the quorum has
+    /// changed the same key in the meantime. The longest matching prefix applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conflicts: Vec<KvConflicts>,
     /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Without it,
@@ -93,8 +93,8 @@ pub struct KvConflicts {
     pub policy: KvConflictPolicy,
 }
 
-/// What happens to a queued offline write if the quorum has written its key in the meantime. Custom resources
-/// capitalize the names.
+/// What happens to a queued offline write if the quorum has changed the same key in the meantime. Custom resources
+/// spell the policy names capitalized.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -115,7 +115,7 @@ pub enum KvConflictPolicy {
 }
 
 impl KvConfig {
-    /// The defaults, listening on `listen` as leader and on `member_listen` always.
+    /// The default options. The member serves `listen` only while it is the leader, and `member_listen` at all times.
     #[must_use]
     pub fn at(listen: SocketAddr, member_listen: SocketAddr) -> Self {
         Self {

@@ -74,7 +74,8 @@ macro_rules! options {
 }
 pub(super) use options;
 
-/// Checks a number; see [`options!`].
+/// Checks that an option's value is in `range`. The upper bound is enforced only if there is a `reason` for it; see
+/// [`options!`].
 pub(super) fn check<T>(number: &T, range: &RangeInclusive<T>, reason: Option<&&str>) -> Result<(), String>
 where
     T: PartialOrd + Display,
@@ -101,8 +102,8 @@ pub(super) fn camel_case(field: &str) -> String {
 
 /// The unknown fields of an object.
 ///
-/// A member's configuration rejects them as typos. A custom resource must still deserialize, because one unreadable
-/// object would stop the operator from watching all others of its kind.
+/// A member's configuration rejects unknown fields as typos. A custom resource that has them must still deserialize,
+/// because one unreadable object would break the operator's watch on all objects of that kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Unknown(BTreeMap<String, Value>);

@@ -48,12 +48,13 @@ options! {
 
         /// Maximum concurrent transfers per client address, at most `sessionsMax`. Further requests get an ERROR (code
         /// 0).
-        // A phone system or a rack behind NAT shares one address, and a boot ROM sends two or three requests at once.
+        // The default is high because a phone system or a whole rack behind NAT shares one address, and each boot ROM
+        // sends two or three requests at once.
         sessions_per_client_max: u32 = 1_000, 1..=1_000_000;
 
         /// Maximum retransmissions of a packet, with exponential backoff, before the transfer is aborted.
-        // With the exponential backoff of RFC 1123 4.2.3.2 the default lasts about 50 s, like U-Boot's own timeout. It
-        // also bounds what a new leader sends to a client that is gone.
+        // With exponential backoff (RFC 1123 4.2.3.2), the default gives up after about 50 s, like U-Boot's own
+        // timeout. The limit also bounds how many packets a new leader sends to a client that is gone.
         retransmissions_max: u32 = 10, 1..=1000;
 
         /// Seconds without a packet from the client after which its transfer is aborted. curl waits 72 s before it
@@ -168,7 +169,7 @@ mod tests {
         };
         let text = read(r#""cacheBytesMax":"8Mi""#).unwrap();
         assert_eq!(text, read(r#""cacheBytesMax":8388608"#).unwrap());
-        // Older agents read numbers only.
+        // Sizes must serialize as plain numbers, because older agents cannot parse suffixes.
         assert_eq!(serde_json::to_value(&text).unwrap()["cacheBytesMax"], 8_388_608);
         let error = read(r#""cacheByteMax":1"#).unwrap_err();
         assert!(error.to_string().contains("`cacheByteMax`"), "{error}");

@@ -14,8 +14,9 @@ use crate::port_forward::{self, Member};
 use crate::view::Group;
 use crate::{commands, gather::Selection};
 
-/// Writes a backup that includes every write acknowledged so far or, without a leader, everything that the most
-/// up-to-date survivor has applied. The file appears only when it is complete and verified.
+/// Downloads a backup of the selected group into a file. The backup includes every write acknowledged so far. If the
+/// group has no leader, it includes everything that the most up-to-date surviving member has applied. The file appears
+/// only when it is complete and verified.
 pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) -> anyhow::Result<String> {
     let (kind, resource) = commands::one_resource(client, selection).await?;
     let group = commands::settled(client, kind, &resource).await;
@@ -80,7 +81,7 @@ fn backup_sources(group: &Group) -> Vec<String> {
 fn write(file: &Path, bytes: &Bytes) -> anyhow::Result<usize> {
     check(bytes)?;
     let temporary = file.with_added_extension("partial");
-    // A backup contains secrets.
+    // Only the owner may read the file, because a backup contains secrets.
     atomic::write(file, temporary, bytes, FileMode::OwnerOnly, Fsync::IfSupported)
         .with_context(|| format!("writing {}", file.display()))?;
     Ok(bytes.len())
@@ -121,8 +122,8 @@ pub(crate) fn check(bytes: &[u8]) -> anyhow::Result<Header> {
     serde_json::from_slice(header).context("reading its header")
 }
 
-/// Reads the header of a file that a group can be restored from: a backup or an etcd snapshot. Members validate the
-/// latter.
+/// Reads the header of a file to restore from, which is either a Quorate backup or an etcd snapshot. An etcd snapshot
+/// is not validated here; the members do that.
 pub(crate) fn restorable_header(bytes: &[u8]) -> anyhow::Result<Header> {
     match bytes.get(ETCD_MAGIC_OFFSET..ETCD_MAGIC_OFFSET + ETCD_MAGIC.len()) {
         Some(mark) if mark == ETCD_MAGIC => Ok(Header {

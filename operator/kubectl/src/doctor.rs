@@ -20,7 +20,7 @@ pub(crate) enum Verdict {
     Unknown,
     /// The group works, but with reduced fault tolerance.
     Warning,
-    /// Does not work.
+    /// The checked feature does not work.
     Problem,
 }
 
@@ -40,7 +40,7 @@ impl fmt::Display for Verdict {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Finding {
     pub verdict: Verdict,
-    /// `cluster`, or the namespace, kind and name of a resource.
+    /// What was checked: `cluster`, or the namespace, kind and name of a resource.
     pub about: String,
     /// Name of the check, such as `route`.
     pub check: &'static str,
@@ -64,7 +64,7 @@ pub(crate) struct Cluster {
     pub operators: Result<Vec<Operator>, String>,
 }
 
-/// State of the admission policy for the leaders' slices.
+/// State of the admission policy that protects the leaders' EndpointSlices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Policy {
     /// The policy is installed and bound.
@@ -92,7 +92,7 @@ pub(crate) struct OperatorPods {
     pub ready: i32,
 }
 
-/// A Lease that was watched for a while.
+/// The operator's leader election Lease, as seen by polling it for a few seconds.
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
     /// The operator that holds the Lease; `None` after it was released.
@@ -207,8 +207,8 @@ impl Findings {
     }
 }
 
-/// Merges the installed operators with those known only by their Lease. An uninstalled operator may have left a stale
-/// Lease, so if another operator exists, such a Lease counts only while it is being renewed.
+/// Lists the operators that have a Deployment, plus those known only by their Lease. An uninstalled operator may have
+/// left a stale Lease behind. So such a Lease is ignored if another operator is installed or renews its own Lease.
 pub(crate) fn without_stale_leases(installed: Vec<Operator>, outside: Vec<Operator>) -> Vec<Operator> {
     let is_at_work = |operator: &Operator| matches!(&operator.lease, Ok(Some(lease)) if lease.is_renewed);
     let is_alone = installed.is_empty() && !outside.iter().any(is_at_work);
@@ -250,16 +250,18 @@ fn cluster_findings(cluster: &Cluster) -> Vec<Finding> {
     }
     match &cluster.policy {
         Err(why) => notes.unknown("policy", why),
-        Ok(Policy::Enforced) => notes.good("policy", "late writes of deposed leaders are refused"),
+        Ok(Policy::Enforced) => notes.good("policy", "former leaders cannot overwrite EndpointSlices"),
         Ok(Policy::Unbound) => notes.warning(
             "policy",
-            "the admission policy of the leaders' slices is not bound",
-            "apply the ValidatingAdmissionPolicyBinding of the chart: without it only Raft fences old leaders",
+            "the admission policy for the leaders' EndpointSlices is not bound",
+            "apply the ValidatingAdmissionPolicyBinding of the chart: without it a former leader can overwrite \
+             the EndpointSlice",
         ),
         Ok(Policy::Missing) => notes.warning(
             "policy",
-            "the admission policy of the leaders' slices is not installed",
-            "install the chart with `admissionPolicy.enabled`: without it only Raft fences old leaders",
+            "the admission policy for the leaders' EndpointSlices is not installed",
+            "install the chart with `admissionPolicy.enabled`: without it a former leader can overwrite the \
+             EndpointSlice",
         ),
     }
     match &cluster.operators {
@@ -287,7 +289,8 @@ fn operator_findings(notes: &mut Findings, operator: &Operator) {
         (0, wanted) => notes.problem(
             "operator",
             format!("none of {wanted} pods of {name} is ready"),
-            "see `kubectl describe` and the logs of its pods: running groups keep serving, but nothing repairs or upgrades them",
+            "see `kubectl describe` and the logs of its pods: running groups keep serving, but nothing repairs \
+             or upgrades them",
         ),
         (ready, wanted) if ready < wanted => notes.warning(
             "operator",
@@ -340,8 +343,8 @@ fn outside_findings(notes: &mut Findings, operator: &Operator) {
         Ok(_) => notes.problem(
             "operator",
             format!("no operator is installed, and the last holder of the Lease {name} does not renew it"),
-            "install charts/quorate, or start the operator again: running groups keep serving and fail over, but nothing \
-             repairs or upgrades them",
+            "install charts/quorate, or start the operator again: running groups keep serving and fail over, \
+             but nothing repairs or upgrades them",
         ),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Selection {
     pub names: Vec<String>,
 }
 
-/// The API of a kind.
+/// The `ApiResource` for dynamic requests on resources of this kind.
 pub(crate) fn resource(kind: &Kind) -> ApiResource {
     let gvk = GroupVersionKind::gvk("quorate.dev", "v1alpha1", kind.kind);
     ApiResource::from_gvk_with_plural(&gvk, kind.plural)
@@ -165,7 +165,7 @@ async fn objects(client: &Client, kind: &Kind, seen: &mut Group, uid: Option<&st
     match service {
         Ok(found) => {
             seen.name_taken_by = found.as_ref().and_then(|found| other_owner(found, uid));
-            // The Service of another resource says nothing about this group.
+            // Ignore a Service that has the group's name but belongs to another resource.
             let own = found.as_ref().filter(|_| seen.name_taken_by.is_none());
             seen.address = own.map(address);
         }
@@ -246,7 +246,7 @@ fn volume(claim: &core::PersistentVolumeClaim) -> Volume {
     }
 }
 
-/// The resource that controls a Service, if it is not this one.
+/// The resource that owns this Service, unless the owner is the resource with the UID `uid`.
 fn other_owner(service: &core::Service, uid: Option<&str>) -> Option<String> {
     let mut owners = service.owner_references().iter();
     let owner = owners.find(|owner| owner.controller == Some(true) && Some(owner.uid.as_str()) != uid)?;

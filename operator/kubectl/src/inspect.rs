@@ -30,7 +30,7 @@ async fn version(client: &Client) -> Result<(u32, u32), String> {
         .apiserver_version()
         .await
         .map_err(|error| error.to_string())?;
-    // Some providers write `33+`.
+    // Some cloud providers report the minor version with a suffix, such as `33+`.
     let number = |text: &str| {
         text.trim_end_matches('+')
             .parse()
@@ -157,8 +157,8 @@ fn lease_name(deployment: &Deployment) -> String {
         .unwrap_or_else(|| LEASE.to_owned())
 }
 
-/// Polls a Lease until it is renewed. Its timestamps come from another machine's clock and cannot be compared with
-/// ours.
+/// Polls a Lease to find out whether it is being renewed. The Lease's timestamps cannot tell, because they come from
+/// another machine's clock.
 async fn lease(client: &Client, namespace: &str, name: &str) -> Result<Option<Lease>, String> {
     let leases: Api<coordination::Lease> = Api::namespaced(client.clone(), namespace);
     let poll = async || leases.get_opt(name).await.map_err(|error| error.to_string());

@@ -71,7 +71,7 @@ pub(crate) async fn logs(
                 let lines = lines.lines().map_ok(move |line| format!("{prefix} | {line}\n"));
                 streams.push(lines.boxed());
             }
-            // A member without a log must not hide the others'.
+            // If one member's log cannot be read, report that and still print the other members' logs.
             Err(error) => print(&format!("{name} | no log: {error}\n")),
         }
     }

@@ -1,8 +1,8 @@
 //! Reaches members through the API server, so that the plugin works wherever `kubectl` does. Does I/O.
 //!
-//! Each request opens a port forward. The API server's pod proxy would need no WebSocket, but it strips the
-//! `Authorization` header, so members would refuse every mutating request. Proxied traffic is also subject to the
-//! NetworkPolicy, while a forwarded connection originates inside the pod.
+//! Each request opens a port forward. The alternative, the API server's pod proxy, needs no WebSocket but has two
+//! problems. It strips the `Authorization` header, so members would refuse every mutating request. And the
+//! NetworkPolicy applies to proxied traffic, but not to a port forward, which connects from inside the pod.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +136,8 @@ async fn send_over(
     owner: impl Send + 'static,
     mut request: Request<RequestBody>,
 ) -> anyhow::Result<Response<Incoming>> {
-    // A bare connection sends the URI as it is, but a server expects the origin form (RFC 9112 §3.2.1).
+    // Reduce the URI to its path and query (origin form, RFC 9112 §3.2.1), as servers expect. The low-level HTTP client
+    // would send the absolute URI unchanged.
     let uri = std::mem::take(request.uri_mut());
     request
         .headers_mut()
@@ -146,7 +147,7 @@ async fn send_over(
     }
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.context("connecting to the admin port")?;
-    // Errors of the connection also reach the response.
+    // The connection task's result can be ignored: any connection error also fails the response.
     #[expect(
         clippy::disallowed_methods,
         reason = "the task ends when the response has been read or dropped"
@@ -184,7 +185,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of short requests. A member itself waits at most 10 s for a membership step.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Enough to transfer a group's whole state over a slow link.
+/// Timeout of bulk requests; enough to transfer a group's whole state over a slow link.
 const BULK_TIMEOUT: Duration = Duration::from_secs(1800);
 
 #[cfg(test)]

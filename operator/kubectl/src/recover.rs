@@ -63,7 +63,7 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
     if group.is_paused {
         writeln!(
             output,
-            "No other member joins it before `{}`.",
+            "The resource is paused: no other member joins the new group until you run `{}`.",
             group.command("resume")
         )?;
     }
@@ -96,7 +96,8 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     let group = commands::one_with_leader(client, selection).await?;
     let leader = commands::leader(&group)?.status;
     let node_id = check_replacement(&group, leader, name)?;
-    // Read before the removal: the operator may react to it, and what it creates must not be deleted.
+    // Read the claim and the pod before removing the member. The operator may recreate them after the removal, and the
+    // new ones must not be deleted.
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &group.namespace);
     let pods: Api<Pod> = Api::namespaced(client.clone(), &group.namespace);
     let claim = format!("data-{name}");
@@ -112,8 +113,8 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     }
     let deleted = delete(&claims, claim, DeleteParams::default()).await;
     deleted.with_context(|| format!("{name} has left the group; deleting its volume claim"))?;
-    // No kubelet confirms the termination of a pod on a lost node, so force it. If the process still runs, its node id
-    // has been removed and cannot vote.
+    // Force-delete the pod of an unreachable member, because a lost node has no kubelet to confirm the termination.
+    // This is safe even if the process still runs: its node id has been removed, so it cannot vote.
     let has_answered = matches!(group.answers.get(name), Some(Ok(_)));
     let params = DeleteParams {
         grace_period_seconds: (!has_answered).then_some(0),
@@ -127,7 +128,8 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     ))
 }
 
-/// Checks that the group needs neither the vote nor the disk of a member. Returns its node id, if the group records one.
+/// Checks that a member can be replaced: the group must need neither its vote nor its data. Returns the member's node
+/// id, if the group records one.
 fn check_replacement(group: &Group, leader: &MemberStatus, name: &str) -> anyhow::Result<Option<u64>> {
     ensure!(
         group.names().iter().any(|known| known == name),

@@ -111,7 +111,7 @@ async fn create_like(client: &Client, (kind, other): FoundResource, name: &str) 
     let mut new = DynamicObject::new(name, &gather::resource(kind));
     let mut spec = other.data["spec"].clone();
     spec["restoreFrom"] = json!({"type": "Upload"});
-    // The other resource keeps its node port, and two Services cannot have the same.
+    // Do not copy the node port: two Services cannot use the same one.
     if let Some(service) = spec["service"].as_object_mut() {
         service.remove("nodePort");
     }

@@ -67,11 +67,11 @@ pub(crate) struct Pod {
 pub(crate) struct Route {
     pub pod: Option<String>,
     pub addresses: Vec<String>,
-    /// The leader's epoch in the annotation of the slice.
+    /// The leader's epoch (Raft term and node id), from the EndpointSlice's annotation.
     pub epoch: Option<String>,
 }
 
-/// The Service for clients, as they see it.
+/// The addresses and ports at which clients reach the group's Service.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Address {
@@ -115,7 +115,7 @@ pub(crate) struct Leader<'a> {
 }
 
 impl Group {
-    /// `TftpCluster/boot`.
+    /// The resource's kind and name, such as `TftpCluster/boot`.
     pub(crate) fn title(&self) -> String {
         format!("{}/{}", self.kind, self.name)
     }
@@ -145,7 +145,8 @@ impl Group {
         recovery::quorum(self.answered())
     }
 
-    /// Advice if too few reachable members have data to elect a leader.
+    /// Recovery advice for the administrator if too few reachable members have data to elect a leader; otherwise
+    /// `None`.
     pub(crate) fn lost_quorum(&self) -> Option<String> {
         match self.quorum() {
             Quorum::Missing(outage) if !outage.has_majority() => {
@@ -155,13 +156,13 @@ impl Group {
         }
     }
 
-    /// The command line of `kubectl quorate` that does `verb` to this group.
+    /// The `kubectl quorate` command line that runs the subcommand `verb` on this group.
     pub(crate) fn command(&self, verb: &str) -> String {
         format!("kubectl quorate -n {} {verb} {}", self.namespace, self.name)
     }
 
-    /// Advice for a member whose node may be gone. `None` if its pod is on a working node, or if the group has no
-    /// leader and may need the member's volume.
+    /// Advice on replacing a member whose node may be gone. `None` if the member's pod is on a working node. Also
+    /// `None` if the group has no leader, because a recovery may then need the member's volume.
     pub(crate) fn lost_node(&self, name: &str) -> Option<String> {
         let pod = self.pods.get(name)?;
         let is_silent = matches!(self.answers.get(name), Some(Err(_)));

@@ -10,18 +10,19 @@ use super::{Apply, delete_own, is_gone};
 use crate::plan::caches::LeftOver;
 use crate::validate::Validated;
 
-/// Deletes the StatefulSet last, because it is how the leftovers are found. ConfigMaps are pruned with those of old
-/// revisions.
+/// Deletes the objects of edge caches that were removed from the resource. The StatefulSet goes last, because a retry
+/// finds the remaining objects through it. ConfigMaps are pruned separately, together with those of old revisions.
 pub(crate) async fn remove(client: &Client, group: &Validated, left: &LeftOver) -> Result<(), Apply> {
     let (names, namespace) = (&left.names, &group.names.namespace);
     let name = names.stateful_set();
     delete_own::<Service>(client, group, &name).await?;
     delete_own::<Service>(client, group, &names.pods_service()).await?;
     delete_own::<NetworkPolicy>(client, group, &name).await?;
-    // Kubernetes keeps a deleted claim until its pod has terminated. `storage.whenDeleted` applies only when the whole
-    // resource is deleted.
+    // Always delete the claims: `storage.whenDeleted` applies only when the whole resource is deleted. Kubernetes keeps
+    // a deleted claim until its pod has terminated.
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    // The StatefulSet may have fewer pods than volumes: its group hibernates, or it was scaled by hand.
+    // Try every possible ordinal, because there may be more volumes than pods: the group may hibernate, or the
+    // StatefulSet may have been scaled by hand.
     for ordinal in 0..CACHES_MAX {
         let claim = names.volume_claim(ordinal);
         is_gone(claims.delete(&claim, &DeleteParams::default()).await, || {

@@ -25,20 +25,22 @@ pub(crate) async fn reconcile(
     memory.claims.remove(&key);
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &set.names.namespace);
     let found = read(&api, set, set.replicas.max(wanted.pods)).await?;
-    // Highest ordinal first, so that after a failure `read` still finds the rest without a gap.
+    // Process the highest ordinal first. `read` stops at a gap in the ordinals, so a failure partway must not leave
+    // one.
     for (ordinal, claim) in found.iter().rev() {
         let name = set.names.volume_claim(*ordinal);
         execute(&api, &name, claim, wanted.change(set, *ordinal, claim)).await?;
     }
     let exists = |wanted: i32| found.iter().any(|(ordinal, _)| *ordinal == wanted);
-    // Kubernetes creates a claim also if it then cannot create the pod, and no watch reports that.
+    // Skip later checks only once every pod has its claim. Kubernetes may create a claim and then fail to create the
+    // pod, and no watch would report that claim.
     if (0..wanted.pods).all(exists) {
         memory.claims.insert(key, wanted);
     }
     Ok(())
 }
 
-/// The claims of the first `pods` ordinals, and those that follow them without a gap.
+/// Reads the claims for the first `pods` ordinals, then continues with higher ordinals until a claim is missing.
 async fn read(
     api: &Api<PersistentVolumeClaim>,
     set: &Validated,
@@ -60,7 +62,7 @@ async fn read(
     Ok(found)
 }
 
-/// Fails with a conflict if the claim has changed since it was read.
+/// Updates or deletes a volume claim. Fails with a conflict if the claim has changed since it was read.
 async fn execute(
     api: &Api<PersistentVolumeClaim>,
     name: &str,

@@ -29,8 +29,8 @@ pub(super) async fn take(client: &Client, group: &Validated) -> Result<String, A
     Ok(key)
 }
 
-/// Ensures that the copy exists and holds the key that members use. The hub works without the copy, so a failure is
-/// only logged.
+/// Ensures that the Secret with the copy of the password key exists, and holds the key that members use. The hub works
+/// without the copy, so a failure is only logged.
 pub(super) async fn keep(client: &Client, group: &Validated) {
     if !group.keeps_passwords || !group.storage.is_kept() {
         return;
@@ -73,7 +73,7 @@ async fn copy(client: &Client, group: &Validated) -> Result<(), Apply> {
     }
 }
 
-/// Reads the copy. Returns its resource version and the key.
+/// Reads the Secret with the copy of the password key. Returns the Secret's resource version and the key.
 async fn kept(client: &Client, group: &Validated) -> Result<Option<(String, String)>, Apply> {
     read(client, group, &group.names.password_key_secret()).await
 }
@@ -86,7 +86,7 @@ async fn read(client: &Client, group: &Validated, name: &str) -> Result<Option<(
     })?;
     let Some(found) = found else { return Ok(None) };
     let labels = found.labels();
-    // The copy has no owner reference, so its labels identify the hub.
+    // This Secret has no owner reference, so check its labels to see whether it belongs to this hub.
     if !group
         .names
         .selector()

@@ -1,7 +1,7 @@
 //! Expands volumes: first the claims, then the StatefulSet's claim template. Does I/O.
 //!
-//! The claim template is immutable, so the StatefulSet is deleted with orphaned pods and recreated. It adopts the pods:
-//! nothing restarts, and the revisions stay the same.
+//! The claim template is immutable, so the operator deletes the StatefulSet without its pods and recreates it. The new
+//! StatefulSet adopts the running pods: nothing restarts, and the revisions stay the same.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;

@@ -39,7 +39,8 @@ pub(super) async fn reconcile<K: Group>(watched: &QuorateBackup, context: &Conte
         reconciler.remove_job().await?;
         return Ok(Action::await_change());
     }
-    // The watch cache may not have the final status yet, which would cause a duplicate backup.
+    // Reread the object from the API server. The watch cache may not show its final status yet, and the backup would
+    // then be taken twice.
     let current = reconciler
         .api::<QuorateBackup>()
         .get_opt(&watched.name_any())
@@ -99,7 +100,7 @@ impl BackupReconciler<'_> {
         self.follow::<K>(&job, job::activity(&job, pod)).await
     }
 
-    /// Creates the Job when it is this backup's turn.
+    /// Creates the backup's Job, once no other backup of the group is ahead of it in the queue.
     async fn start<K: Group>(&self) -> kube::Result<Action> {
         let job = match self.wanted_job::<K>().await? {
             Ok(job) => job,
@@ -108,15 +109,15 @@ impl BackupReconciler<'_> {
         let first = self.with_all(|all| plan::first(all).map(ResourceExt::name_any));
         if first.as_ref() != Some(&self.backup.name_any()) {
             let why = first.map_or_else(
-                || "it is not listed yet".to_owned(),
-                |first| format!("{first} is taken first"),
+                || "waiting for the operator's watch to report this backup".to_owned(),
+                |first| format!("waiting for the backup {first} to finish first"),
             );
             return self.wait(None, &why, TURN_INTERVAL).await;
         }
         match self.api::<Job>().create(&post(), &job).await {
             Ok(_) => self.run(None).await,
             Err(kube::Error::Api(status)) if status.code != 409 => {
-                let why = format!("the API server refuses its Job: {}", status.message);
+                let why = format!("the API server refuses the backup's Job: {}", status.message);
                 match status.code {
                     400 | 403 | 422 => self.fail(Reason::Refused, &why).await,
                     _ => self.wait(Some(Reason::Refused), &why, RETRY_AFTER).await,
@@ -126,7 +127,8 @@ impl BackupReconciler<'_> {
         }
     }
 
-    /// Reports on an unfinished Job. If the Job is not making progress, a change of the resource replaces it.
+    /// Reports the progress of an unfinished Job. If the Job is not making progress and the group's spec has changed,
+    /// deletes the Job so that it is recreated.
     async fn follow<K: Group>(&self, job: &Job, activity: Activity) -> kube::Result<Action> {
         let trouble = match activity {
             Activity::Working => return self.run(None).await.map(|_| Action::requeue(WORKING_INTERVAL)),
@@ -146,10 +148,13 @@ impl BackupReconciler<'_> {
         let hash = |job: &Job| job.annotations().get(CONFIG_ANNOTATION).cloned();
         let wanted = self.wanted_job::<K>().await?;
         if wanted.is_ok_and(|wanted| hash(&wanted) != hash(job)) {
-            // In the foreground, so that its pod is gone before the next one starts.
+            // Use foreground deletion, so that the old Job's pod is gone before the new Job's pod starts.
             self.delete_job(job, DeleteParams::foreground()).await?;
-            self.publish(events::normal("ReplacingJob", "the resource has changed"))
-                .await;
+            self.publish(events::normal(
+                "ReplacingJob",
+                "the group's spec has changed, so the backup's Job is recreated",
+            ))
+            .await;
             return self.run(None).await;
         }
         if let Some((Reason::Stuck, why)) = &trouble
@@ -229,7 +234,8 @@ impl BackupReconciler<'_> {
         Ok(Action::await_change())
     }
 
-    /// Deletes the Job of a backup that has ended, if it is complete or stuck. One that has failed stays for its logs, until its TTL.
+    /// Deletes the Job of a finished backup if the Job succeeded or is stuck. A failed Job is kept until its TTL
+    /// expires, so that its logs can be read.
     async fn remove_job(&self) -> kube::Result<()> {
         let namespace = self.backup.namespace().unwrap_or_default();
         let name = ObjectRef::new(&self.backup.name_any()).within(&namespace);
@@ -274,7 +280,7 @@ impl BackupReconciler<'_> {
             tracing::debug!(
                 error = error_chain(&error),
                 reason = event.reason,
-                "an event was not published"
+                "publishing a Kubernetes event failed"
             );
         }
     }

@@ -24,7 +24,8 @@ use crate::names::{
 use crate::plan::backups::is_scheduled;
 use crate::validate::{Validated, hash, resources};
 
-/// The `QuorateBackup` for a scheduled backup. It is deleted with the resource; the backup in the archive is not.
+/// Builds the `QuorateBackup` object for a scheduled backup. The object is deleted with the group's resource, but the
+/// backup stays in the archive.
 pub(crate) fn scheduled_backup(group: &Validated, spec: QuorateBackupSpec, now: Timestamp) -> QuorateBackup {
     let name = format!("{}-{}", spec.of.name, now.strftime("%Y%m%d%H%M"));
     let mut backup = QuorateBackup::new(&name, spec);
@@ -89,8 +90,9 @@ fn inherit(group: &Validated, metadata: &mut ObjectMeta) {
     );
 }
 
-/// Fails the Job at once if the test restore fails. Each retry would add another backup that cannot be restored, and
-/// retention would remove an older one that can. An evicted pod says nothing about the backup, and is retried.
+/// A pod failure policy that fails the Job at once if the test restore fails. Each retry would add another unusable
+/// backup, and retention would remove an older, usable one to make room. An evicted pod is still retried, because an
+/// eviction does not mean that the backup is bad.
 fn trial_is_not_retried() -> PodFailurePolicy {
     let evicted = PodFailurePolicyRule {
         action: "Count".to_owned(),
@@ -137,7 +139,8 @@ fn pod(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: boo
     };
     PodSpec {
         restart_policy: Some("Never".to_owned()),
-        // For admission rules and cloud identities. The pod gets no token for the API server.
+        // Use the group's service account, which admission rules and cloud workload identities may require. The pod
+        // gets no token for the API server.
         service_account_name: Some(group.names.resource.clone()),
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),

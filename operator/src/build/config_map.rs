@@ -1,5 +1,5 @@
-//! The members' configuration. It is the same for all: the agent fills in what differs from the pod's
-//! environment.
+//! The ConfigMap with the members' configuration. All members share it; each agent fills in pod-specific values from
+//! its environment.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ pub(super) fn config_map(group: &Validated) -> ConfigMap {
             CONFIG_KEY.to_owned(),
             group.config_text.clone(),
         )])),
-        // A changed text gets a ConfigMap of its own: the name holds the hash of the text.
+        // The ConfigMap never changes: its name includes a hash of the configuration, so a new configuration gets a new
+        // ConfigMap.
         immutable: Some(true),
         ..ConfigMap::default()
     }

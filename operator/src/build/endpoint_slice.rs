@@ -25,12 +25,13 @@ pub(crate) struct LeaderEndpoint {
     pub addresses: Vec<String>,
     /// Whether the pod was created from an older revision of the resource, and so may have other addresses or ports.
     pub is_outdated: bool,
-    /// Epoch of this pod's leadership.
+    /// The leader epoch (Raft term and node id) of the member in this pod.
     pub epoch: LeaderEpoch,
 }
 
 impl LeaderEndpoint {
-    /// The address for a slice of this family: the group's virtual IP if it has one, otherwise the pod's IP.
+    /// The address to publish in the EndpointSlice of this IP family: the group's virtual IP if it has one, otherwise
+    /// the pod's IP.
     fn address(&self, group: &Validated, family: IpFamily) -> Option<String> {
         let of_group = group.agent.service_leads_to().map(|address| address.to_string());
         let mut all = of_group.chain(self.addresses.iter().cloned());
@@ -38,7 +39,8 @@ impl LeaderEndpoint {
     }
 }
 
-/// Builds the desired slice. Without a known leader it has no endpoint; only the very first slice is created like that.
+/// Builds the desired EndpointSlice. It has no endpoint if no leader is known, which happens only when it is first
+/// created.
 pub(crate) fn leader_slice(
     group: &Validated,
     family: IpFamily,
@@ -66,7 +68,7 @@ pub(crate) fn leader_slice(
     }
 }
 
-/// Compares a slice with what this leader should have written.
+/// Checks whether an EndpointSlice matches what this leader should have written.
 pub(crate) fn slice_state(
     found: &EndpointSlice,
     group: &Validated,
@@ -106,7 +108,7 @@ pub(crate) fn slice_state(
     }
 }
 
-/// Name of the pod that a slice routes to.
+/// Name of the pod that an EndpointSlice routes to.
 pub(crate) fn routed_pod(slice: &EndpointSlice) -> Option<String> {
     let ready = slice.endpoints.iter().find(|endpoint| is_ready(endpoint))?;
     ready.target_ref.as_ref()?.name.clone()
@@ -117,7 +119,7 @@ fn is_ready(endpoint: &Endpoint) -> bool {
     conditions.and_then(|conditions| conditions.ready) != Some(false)
 }
 
-/// The leader's epoch in the annotation of a slice; `None` if there is none.
+/// The leader epoch in an EndpointSlice's annotation; `None` if there is none.
 fn epoch(slice: &EndpointSlice) -> Option<LeaderEpoch> {
     let annotations = slice.metadata.annotations.as_ref()?;
     annotations.get(LEADER_EPOCH_ANNOTATION)?.parse().ok()

@@ -26,7 +26,8 @@ pub(super) fn network_policy(group: &Validated) -> Option<NetworkPolicy> {
         let needed = [pods(group.names.backup_labels()), operator(ingress)];
         [&own[..], &needed, given].concat()
     });
-    // A rule without `from` admits every source. One with an empty list would too, so each list has the group's own pods.
+    // A rule with a missing or empty `from` list admits every source. Each list therefore includes the group's own
+    // pods, so that it is never empty.
     let rule = |from, ports| NetworkPolicyIngressRule {
         from,
         ports: Some(ports),

@@ -17,7 +17,7 @@ pub(super) fn pod_disruption_budget(group: &Validated) -> PodDisruptionBudget {
                 match_labels: Some(group.names.selector()),
                 ..LabelSelector::default()
             }),
-            // A pod that is not ready helps no quorum, and must not block the drain of a node for ever.
+            // An unready pod does not contribute to the quorum, so it must not block a node drain forever.
             unhealthy_pod_eviction_policy: Some("AlwaysAllow".to_owned()),
             ..PodDisruptionBudgetSpec::default()
         }),

@@ -9,7 +9,7 @@ use crate::validate::Validated;
 pub(super) fn service_account(group: &Validated) -> ServiceAccount {
     ServiceAccount {
         metadata: metadata(group, group.names.resource.clone()),
-        // The pod mounts a projected token that is bound to the pod.
+        // No automatic token: the pod spec mounts its own projected token, which is bound to the pod.
         automount_service_account_token: Some(false),
         ..ServiceAccount::default()
     }
@@ -29,7 +29,7 @@ pub(super) fn role(group: &Validated) -> Role {
                     .map(|family| group.names.slice(*family))
                     .collect(),
             ),
-            // `create` is missing: it cannot be restricted to a name.
+            // No `create` permission, because RBAC cannot restrict `create` to specific object names.
             verbs: ["get", "list", "watch", "update"].map(str::to_owned).to_vec(),
             ..PolicyRule::default()
         }]),

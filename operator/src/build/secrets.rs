@@ -19,7 +19,8 @@ pub(crate) fn token_secret(group: &Validated, token: &str, password_key: Option<
     secret
 }
 
-/// The copy of the password key. It has no owner, so it outlives the hub and retained volumes stay readable.
+/// The Secret with a copy of the password encryption key. It has no owner, so it outlives the hub, and retained volumes
+/// stay readable.
 pub(crate) fn password_key_secret(group: &Validated, key: &str) -> Secret {
     let mut secret = secret(group, group.names.password_key_secret(), [(PASSWORD_KEY, key)]);
     secret.metadata.owner_references = None;

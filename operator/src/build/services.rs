@@ -23,8 +23,8 @@ pub(super) fn pods(group: &Validated) -> Service {
     }
 }
 
-/// The client Service. It has no selector, because the leader writes the EndpointSlice itself, unless the Service
-/// routes to every member.
+/// The client Service. It usually has no selector, because the leader writes the EndpointSlice itself. It has a
+/// selector only if it routes to every member.
 pub(super) fn clients(group: &Validated) -> Service {
     let shape = &group.service;
     let mut ports: Vec<_> = client_ports(group).collect();
@@ -59,7 +59,7 @@ pub(super) fn caches(caches: &Validated) -> Service {
         spec: Some(ServiceSpec {
             selector: Some(caches.names.selector()),
             ports: Some(client_ports(caches).collect()),
-            // The only preference that Kubernetes 1.33 knows. `PreferSameNode` needs 1.34.
+            // `PreferClose` is the only value that Kubernetes 1.33 supports; `PreferSameNode` needs 1.34.
             traffic_distribution: Some("PreferClose".to_owned()),
             ..families(caches)
         }),

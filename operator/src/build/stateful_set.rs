@@ -74,7 +74,7 @@ pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulS
     }
 }
 
-/// The resource's own labels, and those of the operator, which selectors need.
+/// The pods' labels: those from the resource's spec, plus the operator's own, which selectors depend on.
 fn pod_labels(group: &Validated) -> BTreeMap<String, String> {
     let mut all = group.pod.labels.clone();
     all.extend(group.names.pod_labels());
@@ -87,7 +87,7 @@ fn pod_annotations(group: &Validated, certificates: Option<String>) -> Option<BT
     (!all.is_empty()).then_some(all)
 }
 
-/// The annotations that have a value; `None` if there are none.
+/// Builds an annotation map from the entries that have a value; `None` if no entry has one.
 fn annotations<const N: usize>(all: [(&str, Option<String>); N]) -> Option<BTreeMap<String, String>> {
     let there = all.into_iter();
     let there: BTreeMap<_, _> = there
@@ -96,8 +96,8 @@ fn annotations<const N: usize>(all: [(&str, Option<String>); N]) -> Option<BTree
     (!there.is_empty()).then_some(there)
 }
 
-/// The volume claim template and its retention policy. Kubernetes deletes no claim when the StatefulSet is scaled or
-/// deleted; `plan/claims.rs` decides that.
+/// The volume claim template and its retention policy. The policy keeps all claims when the StatefulSet is scaled or
+/// deleted, because the operator decides when to delete them (`plan/claims.rs`).
 fn claims(
     group: &Validated,
     inputs: &BuildInputs,
@@ -157,8 +157,8 @@ fn pod(group: &Validated) -> PodSpec {
     }
 }
 
-/// Spreads members over nodes and zones, so that the loss of one does not take the quorum away. A constraint
-/// of the resource replaces the usual one for the same node label.
+/// Spreads members over nodes and zones, so that losing one node or zone does not break the quorum. A constraint in the
+/// resource replaces the default constraint for the same node label.
 fn spread(group: &Validated) -> Vec<TopologySpreadConstraint> {
     let given = &group.pod.topology_spread;
     let over = |key: &str, max_skew: i32, is_required: bool| TopologySpreadConstraint {
@@ -226,7 +226,8 @@ fn container(group: &Validated) -> Container {
         ),
         resources: Some(shape.resources.clone()),
         security_context: Some(security_context(!group.agent.addresses.is_empty())),
-        // Health never depends on the role or on other members, because a restart would not help then.
+        // `/healthz` checks only the process itself. It ignores the Raft role and the other members, because a restart
+        // would not fix a problem with those.
         startup_probe: Some(probe("/healthz", 1, 60)),
         liveness_probe: Some(probe("/healthz", 10, 6)),
         readiness_probe: Some(probe("/readyz", 2, 2)),
@@ -252,7 +253,8 @@ fn security_context(holds_addresses: bool) -> SecurityContext {
     }
 }
 
-/// The operator's variables, then those of the resource, which may refer to them.
+/// The container's environment. The operator's variables come first, so that the variables from the resource can refer
+/// to them.
 pub(super) fn environment(group: &Validated) -> Vec<EnvVar> {
     let operators_own = VARIABLES.map(|(name, field)| from_field(name, field));
     [operators_own.as_slice(), &group.pod.env].concat()
@@ -411,5 +413,6 @@ const ADDRESS_CAPABILITIES: [&str; 4] = ["NET_ADMIN", "NET_RAW", "NET_BIND_SERVI
 /// Validity of the token: an hour plus a little slack, the same as the Kubernetes default.
 const TOKEN_SECONDS: i64 = 3607;
 
-/// Grace period beyond `drainSeconds`, in which a member transfers leadership, then syncs and closes its log.
+/// Seconds of termination grace period in addition to `drainSeconds`. A stopping member uses them to transfer
+/// leadership, and to sync and close its log.
 const STOP_SECONDS: u32 = 25;

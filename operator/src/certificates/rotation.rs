@@ -52,12 +52,12 @@ pub(crate) enum RotationStep {
 /// Why a certificate or CA is replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RenewalReason {
-    /// Most of its validity period has elapsed.
+    /// Two thirds of the validity period have elapsed.
     Due,
-    /// A new CA has replaced its issuer, and every member trusts the new CA.
+    /// The CA was rotated and every member trusts the new CA, so the members' certificate is reissued by it.
     Succession,
     Missing,
-    /// It exists but cannot be used; the reason, in a few words.
+    /// The certificate exists but cannot be used. Holds a short reason.
     Unusable(String),
 }
 
@@ -138,8 +138,8 @@ pub(crate) fn next(
         return RotationStep::Trust;
     }
     let is_from_this_ca = members_validity(members, &ca.certificate, server_name, now).is_ok();
-    // Close to expiry, stop waiting for members: an unreachable one may miss the change, but the certificate that all
-    // members share must not expire.
+    // Stop waiting for members when the certificate is close to expiry. An unreachable member may then miss the change,
+    // which is better than letting the certificate of all members expire.
     let is_time = readers.is_everyone_done() || validity.is_past(URGENT_AFTER, now);
     if !is_from_this_ca {
         return if is_time {
@@ -196,8 +196,8 @@ pub(crate) fn end(pem: &str) -> Option<i64> {
     parse(pem).ok().map(|(_, validity)| validity.until)
 }
 
-/// The digest that a member reports when it uses these two files: SHA-256 over both, each prefixed with its length (64
-/// bits, little-endian).
+/// The digest that a member reports once it has loaded this CA bundle and certificate chain: SHA-256 over both, each
+/// prefixed with its length (64 bits, little-endian).
 pub(crate) fn digest(ca_bundle: &str, chain: &str) -> String {
     let mut hash = Sha256::new();
     for file in [ca_bundle, chain] {

@@ -59,7 +59,8 @@ pub(super) async fn reconcile<K: Group>(
     }
     let mut plan = plan::plan(&group, &observed);
     let outcome = if group.is_paused {
-        // Claims may be changed by hand during a pause.
+        // Forget the cached state of the volume claims, because users may change them by hand while the resource is
+        // paused.
         memory.claims.clear();
         Ok(Duration::MAX)
     } else {
@@ -199,8 +200,8 @@ impl<K: Group> GroupReconciler<'_, K> {
         }
     }
 
-    /// Creates missing EndpointSlices, and repairs those that the leader does not. Returns the delay until the next
-    /// check.
+    /// Creates missing EndpointSlices, and repairs wrong ones that the leader has not corrected itself. Returns the
+    /// delay until the next check.
     async fn slices(&self, memory: &mut ResourceState) -> Result<Duration, Apply> {
         let client = &self.context.shared.client;
         let leader = observe::leader_endpoint(self.observed);
@@ -254,7 +255,7 @@ pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &E
         tracing::debug!(
             error = error_chain(&error),
             reason = event.reason,
-            "an event was not published"
+            "publishing a Kubernetes event failed"
         );
     }
 }

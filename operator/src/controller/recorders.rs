@@ -6,14 +6,14 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, Recorder, Reporter};
 
-/// Publishes events, and aggregates duplicates into a series.
+/// Publishes events, and aggregates duplicates into an event series.
 ///
-/// For that, kube's recorder caches every event of the last minutes. With a thousand groups this cache would dominate
-/// the operator's memory, so the recorder is replaced after [`EVENTS_MAX`] events.
+/// To detect duplicates, kube's recorder caches every event of the last few minutes. With a thousand groups that cache
+/// would dominate the operator's memory, so the recorder is replaced after [`EVENTS_MAX`] events.
 pub(crate) struct Recorders {
     client: Client,
     reporter: Reporter,
-    /// The recorder in use, and how many events it had.
+    /// The current recorder, and the number of events that it has published.
     current: Mutex<(Recorder, usize)>,
 }
 

@@ -111,7 +111,7 @@ impl Scope {
         (stores, controller)
     }
 
-    /// Watches the metadata of objects whose versions are all that the operator needs.
+    /// Watches only the metadata of a kind of child object. The operator needs just their versions, to notice changes.
     fn versions<C>(&self) -> impl Stream<Item = Result<PartialObjectMeta<C>, watcher::Error>> + Send + use<C>
     where
         C: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -146,13 +146,14 @@ fn watch_config() -> watcher::Config {
         .timeout(WATCH_SECONDS)
 }
 
-/// Pods belong to the StatefulSet; their label names the resource.
+/// Finds the custom resource that a pod belongs to by the pod's label, because the owner reference points to the
+/// StatefulSet.
 fn owner_of_pod<K: Group>(pod: &Pod) -> Option<ObjectRef<K>> {
     let instance = pod.labels().get("app.kubernetes.io/instance")?;
     Some(ObjectRef::new(instance).within(&pod.namespace()?))
 }
 
-/// Drops what is never read: a thousand groups have several thousand pods in memory.
+/// Drops the pod fields that the operator never reads, to save memory: a thousand groups have several thousand pods.
 fn trim_pod(pod: &mut Pod) {
     pod.managed_fields_mut().clear();
     pod.metadata.owner_references = None;
@@ -211,7 +212,7 @@ fn trim_stateful_set(stateful_set: &mut StatefulSet) {
     if let Some(spec) = &mut stateful_set.spec {
         *spec = k8s_openapi::api::apps::v1::StatefulSetSpec {
             replicas: spec.replicas,
-            // The operator reads the size of the volumes from it.
+            // Keep the claim templates: the operator reads the volume size from them.
             volume_claim_templates: spec.volume_claim_templates.take(),
             ..Default::default()
         };
@@ -229,7 +230,8 @@ const POD_LABELS: [&str; 4] = [
     "controller-revision-hash",
 ];
 
-/// Objects in one page of a list. A pod has ten kilobytes, and a whole page is in memory for a moment.
+/// Page size for list requests. It is small because a whole page is held in memory at once, and a pod takes about ten
+/// kilobytes.
 const PAGE_OBJECTS: u32 = 100;
 
 #[cfg(test)]

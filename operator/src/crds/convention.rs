@@ -13,7 +13,7 @@ pub(super) fn apply(crd: &mut Value) {
         return;
     };
     if let Some(status) = schema.pointer_mut("/properties/status") {
-        // Only the operator writes the status, and it sets every field.
+        // The status needs no defaults: only the operator writes it, and the operator sets every field.
         without_defaults(status);
     }
     walk(schema, "");
@@ -22,12 +22,12 @@ pub(super) fn apply(crd: &mut Value) {
     }
 }
 
-/// Visits a schema and all below it. `path` is that of the field: `spec.limits`.
+/// Adjusts a schema and, recursively, all nested schemas. `path` is the field's path, such as `spec.limits`.
 fn walk(schema: &mut Value, path: &str) {
     let Some(object) = schema.as_object_mut() else {
         return;
     };
-    // `Option` means "may be left out": a null is refused, so that server-side apply never owns one.
+    // An `Option` field may be omitted, but may not be null. Server-side apply then never has to own a null field.
     object.remove("nullable");
     if object.get("default").is_some_and(Value::is_null) {
         object.remove("default");
@@ -42,7 +42,7 @@ fn walk(schema: &mut Value, path: &str) {
         whole(object, bound);
     }
     if let Some(Value::String(description)) = object.get_mut("description") {
-        // Doc comments break their lines; `kubectl explain` has its own width.
+        // Remove the doc comment's line breaks, because `kubectl explain` wraps text at its own width.
         *description = description.replace('\n', " ");
     }
     if let Some(properties) = object.get_mut("properties").and_then(Value::as_object_mut) {
@@ -165,7 +165,7 @@ fn without_defaults(schema: &mut Value) {
     }
 }
 
-/// A bound of an integer is an integer: `7.0` becomes `7`.
+/// Writes the `minimum` or `maximum` of an integer field as an integer: `7.0` becomes `7`.
 fn whole(object: &mut Map<String, Value>, bound: &str) {
     let Some(number) = object.get(bound).and_then(Value::as_f64) else {
         return;
@@ -175,7 +175,7 @@ fn whole(object: &mut Map<String, Value>, bound: &str) {
     }
 }
 
-/// `metav1.Condition` with the bounds that Kubernetes gives its own.
+/// The schema of `metav1.Condition`, with the same limits as in Kubernetes' built-in types.
 fn condition() -> Value {
     json!({
         "description": "One aspect of the resource's state, as of an observed generation.",

@@ -9,7 +9,7 @@ use operator_api::resources::{BackupArchive, KINDS, LocalName, RestoreFrom};
 use super::Mount;
 use crate::names::{Names, SECRET_MODE};
 
-/// The archive of a group, as its pods reach it. `of` is the group whose backups are meant.
+/// The archive configuration for a pod. `of` names the group whose folder in the archive is used.
 pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
     let kind = KINDS.iter().find(|kind| kind.service == of.kind);
     let plural = kind.map_or(of.kind.name(), |kind| kind.plural);
@@ -41,7 +41,7 @@ pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
     }
 }
 
-/// The archived backup that the group `own` is restored from.
+/// Selects the archived backup to restore from. `own` names the group that is being restored.
 pub(crate) fn backup(archive: &BackupArchive, restore: &RestoreFrom, own: &Names) -> ArchivedBackup {
     let from = restore.archive.clone().unwrap_or_default();
     let of = Names {

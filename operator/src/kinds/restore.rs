@@ -16,7 +16,8 @@ pub(crate) fn file(from: &RestoreFrom) -> PathBuf {
     match (&from.secret, &from.persistent_volume_claim) {
         (Some(_), _) => Path::new(RESTORE_DIR).join(FILE),
         (_, Some(volume)) => Path::new(RESTORE_DIR).join(&volume.path),
-        // An uploaded backup lies beside the member's data, whose folder must not hold anything else.
+        // Store an uploaded backup next to the member's data directory, because that directory must contain nothing
+        // else.
         (None, None) => Path::new(DATA_DIR).join(FILE),
     }
 }

@@ -162,7 +162,7 @@ fn file_source(source: &TftpSource) -> Result<FileSource, Invalid> {
                 .map(|_| format!("{}/ca.crt", source_directory(source)).into()),
         }),
         (None, None, None, None) => Err(Invalid::Service(format!(
-            "the source `{}` names no files",
+            "the file source `{}` must set `configMap`, `persistentVolumeClaim`, `directory` or `http`",
             source.name
         ))),
     }

@@ -1,5 +1,5 @@
-//! Exports the conditions of all resources as metrics. Members' own metrics vanish with the members, so only these
-//! reveal a group that is completely down.
+//! Exports the conditions of all resources as metrics. A member's own metrics vanish when it stops, so only the
+//! operator's metrics can reveal a group that is completely down.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,7 +55,7 @@ impl fmt::Debug for Conditions {
 }
 
 impl Conditions {
-    /// Adds the resources of a kind, in one scope.
+    /// Registers the watched resources of one kind, so that their conditions are exported.
     pub(super) fn show<K: Group>(&self, resources: Store<K>) {
         let write_gauges = move |gauges: &Gauges| {
             for resource in resources.state() {

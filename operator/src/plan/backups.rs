@@ -42,7 +42,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    /// As `status.reason` of a backup, and as the reason of events and of the condition `BackedUp`.
+    /// The reason's name, as used in a backup's `status.reason`, in events, and in the `BackedUp` condition.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Stuck => "BackupStuck",
@@ -74,7 +74,7 @@ pub(crate) fn is_due(group: &Validated, taken: &[&QuorateBackup], now: i64) -> b
     };
     let scheduled = taken.iter().filter(|backup| is_scheduled(backup));
     let mut open = scheduled.clone().filter(|backup| !state(backup).is_final());
-    // A stuck backup gives way to the next one: see `is_waited_for`.
+    // An unfinished backup delays the next one, unless it is stuck: see `is_waited_for`.
     if open.any(|backup| Reason::of(backup) != Some(Reason::Stuck)) {
         return false;
     }
@@ -85,7 +85,7 @@ pub(crate) fn is_due(group: &Validated, taken: &[&QuorateBackup], now: i64) -> b
     let annotations = last.metadata.annotations.as_ref();
     let generation = annotations.and_then(|all| all.get(GENERATION_ANNOTATION)?.parse().ok());
     if has_failed && generation != group.generation {
-        // The change of the resource may have corrected the cause.
+        // Retry at once, because the change to the resource may have fixed the cause of the failure.
         return true;
     }
     let is_retried = has_failed && Reason::of(last) != Some(Reason::TrialFailed);
@@ -110,15 +110,16 @@ pub(crate) fn last_trial(taken: &[&QuorateBackup], recorded: Option<&BackupTrial
     trials.chain(recorded.cloned()).max_by_key(|trial| trial.time.0)
 }
 
-/// Whether the next scheduled backup is test-restored: the first one, one in each interval, and each after a failed trial.
+/// Whether the next scheduled backup gets a test restore. True for the first backup, once per `trialIntervalDays`, and
+/// for every backup after a failed test.
 pub(crate) fn is_trial_due(spec: &BackupSpec, last: Option<&BackupTrial>, now: i64) -> bool {
     let interval = i64::from(spec.trial_interval_days) * DAY;
     let is_due = |last: &BackupTrial| !last.passed || now - last.time.0.as_second() >= interval - TRIAL_EARLY;
     interval > 0 && last.is_none_or(is_due)
 }
 
-/// Whether scheduled backups are test-restored, and the newest trial failed. Retention removes nothing then: the older
-/// backups may be the only ones that can be restored.
+/// Whether test restores are enabled and the newest one failed. Retention is then suspended, because the older backups
+/// may be the only ones that can be restored.
 pub(crate) fn is_trial_failing(spec: &BackupSpec, last: Option<&BackupTrial>) -> bool {
     spec.schedule.is_some() && spec.trial_interval_days > 0 && last.is_some_and(|last| !last.passed)
 }
@@ -176,12 +177,12 @@ fn late(
     };
     (now.saturating_sub(due) > LATE_AFTER).then(|| {
         let why = first(taken).and_then(message);
-        let why = why.unwrap_or("it takes longer than expected");
+        let why = why.unwrap_or("the backup takes longer than expected");
         BackupHealth::Missed("BackupLate", format!("the scheduled backup is missing: {why}"))
     })
 }
 
-/// Which of these backups is taken first. All others of the same group wait for it.
+/// The backup at the head of the group's queue. All other backups of the group wait for it.
 pub(crate) fn first<'a>(taken: &[&'a QuorateBackup]) -> Option<&'a QuorateBackup> {
     let open = taken.iter().filter(|backup| !state(backup).is_final()).copied();
     open.min_by_key(|backup| {
@@ -190,7 +191,8 @@ pub(crate) fn first<'a>(taken: &[&'a QuorateBackup]) -> Option<&'a QuorateBackup
     })
 }
 
-/// Whether another backup of the group waits for this one. If this one is stuck, it fails and lets the other one run.
+/// Whether another backup of the group is queued behind `backup`. A stuck backup is then marked as failed, so that the
+/// queued one can run.
 pub(crate) fn is_waited_for(backup: &QuorateBackup, taken: &[&QuorateBackup]) -> bool {
     let mut others = taken
         .iter()
@@ -198,11 +200,13 @@ pub(crate) fn is_waited_for(backup: &QuorateBackup, taken: &[&QuorateBackup]) ->
     others.any(|other| state(other) == BackupState::Waiting)
 }
 
-/// Scheduled `QuorateBackup` objects to delete: those whose backups `done` removed from the archive, and old failures.
+/// The scheduled `QuorateBackup` objects to delete: old failures, and those whose backups retention has removed from
+/// the archive, according to the report `done`.
 pub(crate) fn outdated<'a>(taken: &[&'a QuorateBackup], done: Option<&BackupDone>) -> Vec<&'a QuorateBackup> {
     let is_removed = |backup: &&QuorateBackup| {
         let name = backup.status.as_ref().and_then(|status| status.backup.as_ref());
-        // `removed` is cut to fit a termination message. Names sort by time.
+        // The list `removed` may be truncated, so also count every backup that is older than the oldest one kept.
+        // Backup names sort by time.
         name.zip(done).is_some_and(|(name, done)| {
             done.removed.contains(name) || done.oldest_kept.as_ref().is_some_and(|oldest| name < oldest)
         })
@@ -261,11 +265,11 @@ fn seconds(time: Option<&Time>) -> i64 {
 
 const DAY: i64 = 24 * 60 * 60;
 
-/// Seconds by which a test restore may run early. It finishes some time after its backup was due, so without this slack
-/// a daily schedule would skip a daily test every other day.
+/// How many seconds early a test restore may run. The interval counts from the end of the last test, which is later
+/// than its scheduled start. Without this slack, a daily test on a daily schedule would run only every other day.
 const TRIAL_EARLY: i64 = 60 * 60;
 
-/// After how many seconds a backup that failed is retried, if its schedule does not do so sooner.
+/// Seconds after which a failed backup is retried, unless the next scheduled backup comes sooner.
 const RETRY_AFTER: i64 = 15 * 60;
 
 /// For how many seconds a backup may be overdue before `BackedUp` turns false.

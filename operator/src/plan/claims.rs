@@ -11,14 +11,15 @@ use super::{Observed, Plan};
 use crate::names::GROUP_ANNOTATION;
 use crate::validate::{Storage, Validated};
 
-/// The state that one StatefulSet's claims are reconciled against. Claims are not watched; they are reread when this
-/// changes.
+/// The inputs for reconciling one StatefulSet's volume claims. Claims are not watched, so the operator rereads them
+/// whenever these inputs change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClaimInputs {
     /// Number of pods that the StatefulSet has now. Each must have a claim.
     pub pods: i32,
     is_kept: bool,
-    /// Changes when a pod is replaced, which may come with a new claim.
+    /// A fingerprint of the current pods. It changes when a pod is replaced, because the new pod may have a new volume
+    /// claim.
     pod_marks: Vec<String>,
     /// The group's membership; `None` while no leader reports it.
     membership: Option<Membership>,
@@ -29,7 +30,7 @@ struct Membership {
     group_id: String,
     /// Ordinals of the pods that are members, or edge caches, of the group.
     ordinals: Vec<i32>,
-    /// Whether these are exactly the wanted ones, and the StatefulSet has no others.
+    /// Whether scaling has finished: the members are exactly the desired ones, and the StatefulSet has no surplus pods.
     is_settled: bool,
 }
 
@@ -95,13 +96,14 @@ impl ClaimInputs {
         })
     }
 
-    /// Whether claims that were reconciled against `self` also satisfy `next`. An election alone changes nothing.
+    /// Whether the claims need no new check when the inputs change from `self` to `next`. Merely losing the leader, as
+    /// in an election, does not count as a change.
     pub(crate) fn covers(&self, next: &Self) -> bool {
         (self.pods, self.is_kept, &self.pod_marks) == (next.pods, next.is_kept, &next.pod_marks)
             && (next.membership.is_none() || self.membership == next.membership)
     }
 
-    /// Decides about the claim of the pod with this ordinal.
+    /// Decides whether to keep, update or delete the volume claim of the pod with this ordinal.
     pub(crate) fn change(&self, set: &Validated, ordinal: i32, claim: &ObjectMeta) -> Change {
         if claim.deletion_timestamp.is_some() {
             return Change::Nothing;
@@ -110,7 +112,8 @@ impl ClaimInputs {
         let marked = annotations.and_then(|annotations| annotations.get(GROUP_ANNOTATION));
         let membership = self.membership.as_ref();
         let member_of = membership.filter(|membership| membership.ordinals.contains(&ordinal));
-        // A deleted resource may have left the claim, with the last copy of another group's data.
+        // Check that the claim belongs to this group. A claim left by a deleted resource may hold the last copy of
+        // another group's data.
         let is_of_group = match marked {
             Some(marked) => membership.is_some_and(|membership| membership.group_id == *marked),
             None => was_created_for(set, claim),
@@ -132,8 +135,8 @@ impl ClaimInputs {
     }
 }
 
-/// The desired owner references of a claim. Earlier versions let the StatefulSet or a pod own it, and Kubernetes
-/// removes those references only for pods that exist.
+/// The desired owner references of a claim. Removes references to the StatefulSet and its pods, which earlier operator
+/// versions set. Kubernetes would remove them itself only for claims whose pods exist.
 fn owners(set: &Validated, found: &[OwnerReference], goes_with_resource: bool) -> Vec<OwnerReference> {
     let stays = |owner: &&OwnerReference| match owner.kind.as_str() {
         "StatefulSet" => owner.name != set.names.stateful_set(),
@@ -142,7 +145,8 @@ fn owners(set: &Validated, found: &[OwnerReference], goes_with_resource: bool) -
     };
     let mut owners: Vec<_> = found.iter().filter(stays).cloned().collect();
     if goes_with_resource && owners.iter().all(|owner| owner.uid != set.owner.uid) {
-        // The StatefulSet controller warns about claims that have another controller.
+        // Add the resource as a plain owner, not as the controller: the StatefulSet controller warns about claims that
+        // have another controller.
         owners.push(OwnerReference {
             controller: None,
             block_owner_deletion: None,
@@ -159,7 +163,7 @@ fn group_id(observed: &Observed) -> Option<&String> {
     }
 }
 
-/// Whether the StatefulSet of this very resource created the claim.
+/// Whether the claim was created by this resource's StatefulSet, rather than for an earlier resource of the same name.
 fn was_created_for(set: &Validated, claim: &ObjectMeta) -> bool {
     let labels = claim.labels.as_ref();
     let has = |(name, value): (&String, &String)| labels.and_then(|labels| labels.get(name)) == Some(value);

@@ -25,9 +25,9 @@ pub(crate) struct Reaction {
     pub again_after: Option<Duration>,
 }
 
-/// Decides what a failure means. Without its secret nothing can be done for the group.
+/// Decides how to react when the group's Secret cannot be read or created, which blocks the whole reconcile.
 ///
-/// A group that has a status is not reported as broken only because a request failed.
+/// A failed API request alone does not mark a group as broken if the group already has a status.
 pub(crate) const fn without_secret(failure: Failure, has_status: bool) -> Reaction {
     let (reason, again_after) = match failure {
         Failure::Conflict => (None, None),

@@ -3,8 +3,10 @@
 use super::{Action, Observed, Plan, Progress};
 use crate::validate::Validated;
 
-/// The plan for a hibernating group. `None` if it does not hibernate, or if members must leave first: they hold votes,
-/// and without them the group might have no majority when it resumes.
+/// The plan for a hibernating group; `None` if the group does not hibernate.
+///
+/// Also `None` while a scale-down is unfinished. The surplus members must leave first, or the group might lack a quorum
+/// without their votes when it resumes.
 pub(super) fn next(group: &Validated, observed: &Observed) -> Option<Plan> {
     if !group.hibernates || are_members_leaving(group, observed) {
         return None;

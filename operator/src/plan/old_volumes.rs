@@ -1,7 +1,8 @@
-//! Volumes left by a deleted resource of the same name. Pure.
+//! Checks for volumes left by a deleted resource of the same name. Pure.
 //!
-//! The new resource's members would adopt them. That is right for resuming a group that was deleted by mistake. It is
-//! wrong if they hold another service's data, or if the new group should be restored from a backup.
+//! The new resource's members would reuse those volumes. That is intended when a group that was deleted by mistake is
+//! created again. It must be prevented if the volumes hold another service's data, or if the new group should be
+//! restored from a backup.
 
 use operator_api::resources::KINDS;
 
@@ -35,7 +36,8 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
         ));
     }
     let all: Vec<_> = old.iter().collect();
-    // An optional restore is for a group without data: one that has its volumes continues with them.
+    // An optional restore applies only to a group without data, so a group that still has its volumes simply reuses
+    // them.
     let is_optional = group
         .agent
         .restore_archived

@@ -1,12 +1,12 @@
-//! The commands that conditions name when members' disks or nodes are gone. The operator never runs them by itself: only
-//! the administrator knows that a disk will not come back. Pure.
+//! Recovery advice for condition messages: which commands to run when members' disks or nodes are gone. The operator
+//! never runs these commands itself, because only the administrator knows that a disk will not come back. Pure.
 
 use operator_api::membership::recovery::{Quorum, quorum};
 
 use super::Observed;
 use crate::validate::Validated;
 
-/// Advice if too few reachable members have data to elect a leader.
+/// Recovery advice for the administrator if too few reachable members have data to elect a leader; otherwise `None`.
 pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<String> {
     match quorum(observed.answers.values().flatten()) {
         Quorum::Missing(outage) if !outage.has_majority() => Some(outage.advice(&command(group, "recover"))),
@@ -14,8 +14,8 @@ pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<Stri
     }
 }
 
-/// Advice to append to a message about a member that is unreachable or whose pod has no node. Empty without a leader,
-/// because the member's volume may then be needed.
+/// Advice on replacing a member that is unreachable or whose pod has no node, as a suffix for a message. Empty if the
+/// group has no leader, because a recovery may then need the member's volume.
 pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) -> String {
     if observed.leader().is_none() {
         return String::new();

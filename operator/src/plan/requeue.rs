@@ -13,13 +13,13 @@ pub(crate) fn delay(progress: &Progress, lasting: Duration) -> Duration {
     }
 }
 
-/// Whether a group waits for something that takes long, or that may never come.
+/// Whether a group has made no progress for so long that it should be polled less often.
 pub(crate) fn is_stalled(progress: &Progress, lasting: Duration) -> bool {
     *progress != Progress::Complete && lasting >= STALLED_AFTER
 }
 
-/// Interval for polling the members of a complete group. A change of its Kubernetes objects triggers a reconcile at
-/// once.
+/// Interval for polling the members of a group that matches its spec. A change to the group's Kubernetes objects still
+/// triggers a reconcile at once.
 pub(crate) const COMPLETE: Duration = Duration::from_secs(10);
 
 /// Requeue delay while a group is changing: each step waits until the effect of the previous one is observed.

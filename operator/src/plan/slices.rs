@@ -5,30 +5,31 @@ use std::time::Duration;
 
 use operator_api::LeaderEpoch;
 
-/// The state of a slice, compared with the serving leader.
+/// The state of an EndpointSlice, compared with the serving leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceState {
-    /// The slice routes to the leader.
+    /// The EndpointSlice routes to the leader.
     Right,
-    /// The slice routes elsewhere, or its labels or ports differ from the Service's.
+    /// The EndpointSlice routes elsewhere, or its labels or ports differ from the Service's.
     Wrong,
-    /// The slice has a later epoch than the leader's, which is given here.
+    /// The EndpointSlice carries a later leader epoch than the serving leader's. Holds the serving leader's epoch.
     Ahead(LeaderEpoch),
 }
 
-/// What to do about a slice.
+/// How to repair an EndpointSlice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repair {
     Nothing,
-    /// Give the leader this much more time to update the slice.
+    /// Give the leader this much more time to update the EndpointSlice.
     Wait(Duration),
-    /// Write what the leader should have written.
+    /// Write the leader's address into the EndpointSlice on the leader's behalf.
     Write,
-    /// Delete and recreate the slice, which is the only way to lower its epoch.
+    /// Delete and recreate the EndpointSlice, because the admission policy rejects any update that lowers its leader
+    /// epoch.
     Recreate,
 }
 
-/// Decides about a slice that has been in the same state for this long.
+/// Decides how to repair an EndpointSlice that has been in `state` for the duration `lasting`.
 pub(crate) fn repair(state: SliceState, lasting: Duration) -> Repair {
     let (patience, repair) = match state {
         SliceState::Right => return Repair::Nothing,
@@ -41,11 +42,11 @@ pub(crate) fn repair(state: SliceState, lasting: Duration) -> Repair {
     }
 }
 
-/// How long the operator leaves a wrong slice to the leader, which normally corrects it at once.
+/// How long the operator waits before it repairs a wrong EndpointSlice. The leader normally corrects it at once.
 const WRONG_MAX: Duration = Duration::from_secs(2);
 
-/// How long a leader must keep serving before a slice with a later epoch counts as bogus. If a later leader existed,
-/// this leader's lease would have expired long before.
+/// How long the operator waits before it recreates an EndpointSlice whose epoch is later than the serving leader's. If
+/// a later leader really existed, the serving leader's lease would expire well within this time.
 const AHEAD_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -85,21 +85,21 @@ impl<'a> Rollout<'a> {
                 pod: None,
             };
         }
-        // Broken pods of an older version are replaced first. That costs no availability, unless the new version is
-        // broken too.
+        // Replace broken outdated pods first, which costs no availability. Skip this if an updated pod is broken too,
+        // because the new version may be at fault.
         let is_sound = self.updated().all(|pod| pod.trouble.is_none());
         let broken = self
             .outdated()
             .find(|pod| is_sound && self.is_broken(pod) && self.is_safe(pod));
         if let Some(broken) = broken {
-            return self.replace(broken, "it is outdated and not running");
+            return self.replace(broken, "the pod is outdated and not running");
         }
         if let Some(held_up) = self.updated().find_map(|pod| self.held_up_by(pod)) {
             return held_up;
         }
         if let Some(behind) = self.outdated().find(|pod| !self.is_ready(pod)) {
             return if self.is_membership_right && self.is_safe(behind) {
-                self.replace(behind, "it is outdated and not ready")
+                self.replace(behind, "the pod is outdated and not ready")
             } else {
                 wait(
                     &behind.name,
@@ -161,7 +161,7 @@ impl<'a> Rollout<'a> {
                 pod: Some((last.name.clone(), "it is the former leader".to_owned())),
             },
             // A group of one has no other member to transfer leadership to.
-            None => self.replace(last, "it is outdated, and it is the only member"),
+            None => self.replace(last, "the pod is outdated, and it is the only member"),
         }
     }
 
@@ -197,7 +197,7 @@ impl<'a> Rollout<'a> {
     /// The message for replacing a healthy pod, with the progress of the update.
     fn wanted(&self) -> String {
         format!(
-            "it is outdated; {} of {} pods have the new version",
+            "the pod is outdated; {} of {} pods have the new version",
             self.updated().count(),
             self.group.replicas
         )
@@ -215,7 +215,7 @@ impl<'a> Rollout<'a> {
         }
     }
 
-    /// Whether the pod does not run its member, so that nothing is lost when it is replaced.
+    /// Whether the pod's member is not running, so that replacing the pod costs no availability.
     fn is_broken(&self, pod: &Pod) -> bool {
         let is_silent = self.observed.answer(&pod.name).is_none();
         is_silent && (pod.trouble.is_some() || pod.unready_seconds > UNREACHABLE_SECONDS_MAX)
@@ -234,9 +234,9 @@ impl<'a> Rollout<'a> {
             .map_or(0, |status| status.applied_index)
     }
 
-    /// Whether the group keeps its quorum without this pod: a majority of the voters must respond and replicate from
-    /// the leader. Responding is not enough, because a new leader may not know the new address of a member that has
-    /// just restarted.
+    /// Whether the pod can be replaced without losing the quorum. A majority of the voters, not counting this pod, must
+    /// respond and replicate from the leader. Responding is not enough, because a new leader may not know the new
+    /// address of a member that has just restarted.
     ///
     /// Without a leader, only a pod that is unreachable anyway may be replaced. A sole member may be replaced unless
     /// the group is scaling up.

@@ -20,7 +20,7 @@ pub(super) fn reports(group: &Validated, observed: &Observed) -> Vec<CacheReport
             name: caches.names.cache.clone().unwrap_or_default(),
             replicas: caches.replicas,
             ready_replicas: found.map_or(0, |found| found.ready),
-            // The exact number changes all the time, and the status would change with it.
+            // Round up to a power of two, because the exact number would cause constant status writes.
             lacks_bytes: (lacks > 0).then(|| {
                 let rounded = lacks.checked_next_power_of_two();
                 rounded
@@ -32,8 +32,8 @@ pub(super) fn reports(group: &Validated, observed: &Observed) -> Vec<CacheReport
     reports.collect()
 }
 
-/// The members' latest information about each edge cache, by name. A cache polls one member at a time, so the most
-/// recently polled member wins.
+/// The latest report from each edge cache, by name. A cache reports to whichever member it polls, so several members
+/// may have a report; the newest one is used.
 fn heard(observed: &Observed) -> BTreeMap<&str, &ListedCache> {
     let mut heard: BTreeMap<&str, &ListedCache> = BTreeMap::new();
     let details = observed.answers.values().flatten();

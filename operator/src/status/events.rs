@@ -22,7 +22,8 @@ fn event(type_: EventType, reason: &str, note: &str) -> Event {
         type_,
         reason: reason.to_owned(),
         note: Some(note.chars().take(NOTE_CHARS_MAX).collect()),
-        // The note doubles as the action, because events that differ only in their note would be aggregated into one.
+        // Use the note as the action too. Otherwise, events that differ only in their note would be aggregated into
+        // one.
         action: note.chars().take(ACTION_CHARS_MAX).collect(),
         secondary: None,
     }
@@ -124,7 +125,7 @@ fn condition<'a>(status: &'a GroupStatus, type_: &str) -> Option<&'a Condition> 
         .find(|condition| condition.type_ == type_)
 }
 
-/// The condition, if it is true.
+/// The condition of this type, if its status is `True`.
 fn is(status: &GroupStatus, type_: &str) -> Option<Condition> {
     condition(status, type_)
         .filter(|condition| condition.status == "True")

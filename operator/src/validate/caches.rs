@@ -47,7 +47,7 @@ fn at_one_site(
     let mut pod = pod_shape(&spec, settings)?;
     pod.tolerations.extend(DISCONNECTED_TAINTS.map(stays));
     let ports = members.ports.iter().map(|port| ClientPort {
-        // Members may use another port because of a virtual IP; caches have none.
+        // Edge caches have no virtual IP, so they always listen on the default pod port, even if the members do not.
         pod_port: port.inner_port,
         member_port: None,
         ..*port
@@ -69,7 +69,7 @@ fn at_one_site(
     })
 }
 
-/// The configuration of these caches: the members', without what only members do.
+/// Derives the edge caches' agent configuration from the members', dropping the settings that only members use.
 fn agent(
     wanted: &Caches<'_>,
     names: &Names,
@@ -85,7 +85,7 @@ fn agent(
         members: peers(&members.names, members.replicas),
         near: match of_members.service {
             ServiceConfig::Tftp(_) => peers(names, wanted.replicas),
-            // Keys are small: each cache fetches them by itself.
+            // Key-value caches do not share downloads with each other, because keys are small.
             _ => Vec::new(),
         },
         limits: wanted.limits.clone(),
@@ -131,8 +131,8 @@ fn agent(
     })
 }
 
-/// Tolerates a taint forever. Kubernetes evicts pods from a node that is unreachable for five minutes, which is exactly
-/// when an edge cache is needed.
+/// A toleration without a time limit. Without it, Kubernetes evicts pods from a node that has been unreachable for five
+/// minutes, which is exactly when an edge cache is needed.
 fn stays(taint: &str) -> Toleration {
     Toleration {
         key: Some(taint.to_owned()),

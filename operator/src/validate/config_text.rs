@@ -1,7 +1,7 @@
-//! Serializes the members' configuration without the values that the agent defaults to.
+//! Serializes the members' configuration, omitting values that equal the agent's defaults.
 //!
-//! An option that an older agent does not know is thus written only if the user set it, so groups with their own
-//! `image` keep running. And upgrading only the operator restarts no pod.
+//! A new option is thus written only if the user sets it, so groups that pin an older `image` keep running. It also
+//! means that upgrading only the operator restarts no pod.
 
 use operator_api::AgentConfig;
 use serde::Deserialize as _;
@@ -15,7 +15,8 @@ pub(super) fn config_text(agent: &AgentConfig) -> String {
     serde_json::to_string_pretty(&text).expect("a configuration is JSON")
 }
 
-/// Removes each field of an object in `text` that is not needed for `text` to parse to `agent`.
+/// Removes redundant fields from one object in `text`. A field is redundant if `text` still parses to `agent` without
+/// it.
 fn shorten(text: &mut Value, agent: &AgentConfig, object: impl Fn(&mut Value) -> Option<&mut Value>) {
     let fields: Vec<String> = object(text)
         .and_then(|object| object.as_object())

@@ -124,8 +124,8 @@ fn security_context(given: Option<&api::PodSecurityContext>) -> PodSecurityConte
         run_as_non_root: Some(true),
         run_as_user: Some(user),
         run_as_group: Some(given.run_as_group.map_or(user, i64::from)),
-        // `fsGroup` follows the UID, so that after a change the volume's root mismatches and the kubelet changes the
-        // files' ownership.
+        // `fsGroup` equals the UID. When the UID changes, the volume's root directory no longer matches `fsGroup`, so
+        // the kubelet updates the ownership of the files.
         fs_group: Some(user),
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         supplemental_groups: (!groups.is_empty()).then_some(groups),

@@ -1,4 +1,5 @@
-//! Parts of a pod that the schema of a resource leaves open, since Kubernetes' own would be too large. Pure.
+//! Validates the pod spec fragments in a resource. The CRD has no schema for them, because Kubernetes' own schema would
+//! make it too large. Pure.
 
 use operator_api::resources::PodPart;
 use serde::Serialize;
@@ -19,12 +20,13 @@ pub(super) fn read<T: DeserializeOwned + Serialize>(field: &str, given: &PodPart
     let read: T = serde_json::from_value(given.clone()).map_err(|error| wrong(error.to_string()))?;
     let known = serde_json::to_value(&read).unwrap_or_default();
     match unknown_field(&given, &known) {
-        Some(field) => Err(wrong(format!("Kubernetes knows no field `{field}` there"))),
+        Some(field) => Err(wrong(format!("`{field}` is not a field that Kubernetes knows"))),
         None => Ok(read),
     }
 }
 
-/// The first field of `given` that did not survive being read.
+/// Finds the first field of `given` that is missing from `known`, the same value after parsing. Kubernetes does not
+/// know such a field.
 fn unknown_field(given: &Value, known: &Value) -> Option<String> {
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => {

@@ -20,7 +20,7 @@ impl Schedule {
             .map_err(|error| error.to_string())?;
         match schedule.after(0) {
             Some(_) => Ok(schedule),
-            None => Err("it matches no date".to_owned()),
+            None => Err("the schedule matches no date".to_owned()),
         }
     }
 

@@ -32,7 +32,7 @@ resource! {
         /// users, and a member's failure disconnects only its own. `Leader`: the Service routes to the leader only.
         /// Immutable. Default: `EveryMember`.
         #[serde(default)]
-        #[x_kube(validation = Rule::new("self == oldSelf").message("`frontends` may not be changed: the Service's endpoints would change their owner"))]
+        #[x_kube(validation = Rule::new("self == oldSelf").message("`frontends` may not be changed: it determines whether Kubernetes or the leader writes the Service's EndpointSlices"))]
         pub frontends: AdcFrontends,
         /// Limits on connections, messages and stored data.
         #[serde(default)]

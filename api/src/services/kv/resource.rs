@@ -22,8 +22,9 @@ resource! {
         /// Limits for values, clients and storage.
         #[serde(default)]
         pub limits: KvLimits,
-        /// Conflict policies by key prefix, at most 64, for a queued offline write whose key the quorum has written in
-        /// the meantime. The longest matching prefix applies. Other keys use the policy `Arrival`.
+        /// Conflict policies by key prefix, at most 64. A policy decides what happens to a queued offline write if the
+        /// quorum has changed the same key in the meantime. The longest matching prefix applies. Other keys use the
+        /// policy `Arrival`.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 64))]
         #[x_kube(
@@ -79,8 +80,8 @@ pub struct KvCache {
         extend("x-kubernetes-list-type" = "atomic")
     )]
     pub prefixes: Vec<String>,
-    /// Maximum total size of a cache's keys and values. Keys are cached in sort order until it is reached; requests for
-    /// the rest go to the members. Default: the resource's `limits.storageBytesMax`.
+    /// Maximum total size of a cache's keys and values. Keys are cached in sort order up to this limit; requests for
+    /// other keys go to the members. Default: the resource's `limits.storageBytesMax`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Bytes", extend("minimum" = 1))]
     pub budget: Option<Bytes>,

@@ -71,7 +71,8 @@ pub struct NameRule {
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct Template {
-    /// JSON files of the group that the template may read, at most 8: `phones` is the content of `lab/phones.json`.
+    /// JSON files, stored in the group, that the template may read; at most 8. Each becomes a variable named after its
+    /// file: `lab/phones.json` becomes `phones`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
         feature = "resources",
@@ -88,10 +89,10 @@ impl NameRule {
     fn validate(&self) -> Result<(), String> {
         self.unknown.refuse("it")?;
         if self.pattern.len() > TEXT_BYTES_MAX {
-            return Err(format!("the pattern has more than {TEXT_BYTES_MAX} bytes"));
+            return Err(format!("the pattern must have at most {TEXT_BYTES_MAX} bytes"));
         }
-        // Matching stores the positions of all capture groups for each NFA state, so more groups leave room for fewer
-        // states.
+        // Limit the memory for matching. The regex engine stores the positions of all capture groups for each NFA
+        // state, so a pattern with more groups is allowed fewer states.
         let groups = 1 + self.pattern.matches('(').count();
         let compiled = RegexBuilder::new(&self.pattern)
             .size_limit(COMPILED_BYTES_MAX / groups)
@@ -144,7 +145,7 @@ pub(super) fn validate(rules: &[NameRule]) -> Result<(), String> {
 
 /// Maximum number of rules, because each request goes through all of them.
 const RULES_MAX: usize = 256;
-/// Maximum number of tables that a template can read.
+/// Maximum number of JSON data files (tables) that a template can read.
 const TABLES_MAX: usize = 8;
 /// Maximum number of replacements in one rule.
 const NAMES_MAX: usize = 16;

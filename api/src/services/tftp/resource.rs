@@ -128,8 +128,8 @@ pub struct TftpCache {
     pub storage: StorageSpec,
 }
 
-/// A file source, which the group keeps its files in sync with. A file that an administrator put or a client uploaded
-/// is never changed, even if a source has a file of the same name.
+/// A file source: a ConfigMap, volume or URL from which the group syncs files. Syncing never changes a file that an
+/// administrator stored or a client uploaded, even if the source has a file of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Bytes;
 
-/// A file source, which the leader keeps the group's files in sync with. A file that came from a source is removed when
-/// it disappears there. A file that an administrator put or a client uploaded is never changed, even if a source has a
-/// file of the same name.
+/// A file source: a directory or URL from which the leader syncs files into the group. A synced file is removed when it
+/// disappears from its source. Syncing never changes a file that an administrator stored or a client uploaded, even if
+/// the source has a file of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "type",
@@ -17,8 +17,8 @@ use crate::Bytes;
     deny_unknown_fields
 )]
 pub enum FileSource {
-    /// The files below a directory that every member sees, such as a mounted ConfigMap. Symbolic links are
-    /// followed as long as they stay inside; names that begin with `..` are left out.
+    /// The files below a directory that every member can read, such as a mounted ConfigMap. Symbolic links are followed
+    /// only if they point inside the directory. Names that begin with `..` are skipped.
     Directory {
         /// The source's name. It must be unique and stable, because each file records its source by name.
         name: String,
@@ -134,7 +134,8 @@ pub const LOCAL_ROOT: &str = "local --tftp-root";
 /// Maximum number of sources, because the leader polls each of them.
 const SOURCES_MAX: usize = 64;
 
-/// The length limit of a DNS label (RFC 1035 §2.3.4): volumes are named like sources.
+/// Maximum length of a file source's name. Pod volumes are named after their sources, so the limit is that of a DNS
+/// label (RFC 1035 §2.3.4).
 const NAME_BYTES_MAX: usize = 63;
 
 /// Maximum length of a file name in a TFTP request.

@@ -18,11 +18,12 @@ pub(super) fn check(group: &Group, notes: &mut Findings) {
         None if spec.schedule.is_some() && !group.hibernates() => notes.warning(
             "backups",
             "the first backup is not in the archive yet",
-            "it is taken when the group has a leader; `kubectl get quoratebackups -o wide` shows how far it is",
+            "the first backup starts once the group has a leader; `kubectl get quoratebackups -o wide` shows \
+             its progress",
         ),
         None => {}
     }
-    // A failed trial is reported above.
+    // Only a passed test restore is reported here; a failed one was reported above.
     if let Some(trial) = group
         .status
         .last_backup_trial
@@ -36,12 +37,13 @@ pub(super) fn check(group: &Group, notes: &mut Findings) {
 fn advice(reason: &str) -> &'static str {
     match reason {
         "BackupStuck" => {
-            "create what the pod lacks, or correct the resource: the operator then replaces the Job"
+            "create the object that the backup pod is missing, or correct the resource: the operator then \
+             replaces the Job"
         }
         "BackupRefused" => "remove the cause, then create a QuorateBackup with a new name",
         "ForeignArchive" => "choose one of the options in the message; until then this group gets no backup",
         "TrialFailed" => {
-            "read `kubectl logs job/NAME -c trial` of that backup; older backups are kept until a trial passes"
+            "read `kubectl logs job/NAME -c trial` of that backup; older backups are kept until a test restore passes"
         }
         _ => "see `kubectl get quoratebackups -o wide`, and `kubectl logs job/NAME` of the one that failed",
     }

@@ -18,7 +18,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         notes.problem(
             "service",
             format!("the Service {} belongs to the {other}", group.name),
-            "give this resource another name: those of one namespace share the names of their objects",
+            "rename this resource: two resources with the same name in one namespace need the same Service name",
         );
         return notes.findings;
     }
@@ -76,11 +76,15 @@ fn leader(group: &Group, notes: &mut Findings) {
         let advice = match group.lost_quorum() {
             Some(advice) => advice,
             None if has_all && group.quorum() == Quorum::NoData => {
-                "no member holds data: if the group had any, restore a backup (docs/guides/disaster-recovery.md)".to_owned()
+                "no member holds data: if the group had any, restore a backup \
+                 (docs/guides/disaster-recovery.md)"
+                    .to_owned()
             }
-            None => "bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they \
-                     do not elect one"
-                .to_owned(),
+            None => {
+                "bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says \
+                     why they do not elect a leader"
+                    .to_owned()
+            }
         };
         notes.problem(
             "leader",
@@ -138,7 +142,8 @@ fn route(group: &Group, notes: &mut Findings) {
             Some(epoch) if epoch > leader.epoch => notes.warning(
                 "route",
                 format!("{slice} has the epoch {epoch}, later than the leader's {}", leader.epoch),
-                "check again: leadership may just have moved. If this persists, the group was bootstrapped again: delete the slice",
+                "check again: leadership may just have moved. If this persists, the group was bootstrapped \
+                 again: delete the EndpointSlice",
             ),
             _ => notes.warning(
                 "route",
@@ -147,7 +152,8 @@ fn route(group: &Group, notes: &mut Findings) {
                     route.epoch.as_deref().unwrap_or("none"),
                     leader.epoch
                 ),
-                "check again: the leader publishes itself at once. If this persists, see its log for the API server's response",
+                "check again: the leader normally updates the EndpointSlice at once. If this persists, see its \
+                 log for the API server's response",
             ),
         }
     }
@@ -157,8 +163,8 @@ fn stale(notes: &mut Findings, slice: &str, pod: &str, leader: Leader<'_>) {
     notes.problem(
         "route",
         format!("{slice} routes to {pod}, and {} leads", leader.status.name),
-        "check again: the leader publishes itself at once, and the operator after 2 s. If this persists, see the \
-         leader's log for the API server's response (rights, admission policy)",
+        "check again: the leader normally updates the EndpointSlice at once, or else the operator does after 2 s. \
+         If this persists, see the leader's log for the API server's response (RBAC, admission policy)",
     );
 }
 
@@ -181,7 +187,7 @@ fn service(group: &Group, notes: &mut Findings) {
         notes.warning(
             "service",
             "the load balancer has given the Service no address",
-            "see the events of the Service, and whether a load balancer takes its class",
+            "see the events of the Service, and check that a load balancer controller handles its `loadBalancerClass`",
         );
     } else {
         notes.good(
@@ -198,7 +204,8 @@ fn members(group: &Group, notes: &mut Findings) {
             None => notes.problem(
                 "member",
                 format!("{name} has no pod"),
-                "see the events of the StatefulSet (`kubectl describe`): a quota, an admission policy, or its image",
+                "see the events of the StatefulSet (`kubectl describe`): the cause may be a quota, an admission \
+                 policy, or the image",
             ),
             Some(Err(why)) => {
                 let trouble = pod.and_then(|pod| pod.trouble.as_deref()).unwrap_or(why);
@@ -220,13 +227,13 @@ fn members(group: &Group, notes: &mut Findings) {
                     notes.warning(
                         "member",
                         format!("{name} {holds}, and has no leader"),
-                        "see the finding on the leader",
+                        "fix the problem reported by the `leader` check first",
                     );
                 } else if !detail.is_some_and(|detail| detail.ready) {
                     notes.warning(
                         "member",
                         format!("{name} has not caught up ({}, applied {} of {})", status.role, status.applied_index, status.commit_index),
-                        "wait while the numbers grow; if they do not, see its log",
+                        "wait while the applied index grows; if it does not, see the member's log",
                     );
                 } else {
                     notes.good("member", format!("{name} is a {}, ready", status.role));
@@ -292,7 +299,8 @@ fn quorum(group: &Group, notes: &mut Findings) {
         notes.warning(
             "quorum",
             format!("{} members vote, {} are wanted", voters.len(), group.wanted()),
-            "the operator changes one member at a time; if it makes no progress, the condition Progressing says what it waits for",
+            "the operator changes one member at a time; if it makes no progress, the condition Progressing says \
+             what it waits for",
         );
     }
 }
@@ -333,7 +341,7 @@ fn budget(group: &Group, notes: &mut Findings) {
         Some(budget) if budget.disruptions_allowed == 0 && group.wanted() > 1 => notes.warning(
             "budget",
             "no pod may be evicted now, so that draining a node of this group waits",
-            "this ends when every member is ready",
+            "evictions are allowed again once every member is ready",
         ),
         Some(budget) => notes.good(
             "budget",
@@ -371,7 +379,8 @@ fn storage(group: &Group, notes: &mut Findings) {
                     volume.capacity.as_deref().unwrap_or("nothing"),
                     volume.requested.as_deref().unwrap_or("nothing")
                 ),
-                "see the events of the PersistentVolumeClaim: the expansion may need a pod restart, or the difference may be only rounding",
+                "see the events of the PersistentVolumeClaim: the expansion may need a pod restart, or the \
+                 difference may be only rounding",
             );
         }
     }

@@ -35,7 +35,7 @@ fn nothing_is_wrong() {
         cluster
           ok       version   the API server is 1.33
           ok       crds      all CRDs are installed
-          ok       policy    late writes of deposed leaders are refused
+          ok       policy    former leaders cannot overwrite EndpointSlices
           ok       operator  2 of 2 pods of quorate/quorate are ready
           ok       lease     quorate-abc is active and renews its Lease
         lab/TftpCluster/boot
@@ -81,8 +81,8 @@ fn cluster_that_lacks_everything() {
                              -> use Kubernetes 1.33 or newer: the CRDs' validation rules and the admission policy need it
           warning  crds      the API server does not serve TftpCluster, KvCluster, AdcHub
                              -> apply crds/ of this version, or install the chart with `crds.enabled`
-          warning  policy    the admission policy of the leaders' slices is not installed
-                             -> install the chart with `admissionPolicy.enabled`: without it only Raft fences old leaders
+          warning  policy    the admission policy for the leaders' EndpointSlices is not installed
+                             -> install the chart with `admissionPolicy.enabled`: without it a former leader can overwrite the EndpointSlice
           PROBLEM  operator  no operator is installed
                              -> install charts/quorate: running groups keep serving and fail over, but nothing repairs or upgrades them
         4 checks, 0 groups: 2 problems, 2 warnings, 0 unknown
@@ -122,8 +122,8 @@ fn operator_that_hangs() {
         false,
         &expect![[r#"
         cluster
-          warning  policy    the admission policy of the leaders' slices is not bound
-                             -> apply the ValidatingAdmissionPolicyBinding of the chart: without it only Raft fences old leaders
+          warning  policy    the admission policy for the leaders' EndpointSlices is not bound
+                             -> apply the ValidatingAdmissionPolicyBinding of the chart: without it a former leader can overwrite the EndpointSlice
           PROBLEM  operator  none of 2 pods of quorate/quorate is ready
                              -> see `kubectl describe` and the logs of its pods: running groups keep serving, but nothing repairs or upgrades them
           PROBLEM  lease     quorate-abc holds the Lease of quorate/quorate and did not renew it
@@ -146,7 +146,7 @@ fn operator_outside_of_any_deployment() {
         cluster
           ok       version   the API server is 1.33
           ok       crds      all CRDs are installed
-          ok       policy    late writes of deposed leaders are refused
+          ok       policy    former leaders cannot overwrite EndpointSlices
           ok       operator  quorate-abc is active outside any Deployment, and renews the Lease lab/quorate-operator
         4 checks, 0 groups: 0 problems, 0 warnings, 0 unknown
     "#]],
@@ -200,7 +200,7 @@ fn route_that_did_not_follow() {
         &expect![[r#"
         lab/TftpCluster/boot
           PROBLEM  route     boot-leader-ipv4 routes to boot-0, and boot-1 leads
-                             -> check again: the leader publishes itself at once, and the operator after 2 s. If this persists, see the leader's log for the API server's response (rights, admission policy)
+                             -> check again: the leader normally updates the EndpointSlice at once, or else the operator does after 2 s. If this persists, see the leader's log for the API server's response (RBAC, admission policy)
         16 checks, 1 group: 1 problem, 0 warnings, 0 unknown
     "#]],
     );
@@ -219,9 +219,9 @@ fn epochs_that_differ() {
         &expect![[r#"
         lab/TftpCluster/boot
           warning  route     boot-leader-ipv4 routes to boot-1 under the epoch 6.3 instead of 7.3
-                             -> check again: the leader publishes itself at once. If this persists, see its log for the API server's response
+                             -> check again: the leader normally updates the EndpointSlice at once. If this persists, see its log for the API server's response
           warning  route     boot-leader-ipv4 has the epoch 10.3, later than the leader's 7.3
-                             -> check again: leadership may just have moved. If this persists, the group was bootstrapped again: delete the slice
+                             -> check again: leadership may just have moved. If this persists, the group was bootstrapped again: delete the EndpointSlice
         27 checks, 2 groups: 0 problems, 2 warnings, 0 unknown
     "#]],
     );
@@ -256,11 +256,11 @@ fn one_member_is_gone_and_another_unwell() {
               warning  member    boot-0 has restarted 4 times
                                  -> `kubectl quorate logs --previous` shows its log before the restart
               warning  member    boot-2 has not caught up (follower, applied 90 of 120)
-                                 -> wait while the numbers grow; if they do not, see its log
+                                 -> wait while the applied index grows; if it does not, see the member's log
               warning  quorum    2 of 3 voters are reachable, the quorum is 2: the next loss stops the group
                                  -> bring the unreachable members back before anything else, and drain no node
               warning  budget    no pod may be evicted now, so that draining a node of this group waits
-                                 -> this ends when every member is ready
+                                 -> evictions are allowed again once every member is ready
               PROBLEM  storage   the volume data-boot-0 is Pending
                                  -> see the events of the PersistentVolumeClaim: its storage class may be missing or full
               warning  storage   the volume data-boot-2 has 1Gi, and 2Gi is wanted
@@ -283,7 +283,7 @@ fn no_leader_and_a_deposed_leader() {
         &expect![[r#"
             lab/TftpCluster/boot
               PROBLEM  leader    there is no leader with a quorum: consistent requests fail
-                                 -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect one
+                                 -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect a leader
             14 checks, 1 group: 1 problem, 0 warnings, 0 unknown
         "#]],
     );
@@ -300,7 +300,7 @@ fn no_leader_and_a_deposed_leader() {
           warning  leader    boot-0 leads, and boot-1 has not noticed: it has no quorum, so it serves no consistent requests
                              -> check the network between the members; the old leader steps down once it reaches the others
           PROBLEM  route     boot-leader-ipv4 routes to boot-1, and boot-0 leads
-                             -> check again: the leader publishes itself at once, and the operator after 2 s. If this persists, see the leader's log for the API server's response (rights, admission policy)
+                             -> check again: the leader normally updates the EndpointSlice at once, or else the operator does after 2 s. If this persists, see the leader's log for the API server's response (RBAC, admission policy)
         16 checks, 1 group: 1 problem, 1 warning, 0 unknown
     "#]],
     );
@@ -371,7 +371,7 @@ fn name_of_another_resource_is_left_to_it() {
         &expect![[r#"
             lab/KvCluster/boot
               PROBLEM  service   the Service boot belongs to the AdcHub boot
-                                 -> give this resource another name: those of one namespace share the names of their objects
+                                 -> rename this resource: two resources with the same name in one namespace need the same Service name
             7 checks, 1 group: 1 problem, 0 warnings, 0 unknown
         "#]],
     );
@@ -396,14 +396,14 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
         &[group(), hibernating(), behind, paused],
         &expect![[r#"
         lab/TftpCluster/boot
-          ok       pods      they are replaced one at a time: boot-0, boot-2, boot-1, which transfers leadership first
+          ok       pods      the pods are replaced one at a time: boot-0, boot-2, boot-1, which transfers leadership first
           ok       clients   transfers continue
-          ok       pods      it hibernates, and wakes with the new version
-          warning  pods      the upgrade would wait for these to be ready: boot-2
+          ok       pods      the group hibernates, and will start with the new version when it wakes
+          warning  pods      the upgrade would wait for these members to be ready: boot-2
                              -> `kubectl quorate doctor` says what is wrong
           ok       clients   transfers continue
-          warning  pods      it stays as it is: the group is paused
-                             -> run `kubectl quorate resume` when it is to be upgraded
+          warning  pods      no pod would be upgraded: the group is paused
+                             -> run `kubectl quorate resume` to let the upgrade proceed
         6 checks, 4 groups: 0 problems, 2 warnings, 0 unknown
     "#]],
     );
@@ -419,12 +419,12 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
             lab/TftpCluster/boot
               warning  image     its members keep the image mirror/agent:1, which the resource names
                                  -> change `image` after the upgrade, or remove it; until then no pod is replaced
-              warning  pods      its pods keep their version until you delete them: `upgrade.type` is OnDelete
+              warning  pods      the pods keep their version until you delete them: `upgrade.type` is OnDelete
                                  -> delete one at a time, the leader last, and wait until each is ready
               ok       clients   transfers continue
-              ok       pods      they are replaced one at a time: boot-0, boot-2, boot-1, which transfers leadership first
-              PROBLEM  storage   everything that it stores is lost: its only disk is deleted with its pod (Ephemeral)
-                                 -> set `replicas: 3` before, or make a backup
+              ok       pods      the pods are replaced one at a time: boot-0, boot-2, boot-1, which transfers leadership first
+              PROBLEM  storage   the upgrade would lose all data: the only member's disk is deleted with its pod (Ephemeral)
+                                 -> set `replicas: 3` before the upgrade, or take a backup
             5 checks, 3 groups: 1 problem, 2 warnings, 0 unknown
         "#]],
     );
@@ -449,11 +449,11 @@ fn lost_disks_name_the_recovery_and_the_last_copy() {
           PROBLEM  leader    there is no leader with a quorum: consistent requests fail
                              -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
           warning  member    boot-0 holds the data up to entry 120, and has no leader
-                             -> see the finding on the leader
+                             -> fix the problem reported by the `leader` check first
           warning  member    boot-1 has an empty disk, and has no leader
-                             -> see the finding on the leader
+                             -> fix the problem reported by the `leader` check first
           warning  member    boot-2 has an empty disk, and has no leader
-                             -> see the finding on the leader
+                             -> fix the problem reported by the `leader` check first
         14 checks, 1 group: 1 problem, 3 warnings, 0 unknown
     "#]],
     );

@@ -15,7 +15,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
                 "this version cannot read the resource: {}",
                 group.unseen.join("; ")
             ),
-            "correct it first; the new operator would leave the group as it is",
+            "correct the resource first; otherwise the new operator cannot reconcile the group",
         );
         return notes.findings;
     };
@@ -28,14 +28,17 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         return notes.findings;
     }
     if group.hibernates() || spec.hibernate {
-        notes.good("pods", "it hibernates, and wakes with the new version");
+        notes.good(
+            "pods",
+            "the group hibernates, and will start with the new version when it wakes",
+        );
         return notes.findings;
     }
     if group.is_paused {
         notes.warning(
             "pods",
-            "it stays as it is: the group is paused",
-            "run `kubectl quorate resume` when it is to be upgraded",
+            "no pod would be upgraded: the group is paused",
+            "run `kubectl quorate resume` to let the upgrade proceed",
         );
         return notes.findings;
     }
@@ -52,13 +55,13 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         notes.warning(
             "backup",
             format!("the newest backup is missing: {}", missed.message),
-            "take one first: `kubectl quorate backup`, or a QuorateBackup",
+            "take a backup first: `kubectl quorate backup`, or a QuorateBackup",
         );
     }
     notes.findings
 }
 
-/// Which pods are replaced, and in which order.
+/// Reports which pods an upgrade would replace, and in which order.
 fn pods(group: &Group, type_: UpgradeType, notes: &mut Findings) {
     let Some(leader) = group.leader() else {
         return notes.problem(
@@ -79,7 +82,7 @@ fn pods(group: &Group, type_: UpgradeType, notes: &mut Findings) {
         notes.warning(
             "pods",
             format!(
-                "the upgrade would wait for these to be ready: {}",
+                "the upgrade would wait for these members to be ready: {}",
                 waits_for.join(", ")
             ),
             "`kubectl quorate doctor` says what is wrong",
@@ -96,13 +99,13 @@ fn pods(group: &Group, type_: UpgradeType, notes: &mut Findings) {
     if type_ == UpgradeType::OnDelete {
         notes.warning(
             "pods",
-            "its pods keep their version until you delete them: `upgrade.type` is OnDelete",
+            "the pods keep their version until you delete them: `upgrade.type` is OnDelete",
             "delete one at a time, the leader last, and wait until each is ready",
         );
     } else if names.len() > 1 {
         notes.good(
             "pods",
-            format!("they are replaced one at a time: {order}, which transfers leadership first"),
+            format!("the pods are replaced one at a time: {order}, which transfers leadership first"),
         );
     }
 }
@@ -112,14 +115,14 @@ fn only_member(storage: StorageType, notes: &mut Findings) {
     if storage == StorageType::Ephemeral {
         notes.problem(
             "storage",
-            "everything that it stores is lost: its only disk is deleted with its pod (Ephemeral)",
-            "set `replicas: 3` before, or make a backup",
+            "the upgrade would lose all data: the only member's disk is deleted with its pod (Ephemeral)",
+            "set `replicas: 3` before the upgrade, or take a backup",
         );
     } else {
         notes.warning(
             "clients",
-            "clients are not served while its only pod is replaced",
-            "set `replicas: 3` before, if that matters",
+            "clients are not served while the group's only pod is replaced",
+            "to avoid the downtime, set `replicas: 3` before the upgrade",
         );
     }
 }
@@ -131,6 +134,6 @@ fn clients(group: &Group) -> &'static str {
         Some(ServiceKind::Tftp) => "transfers continue",
         Some(ServiceKind::Kv) => "requests continue; each leader change delays some for milliseconds",
         Some(ServiceKind::Adc) => "users of a replaced pod are asked to reconnect, and get their nicks back",
-        None => "they are redirected to the new leader",
+        None => "clients are redirected to the new leader",
     }
 }

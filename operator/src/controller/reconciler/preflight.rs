@@ -25,8 +25,8 @@ pub(super) enum Preflight {
     Blocked(Duration),
 }
 
-/// Reads or creates the group's Secret before any other object, because owning the Secret claims the name. Then checks
-/// for volumes left by a deleted resource.
+/// Runs the preflight checks. First reads or creates the group's Secret: owning that Secret reserves the name for this
+/// resource. Then checks for volumes left by a deleted resource.
 pub(super) async fn run<K: Group>(
     resource: &K,
     context: &Context,

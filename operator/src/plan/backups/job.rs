@@ -11,7 +11,7 @@ use crate::names::{BACKUP_CONTAINER, TRIAL_CONTAINER};
 /// The state of an unfinished Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// A container runs, or has just done its work.
+    /// A container is running, or has just finished successfully.
     Working,
     /// The newest pod has failed, and Kubernetes will create another one. Holds the cause.
     Retrying(Reason, String),
@@ -58,19 +58,21 @@ pub(crate) fn activity(job: &Job, pod: Option<&Pod>) -> Activity {
     starting(obstacle(pod))
 }
 
-/// Whether a pod that has been starting for this many seconds is stuck if there is a known cause.
+/// Whether a pod has been starting for long enough to count as stuck, provided that a cause is known.
 pub(crate) const fn is_overdue(seconds: i64) -> bool {
     seconds >= STUCK_AFTER
 }
 
-/// Why a backup whose pod has been starting for this many seconds is stuck; `None` if it is not.
+/// The message for a backup that is stuck because its pod has not started after `seconds`; `None` if it is too early to
+/// tell.
 pub(crate) fn stuck(seconds: i64, cause: Option<&str>) -> Option<String> {
     let silent = (seconds >= STUCK_WITHOUT_CAUSE_AFTER).then_some("Kubernetes reports no cause");
     let cause = cause.filter(|_| is_overdue(seconds)).or(silent)?;
-    Some(format!("its pod does not start: {cause}"))
+    Some(format!("the backup's pod does not start: {cause}"))
 }
 
-/// The final status of a backup whose Job has ended, without the time, and the report of its newest pod.
+/// Returns the final status of a backup whose Job has ended, and the report from the Job's newest pod. The completion
+/// time is left unset.
 pub(crate) fn outcome(job: &Job, pod: Option<&Pod>) -> (BackupStatus, Option<BackupDone>) {
     let mut ended = pod.into_iter().flat_map(ended);
     let taken = ended.find(|(name, state)| *name == BACKUP_CONTAINER && state.exit_code == 0);
@@ -82,7 +84,7 @@ pub(crate) fn outcome(job: &Job, pod: Option<&Pod>) -> (BackupStatus, Option<Bac
             ..BackupStatus::default()
         },
         (Some(true), None) => {
-            let why = "its Job is complete, but no pod reports the name of a backup";
+            let why = "the backup's Job is complete, but no pod reports the name of a backup";
             status(BackupState::Failed, Some(Reason::Failed), why)
         }
         _ => {
@@ -103,12 +105,12 @@ pub(crate) fn outcome(job: &Job, pod: Option<&Pod>) -> (BackupStatus, Option<Bac
 /// Why a pod has failed; `None` if it has not.
 fn failure(pod: &Pod) -> Option<(Reason, String)> {
     let Some((container, state)) = ended(pod).find(|(_, state)| state.exit_code != 0) else {
-        // The kubelet evicted or rejected it.
+        // The kubelet evicted or rejected the pod.
         let status = pod.status.as_ref()?;
         let why = status
             .message
             .as_deref()
-            .unwrap_or("its pod did not run to completion");
+            .unwrap_or("the backup's pod did not run to completion");
         return (status.phase.as_deref() == Some("Failed")).then(|| (Reason::Failed, why.to_owned()));
     };
     let log = state.message.as_deref().unwrap_or_default();
@@ -122,9 +124,9 @@ fn failure(pod: &Pod) -> Option<(Reason, String)> {
     }
     let last_line = log.lines().rev().find(|line| !line.trim().is_empty());
     let why = match (state.reason.as_deref(), last_line) {
-        (Some("OOMKilled"), _) => "its pod ran out of memory: raise `backup.resources`".to_owned(),
+        (Some("OOMKilled"), _) => "the backup's pod ran out of memory: raise `backup.resources`".to_owned(),
         (_, Some(line)) => line.to_owned(),
-        (_, None) => format!("its pod ended with exit code {}", state.exit_code),
+        (_, None) => format!("the backup's pod ended with exit code {}", state.exit_code),
     };
     Some(match container {
         TRIAL_CONTAINER => (Reason::TrialFailed, format!("the test restore failed: {why}")),
@@ -140,7 +142,7 @@ fn job_failure(job: &Job) -> String {
         .flat_map(|status| status.conditions.iter().flatten());
     let failed = conditions.find(|condition| condition.type_ == "Failed");
     let message = failed.and_then(|failed| failed.message.clone());
-    message.unwrap_or_else(|| "its pod did not run to completion".to_owned())
+    message.unwrap_or_else(|| "the backup's pod did not run to completion".to_owned())
 }
 
 /// What keeps a pod from starting, as far as its status says.
@@ -168,7 +170,7 @@ fn obstacle(pod: &Pod) -> Option<String> {
     })
 }
 
-/// The operator's own containers. A service mesh may add others.
+/// Statuses of the containers that the operator defined, ignoring any that a service mesh injected.
 fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let lists = pod.status.iter();
     let lists = lists.flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
@@ -185,22 +187,24 @@ fn ended(pod: &Pod) -> impl Iterator<Item = (&str, &ContainerStateTerminated)> {
     })
 }
 
-/// Part of the error with which `quorate-agent backup` refuses an archive of another lineage.
+/// Fragment of the error that `quorate-agent backup` prints if the archive holds backups of an unrelated group.
 const FOREIGN_ARCHIVE: &str = "holds backups of another group";
 
 const FOREIGN_ARCHIVE_ADVICE: &str = "the archive holds backups of another group, and nothing was written or removed. \
-    To keep this group's data, name another archive, or set `backup.adoptArchive: true`. To give it up and restore the \
-    archive's, delete this resource and its volumes, and apply it with `restoreFrom: {type: Archive, optional: true}`";
+    To keep this group's data, name another archive, or set `backup.adoptArchive: true`. To discard this group's \
+    data and restore from the archive, delete this resource and its volumes, and apply it with `restoreFrom: \
+    {type: Archive, optional: true}`";
 
-/// Part of the same error if the agent cannot decrypt the backups. They may well be this group's own.
+/// Fragment of the error that `quorate-agent backup` prints if it cannot decrypt the archive's backups. Those backups
+/// may still be this group's own.
 const OTHER_KEY: &str = "with another key";
 
 const OTHER_KEY_ADVICE: &str = "the archive holds backups that this key cannot read, and nothing was written or removed. \
     Add their key as a further line of the entry `key` in the Secret `encryptionSecretRef`, name another archive, or set \
     `backup.adoptArchive: true`";
 
-/// Seconds after which a pod that does not start for a known cause is reported. With the pauses between reconciles,
-/// `BackedUp` shows it within a minute.
+/// Seconds after which a backup pod that cannot start for a known cause is reported as stuck. Allowing for requeue
+/// delays, the `BackedUp` condition shows the problem within a minute.
 const STUCK_AFTER: i64 = 30;
 
 /// Like [`STUCK_AFTER`], if no cause is known: pulling an image or attaching a volume may take longer than a minute.
@@ -249,12 +253,12 @@ mod tests {
             (
                 "Complete",
                 vec![],
-                "Failed  BackupFailed: its Job is complete, but",
+                "Failed  BackupFailed: the backup's Job is complete, but",
             ),
             (
                 "Complete",
                 vec![("backup", exit(0, "Z\"]}"))],
-                "Failed  BackupFailed: its Job is complete, but",
+                "Failed  BackupFailed: the backup's Job is complete, but",
             ),
             ("Failed", vec![], "Failed  BackupFailed: too late"),
             (
@@ -299,18 +303,18 @@ mod tests {
             (
                 &pulling,
                 30,
-                Some("its pod does not start: ErrImagePull: no such tag"),
+                Some("the backup's pod does not start: ErrImagePull: no such tag"),
             ),
             (&creating, 119, None),
             (
                 &creating,
                 120,
-                Some("its pod does not start: Kubernetes reports no cause"),
+                Some("the backup's pod does not start: Kubernetes reports no cause"),
             ),
             (
                 &Pod::default(),
                 30,
-                Some("its pod does not start: it is not scheduled: no scheduler responds"),
+                Some("the backup's pod does not start: it is not scheduled: no scheduler responds"),
             ),
             (&running, 1000, Some("Working")),
         ] {
