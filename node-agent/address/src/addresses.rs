@@ -22,7 +22,7 @@ pub enum InvalidAddresses {
     #[error("`{0}` is not an IP address with a prefix length, such as 10.0.0.100/24")]
     NoAddress(String),
     /// There are more than [`ADDRESSES_MAX`] addresses.
-    #[error("{0} addresses are too many: a group has at most {ADDRESSES_MAX}")]
+    #[error("{0} addresses are too many: a group has at most {ADDRESSES_MAX} virtual IPs")]
     TooMany(usize),
     /// The same address is listed twice, possibly with different prefix lengths.
     #[error("the virtual IP {0} is given twice")]
@@ -31,7 +31,7 @@ pub enum InvalidAddresses {
     #[error("{0} cannot be a virtual IP: it is not a unicast address of a network")]
     NotOfOneMachine(IpAddr),
     /// The network address: the first address of a subnet.
-    #[error("{0} is a whole network: give one address of it, with the same prefix length")]
+    #[error("{0} is a whole network: give one address of it as the virtual IP, with the same prefix length")]
     Network(IpNet),
     /// The broadcast address: the last address of an IPv4 subnet.
     #[error("{0} is the broadcast address of its network: give another address of it")]

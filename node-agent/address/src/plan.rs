@@ -64,7 +64,8 @@ pub(crate) struct Plan<'a> {
 pub enum Obstacle {
     /// The address is configured statically on this machine.
     #[error(
-        "{address} is configured on {interface}: remove it there, since only the leader's machine may have it"
+        "{address} is configured on {interface}: remove it there, since only the leader's machine may have \
+             the virtual IP"
     )]
     Configured {
         /// The virtual IP.
@@ -92,7 +93,7 @@ pub enum Obstacle {
         interfaces: String,
     },
     /// The named interface does not exist.
-    #[error("this machine has no interface {0}")]
+    #[error("this machine has no interface {0} for the virtual IP: name one that `ip link` lists")]
     NoInterface(String),
     /// The capability `CAP_NET_ADMIN` is missing.
     #[error(
@@ -374,7 +375,8 @@ mod tests {
             let machine = machine(&["eth0 10.0.0.1/24", configured]);
             assert_eq!(
                 text("10.0.0.100/24", &machine),
-                "10.0.0.100 is configured on eth1: remove it there, since only the leader's machine may have it"
+                "10.0.0.100 is configured on eth1: remove it there, since only the leader's machine may have the \
+                 virtual IP"
             );
             assert!(left_over(&["10.0.0.100/24".parse().unwrap()], &machine).is_empty());
         }

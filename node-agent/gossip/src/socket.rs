@@ -62,7 +62,8 @@ impl Network {
 impl Transport for Network {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let socket = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let socket = socket.ok_or_else(|| anyhow::anyhow!("the gossip socket can be opened only once"))?;
+        let socket = socket
+            .ok_or_else(|| anyhow::anyhow!("internal error: the gossip socket can be opened only once"))?;
         Ok(Box::new(socket))
     }
 }

@@ -144,7 +144,7 @@ impl Member {
 
     pub(crate) fn set_request_handler(&self, request_handler: RequestHandler) {
         if self.request_handler.set(request_handler).is_err() {
-            warn!("a second request handler was installed and is ignored");
+            warn!("internal error: a second request handler was installed and is ignored");
         }
     }
 
@@ -154,7 +154,7 @@ impl Member {
 
     pub(crate) fn set_backup_hook(&self, backup_hook: Arc<dyn BackupHook>) {
         if self.backup_hook.set(backup_hook).is_err() {
-            warn!("a second backup hook was installed and is ignored");
+            warn!("internal error: a second backup hook was installed and is ignored");
         }
     }
 

@@ -192,7 +192,8 @@ impl UpstreamLink {
         }
         *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
         if let Err(error) = self.0.cache.data.set_followed_group(group) {
-            warn!(%error, "cannot record the followed group in followed.json");
+            warn!(%error, "cannot record the followed group in followed.json; after a restart this edge cache may not \
+                 notice that its upstream group was replaced");
         }
     }
 

@@ -35,7 +35,10 @@ impl Member {
             && self.data.service().is_ok_and(|found| found.is_none())
             && let Err(error) = self.data.set_service(self.service)
         {
-            warn!(%error, "cannot record the service's name in service.json");
+            warn!(
+                %error,
+                "cannot record the service's name in service.json; check that the data directory is writable"
+            );
         }
     }
 

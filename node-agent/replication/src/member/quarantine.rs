@@ -136,7 +136,11 @@ impl Member {
         // instead. No data is lost: the leader or the other process with this identity has it.
         let marked = self.data.set_mark(&cause.mark(identity));
         if let Err(error) = marked.or_else(|_| self.data.forget_identity()) {
-            warn!(%error, "cannot write the quarantine marker, nor remove this member's identity");
+            warn!(
+                %error,
+                "cannot write the quarantine marker, nor remove this member's identity; its next start may fail too: \
+                 check that the data directory is writable"
+            );
         }
         let reason = format!("{sentence} ({evidence}); it is rebuilt as a new member at its next start");
         self.failure.send_replace(Some(reason.clone()));

@@ -65,7 +65,11 @@ pub(crate) async fn adopt_identity(
             let data = member.data.clone();
             let set_aside = blocking(move || set_aside(&data, kept)).await;
             let note = set_aside.flatten().map_err(|error| failed(error.to_string()))?;
-            warn!(note, "the data in quarantine was set aside");
+            warn!(
+                note,
+                "the data in quarantine was set aside instead of deleted, because it belongs to another group \
+                 than the one this member joined"
+            );
         }
         // The quarantined data can be deleted: a quorum has committed the new node id, so the group does not depend on
         // this disk.

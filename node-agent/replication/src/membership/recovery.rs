@@ -95,7 +95,11 @@ pub(crate) async fn end_if_replaced(member: &Member) -> bool {
         .data
         .set_pending(&RecoveryStep::SetAside { member: identity })
     {
-        warn!(%error, "cannot write recovery.json");
+        warn!(
+            %error,
+            "cannot write recovery.json, which tells the next start to set aside the data of the replaced group; \
+             check that the data directory is writable"
+        );
     }
     let reason = format!(
         "disaster recovery has replaced its group {} by the group {successor}",

@@ -105,7 +105,10 @@ async fn serve_peers(member: &Arc<Member>) -> Result<(), StartError> {
         };
         tokio::select! {
             served = serving => if let Err(error) = served {
-                warn!(%error, "the peer port has stopped accepting connections");
+                warn!(
+                    %error,
+                    "the peer port has stopped accepting connections; other members cannot connect to this member"
+                );
             },
             () = drained => {}
         }
@@ -130,7 +133,11 @@ pub(crate) async fn stop(member: &Arc<Member>) {
         if stored(&running.wal, Wal::flush_then).await.is_ok()
             && let Err(error) = member.data.mark(member.options.durability, true)
         {
-            warn!(%error, "boot.json was not written: if the machine restarts, a member with relaxed durability discards its data and rejoins");
+            warn!(
+                %error,
+                "boot.json was not written, so this clean shutdown is not recorded: if the machine restarts, a member \
+                 with relaxed durability discards its data and rejoins"
+            );
         }
     }
     member.stop.cancel();

@@ -260,7 +260,8 @@ pub enum BackupError {
     #[error("the backup is damaged: {0}")]
     Damaged(String),
     /// The backup has this format version, which this build cannot read.
-    #[error("the backup has format {0}: this version reads only format {expected}", expected = BackupHeader::FORMAT)]
+    #[error("the backup has format {0}: this version reads only format {expected}; restore it with the Quorate \
+         version that wrote it", expected = BackupHeader::FORMAT)]
     Format(u32),
     /// The backup belongs to another service than the group.
     #[error("the backup is from a {found} group: it cannot be restored into a {wanted} group")]
@@ -406,7 +407,8 @@ mod tests {
         let error = Backup::decode(&encode(&newer)).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the backup has format 2: this version reads only format 1"
+            "the backup has format 2: this version reads only format 1; restore it with the Quorate version that \
+             wrote it"
         );
         let error = header().check_service("tftp").unwrap_err();
         assert!(error.to_string().contains("from a kv group"), "{error}");

@@ -28,7 +28,7 @@ pub(crate) type Payload = EntryPayload<Proposal, NodeId, MemberNode>;
 
 /// An entry payload that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("entry payload unreadable: {0}")]
+#[error("Raft log entry payload unreadable: {0}")]
 pub(crate) struct PayloadUnreadable(pub(crate) String);
 
 #[derive(Serialize, Deserialize)]

@@ -135,10 +135,12 @@ pub enum ParseError {
     #[error("not UTF-8")]
     Utf8,
     /// Does not begin with a type and a command.
-    #[error("the line has no message type and command")]
+    #[error("the line has no message type and command, such as BINF, at its start")]
     Command,
     /// A SID in the header is missing or malformed.
-    #[error("a SID in the header is missing or malformed")]
+    #[error(
+        "a SID in the header is missing or malformed: an ADC session ID must have four base32 characters"
+    )]
     Sid,
     /// A feature broadcast has no selector.
     #[error("the feature selector is missing or malformed")]

@@ -59,10 +59,10 @@ pub enum BlobKey {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ContentError {
     /// The content is not on this member's disk.
-    #[error("content {0} is not on this member's disk")]
+    #[error("file content {0} is not on this member's disk")]
     Missing(ContentHash),
     /// The data does not match the expected hash.
-    #[error("content has the SHA-256 {found}, expected {expected}")]
+    #[error("file content has the SHA-256 {found}, expected {expected}")]
     Mismatch {
         /// The expected SHA-256.
         expected: ContentHash,
@@ -70,7 +70,7 @@ pub enum ContentError {
         found: ContentHash,
     },
     /// The data exceeds the writer's size limit.
-    #[error("content exceeds the limit of {bytes_max} bytes")]
+    #[error("file content exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// The writer's size limit in bytes.
         bytes_max: u64,
@@ -96,7 +96,7 @@ pub enum ContentError {
         source: Arc<io::Error>,
     },
     /// An earlier call on this writer failed or was cancelled.
-    #[error("the write was aborted before the content was complete")]
+    #[error("the write was aborted before the content was complete, so the file was not stored")]
     Abandoned,
     /// The process is shutting down.
     #[error("the process is shutting down")]

@@ -128,13 +128,13 @@ pub enum ErrorCode {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The datagram is too short to hold an opcode, or the fields that its opcode requires.
-    #[error("packet of {bytes} bytes is too short")]
+    #[error("TFTP packet of {bytes} bytes is too short")]
     TooShort {
         /// Length of the whole packet.
         bytes: usize,
     },
     /// The opcode is not defined by any supported RFC.
-    #[error("opcode {opcode} is unknown")]
+    #[error("TFTP opcode {opcode} is unknown")]
     UnknownOpcode {
         /// The opcode as sent.
         opcode: u16,
@@ -146,7 +146,7 @@ pub enum DecodeError {
         bytes: usize,
     },
     /// A request's path or mode lacks its terminating NUL, or an OACK option is unterminated or has no value.
-    #[error("{field} is missing or does not end with a NUL")]
+    #[error("the packet's {field} is missing or does not end with a NUL")]
     Unterminated {
         /// The part of the packet that was being read.
         field: &'static str,
@@ -154,10 +154,10 @@ pub enum DecodeError {
         in_request: bool,
     },
     /// The path is not UTF-8, so it cannot name any file.
-    #[error("path is not UTF-8")]
+    #[error("the requested path is not UTF-8")]
     PathNotUtf8,
     /// A request's mode or an OACK option is not UTF-8.
-    #[error("{field} is not UTF-8")]
+    #[error("the packet's {field} is not UTF-8")]
     NotUtf8 {
         /// The part of the packet that was being read.
         field: &'static str,

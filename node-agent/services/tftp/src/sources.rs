@@ -238,7 +238,7 @@ impl Orphans {
             for (path, source) in self.find() {
                 match self.files.remove_from(&source, path.clone()).await {
                     Ok(()) => {
-                        tracing::info!(source, %path, "file removed: its source is no longer configured")
+                        tracing::info!(source, %path, "file removed: its source is no longer configured in `sources`")
                     }
                     Err(error) => {
                         tracing::warn!(source, %path, %error, "could not remove a file whose source is no longer configured")

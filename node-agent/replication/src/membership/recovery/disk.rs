@@ -154,7 +154,10 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
         identity,
         is_bootstrapping: false,
     })?;
-    warn!(from_group = %old.group_id, last, group = %identity.group_id, "disaster recovery: this member becomes a new group");
+    warn!(
+        from_group = %old.group_id, last, group = %identity.group_id,
+        "disaster recovery: this member becomes a new group, with itself as the only member"
+    );
     Ok(())
 }
 

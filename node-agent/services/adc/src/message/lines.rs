@@ -17,7 +17,7 @@ pub struct LineReader {
 
 /// A line that was dropped because it was too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a line longer than the limit was dropped")]
+#[error("a line longer than the limit was dropped from the ADC connection")]
 pub struct LineError;
 
 impl LineReader {

@@ -159,7 +159,7 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             Some(news) = results.news.recv() => hub.learn(news),
             _ = tick.tick() => hub.tick(),
             () = until.requested(), if drained.is_none() => {
-                info!(users = hub.users(), "asking the users to reconnect");
+                info!(users = hub.users(), "the hub on this member is stopping; asking the users to reconnect");
                 hub.drain();
                 drained = Some(Instant::now() + DRAIN_MAX);
             }
@@ -330,7 +330,10 @@ impl Hub {
 
     fn responses(&mut self, responses: BatchResponse) {
         if self.batcher.responses(responses) == FrontChange::Reopened {
-            info!(front = self.me, "this member accepts users");
+            info!(
+                front = self.me,
+                "this member accepts users: it is registered with the hub's leader"
+            );
             let claims = self.claims_of_users();
             self.batcher.put_first(claims);
             self.borrow();

@@ -146,7 +146,7 @@ pub enum Departure {
 
 /// Some of the requested effects are no longer retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the requested effects are no longer retained")]
+#[error("the requested effects are no longer retained: the reader is too far behind the hub's state changes")]
 pub struct EffectsGone;
 
 /// The most recent effects (state changes), limited to [`EFFECTS_MAX`] entries and [`TEXT_BYTES_MAX`] bytes of text.

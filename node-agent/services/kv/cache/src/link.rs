@@ -256,7 +256,7 @@ impl KvCacheLink {
         if link_state.trouble.is_none() {
             warn!(
                 why,
-                "lost the feed from the group: this edge cache serves possibly stale data"
+                "lost the feed from the group: this edge cache serves possibly stale data until it reconnects"
             );
             link_state.trouble = Some((now(), why.to_owned()));
         }

@@ -189,7 +189,7 @@ impl CopiedTokens {
         match alarm {
             alarm if alarm == logged => {}
             Some(alarm) => warn!("{alarm}"),
-            None => info!("the group's tokens are stored and in effect"),
+            None => info!("the group's tokens are stored and in effect on this edge cache"),
         }
         fetched.map(drop)
     }

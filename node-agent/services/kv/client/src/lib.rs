@@ -132,7 +132,7 @@ pub enum Error {
     Unreachable(String),
     /// The connection broke after the request was sent, and the request has no ID by which to look it up. It may have
     /// been applied.
-    #[error("the request may have been applied: {0}")]
+    #[error("the connection broke before the response, so the request may have been applied: {0}")]
     InDoubt(String),
     /// The requested events or journal entries have been compacted.
     #[error("{sentence}")]
@@ -143,7 +143,7 @@ pub enum Error {
         sentence: String,
     },
     /// A subscription was interrupted: messages may have been missed.
-    #[error("messages may have been missed: {0}")]
+    #[error("the subscription was interrupted, so messages may have been missed: {0}")]
     Missed(String),
     /// A lock, a leadership or the wait for one has ended, because its lease expired or its key was deleted.
     #[error("{0}")]

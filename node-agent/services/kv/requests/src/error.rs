@@ -36,7 +36,7 @@ pub enum RequestError {
     #[error("this member is still replaying its log after a restart: retry, or use another member")]
     Recovering,
     /// The write may still be applied. The client can look its outcome up by this ticket.
-    #[error("the outcome of the request is not known yet")]
+    #[error("the outcome of the request is not known yet: it may or may not be applied")]
     Unknown(Ticket),
     /// No quorum confirmed in time who owns a lease, and an earlier attempt of this request may have been applied.
     #[error("the lease's owner cannot be verified without a quorum: retry the request")]

@@ -59,7 +59,7 @@ pub enum LockError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The contender's key was deleted, usually with its lease, before it reached the head of the queue.
-    #[error("the contender's lease has expired")]
+    #[error("the contender's lease has expired: request the lock or leadership again with a new lease")]
     LeaseExpired,
     /// The contender's key no longer exists.
     #[error("the contender does not hold the lock")]

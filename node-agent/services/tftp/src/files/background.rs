@@ -133,7 +133,10 @@ impl<G: Group> FilesOf<G> {
             let pause = retries
                 .get(&content)
                 .map_or(RETRY_FIRST, |retry| (retry.pause * 2).min(RETRY_MAX));
-            tracing::warn!(%content, error = error_chain(&error), again_in = ?pause, "content could not be fetched");
+            tracing::warn!(
+                %content, error = error_chain(&error), again_in = ?pause,
+                "a file's content could not be fetched from the other members; retrying"
+            );
             retries.insert(
                 content,
                 Retry {
@@ -158,7 +161,10 @@ impl<G: Group> FilesOf<G> {
                     // Missing content is being fetched, and is converted in a later pass.
                     Ok(_) | Err(ContentError::Missing(_)) => {}
                     Err(error) => {
-                        tracing::warn!(%content, error = error_chain(&error), "content could not be converted to netascii")
+                        tracing::warn!(
+                            %content, error = error_chain(&error),
+                            "a file's content could not be converted to netascii, TFTP's text mode"
+                        )
                     }
                 }
             }
@@ -185,7 +191,10 @@ impl<G: Group> FilesOf<G> {
                 .await
                 .is_err()
             {
-                tracing::error!("garbage collection of content panicked");
+                tracing::error!(
+                    "garbage collection of content panicked; unused file data stays on disk until the next \
+                     collection"
+                );
             }
         }
     }
@@ -229,7 +238,8 @@ impl<G: Group> FilesOf<G> {
                 Err(error) => tracing::warn!(
                     ?key,
                     error = error_chain(&error),
-                    "could not delete unreferenced content"
+                    "could not delete unreferenced content (data that no file uses); it still takes up disk \
+                         space"
                 ),
             }
         }
@@ -254,7 +264,10 @@ impl<G: Group> FilesOf<G> {
                 Ok(true) => {}
                 Ok(false) => self.discard_corrupt(content),
                 Err(error) => {
-                    tracing::error!(%content, error = error_chain(&error), "content cannot be read")
+                    tracing::error!(
+                        %content, error = error_chain(&error),
+                        "a file's content cannot be read to verify its checksum; check this member's disk"
+                    )
                 }
             }
             sleep(Duration::from_millis(
@@ -265,9 +278,12 @@ impl<G: Group> FilesOf<G> {
     }
 
     fn discard_corrupt(&self, content: ContentHash) {
-        tracing::error!(%content, "content on disk is corrupt; deleting it and fetching it again from a peer");
+        tracing::error!(%content, "a file's content on disk is corrupt; deleting it and fetching it again from a peer");
         if let Err(error) = self.inner.store.remove(&BlobKey::Raw(content)) {
-            tracing::error!(%content, error = error_chain(&error), "damaged content could not be deleted");
+            tracing::error!(
+                %content, error = error_chain(&error),
+                "a file's damaged content could not be deleted; check this member's disk"
+            );
         }
         self.inner.lost.notify_one();
     }

@@ -482,7 +482,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
         let (entered, removed) = (enter.len(), remove.len());
         if let Err(error) = files.enter(enter, remove).await {
-            tracing::warn!(%error, "could not update the cached files");
+            tracing::warn!(%error, "could not update the cached files; this edge cache may serve outdated ones");
         } else if entered + removed > 0 {
             tracing::info!(entered, removed, "cached files updated from the upstream group");
         }

@@ -48,13 +48,16 @@ pub enum PutError {
         found: ContentHash,
     },
     /// A file source (synced directory or URL) tried to replace a file that a client or another source had stored.
-    #[error("a file of that name exists and does not belong to this source")]
+    #[error(
+        "a file of that name exists and does not belong to this source: a client or another entry of `sources` \
+         stored it"
+    )]
     OfAnother,
     /// The file exists, and the upload may not overwrite it.
-    #[error("a file of that name already exists")]
+    #[error("a file of that name already exists, and this upload may not overwrite it")]
     Exists,
     /// Writing to this member's disk failed.
-    #[error("content could not be stored")]
+    #[error("the file's content could not be stored on this member's disk")]
     Store(#[source] ContentError),
     /// No quorum stored the content in time. The file is unchanged.
     #[error("no majority stored the content in time, only members {holders:?}: {failures}")]
@@ -88,6 +91,6 @@ pub enum GetError {
     #[error("there is no file {0}")]
     NotFound(FilePath),
     /// This member lacks the file's content and could not fetch it from a peer.
-    #[error("content of the file could not be fetched")]
+    #[error("content of the file could not be fetched from another member")]
     Fetch(#[source] FetchError),
 }

@@ -108,7 +108,7 @@ pub enum FetchError {
         attempts: Vec<(NodeId, String)>,
     },
     /// Writing to this member's disk failed.
-    #[error("content could not be stored")]
+    #[error("the fetched file's content could not be stored on this member's disk")]
     Storage(#[source] ContentError),
 }
 

@@ -507,7 +507,7 @@ async fn fetch_fails_when_no_peer_has_intact_content() {
     fixture.net.fail(2, Fault::Corrupts);
     let error = fixture.files[&1].ensure(content).await.unwrap_err();
     let text = error.to_string();
-    assert!(text.contains("member 2: content has the SHA-256"), "{text}");
+    assert!(text.contains("member 2: file content has the SHA-256"), "{text}");
     assert!(text.contains("member 3: does not have it"), "{text}");
     assert!(fixture.store(1).list().is_empty());
     assert!(lock(&fixture.files[&1].inner.flights).is_empty());

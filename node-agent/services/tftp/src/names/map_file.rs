@@ -92,7 +92,7 @@ enum Then {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemapError {
     /// A rule with the operation `a` matches.
-    #[error("line {line} of the map file refuses it")]
+    #[error("line {line} of the map file refuses the requested file name")]
     ByRule {
         /// The rule's line number, starting at 1.
         line: usize,

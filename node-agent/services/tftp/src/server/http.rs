@@ -194,7 +194,10 @@ impl HttpServer {
             Ok(file) => (request.respond(&file.version), Some(BodySource::File(file))),
             Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
-                warn!(%path, error = error_chain(&error), "content cannot be read");
+                warn!(
+                    %path, error = error_chain(&error),
+                    "a file's content cannot be read; the HTTP client is told to try again later"
+                );
                 let text = "the file cannot be read now: try again later";
                 (HttpResponse::text(Status::Unavailable, text), None)
             }

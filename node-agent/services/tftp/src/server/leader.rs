@@ -180,7 +180,7 @@ impl Leader {
                 readable = self.egress.socket.readable() => match readable {
                     Ok(()) => Event::Readable,
                     Err(error) => {
-                        warn!(%error, "the TFTP socket failed");
+                        warn!(%error, "the TFTP socket failed; this member stops serving transfers on it");
                         Event::Stop
                     }
                 },

@@ -131,7 +131,10 @@ pub(crate) async fn open(
     if !evicted.is_empty() {
         let close = Command::Close { sessions: evicted };
         if let Err(error) = context.replica.propose(close).await {
-            warn!(peer = %key.peer(), %error, "could not commit a session; dropping the request so that the client retries");
+            warn!(
+                peer = %key.peer(), %error,
+                "could not commit a session to the Raft log; dropping the request so that the client retries"
+            );
             return Opened::Nothing;
         }
     }
@@ -174,7 +177,10 @@ pub(crate) async fn open(
                 return Opened::Refused(Refusal::new(ErrorCode::DiskFull, message, "disk_full"));
             }
             Err(error) => {
-                warn!(peer = %key.peer(), %error, "could not commit a session; dropping the request so that the client retries");
+                warn!(
+                    peer = %key.peer(), %error,
+                    "could not commit a session to the Raft log; dropping the request so that the client retries"
+                );
                 return Opened::Nothing;
             }
         }
@@ -247,7 +253,7 @@ async fn agree(
         (rendered.content, rendered.size)
     });
     let unreadable = |error: String| {
-        warn!(%path, error, "content cannot be read");
+        warn!(%path, error, "a file's content cannot be read; the TFTP client is told to try again later");
         Refusal::new(
             ErrorCode::NotDefined,
             "the file cannot be read now: try again later",

@@ -131,7 +131,11 @@ impl TemplatePool {
             // The worker binary cannot be found, for example in a chroot without /proc. Fall back to a thread: working
             // templates matter more than isolation.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                warn!(%error, "the worker's binary is missing: templates are rendered without limits on memory and CPU time");
+                warn!(
+                    %error,
+                    "the template worker's binary is missing: templates are rendered without limits on memory and CPU \
+                     time"
+                );
                 Worker::start(None)
             }
             started => started,

@@ -210,10 +210,13 @@ impl Directory {
             return;
         }
         for Skipped { source, reason } in scan.skipped.iter().take(SKIPPED_SHOWN_MAX) {
-            tracing::warn!(file = ?source, reason, "skipped a file of a source");
+            tracing::warn!(file = ?source, reason, "skipped a file of a source directory: the file is not imported");
         }
         if let Some(more @ 1..) = scan.skipped.len().checked_sub(SKIPPED_SHOWN_MAX) {
-            tracing::warn!(directory = %self.directory.display(), "skipped {more} more files of a source");
+            tracing::warn!(
+                directory = %self.directory.display(),
+                "skipped {more} more files of a source directory, which are not logged one by one"
+            );
         }
         self.skipped.clone_from(&scan.skipped);
     }
@@ -251,7 +254,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
     ensure!(
         id()? == before,
-        "{} was mounted or unmounted during the scan",
+        "the directory {} was mounted or unmounted during the scan for files to import",
         directory.display()
     );
     let named = |name: &str| FilePath::try_new(&format!("{prefix}/{name}"));

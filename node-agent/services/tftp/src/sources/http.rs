@@ -94,7 +94,7 @@ impl Download {
             received += chunk.len() as u64;
             ensure!(
                 received <= bytes_max,
-                "the file has more than bytesMax, {bytes_max} bytes"
+                "the file has more than bytesMax, {bytes_max} bytes: raise bytesMax to import it"
             );
             Ok(chunk)
         };
@@ -113,7 +113,7 @@ impl Download {
         let length = length.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         if let Some(length) = length.filter(|length| *length > self.bytes_max) {
             bail!(
-                "the file has {length} bytes, more than bytesMax, {}",
+                "the file has {length} bytes, more than bytesMax, {}: raise bytesMax to import it",
                 self.bytes_max
             );
         }
@@ -159,7 +159,7 @@ impl Remote {
                 }
             }
         }
-        Err(anyhow!("more than {REDIRECTS_MAX} redirects").into())
+        Err(anyhow!("the download followed more than {REDIRECTS_MAX} redirects: check the URL").into())
     }
 }
 

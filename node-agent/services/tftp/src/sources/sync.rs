@@ -98,7 +98,11 @@ impl SourceSync {
         for path in remove {
             match self.files.remove_from(&self.name, path.clone()).await {
                 Ok(()) => {
-                    tracing::info!(source = self.name, %path, "file removed: its source no longer has it")
+                    tracing::info!(
+                        source = self.name, %path,
+                        "file removed: its source no longer has it (the directory, bucket or URL it was imported \
+                         from)"
+                    )
                 }
                 Err(RemoveError::NotFound(_)) => {}
                 Err(RemoveError::Propose(_)) => return SyncOutcome::Unavailable,
@@ -230,7 +234,8 @@ impl SourceSync {
                 tracing::warn!(
                     source = self.name,
                     reason = conflict_warning,
-                    "some files of a source conflict with existing files"
+                    "some files of a source conflict with existing files of the same name and are not \
+                         imported; rename or remove one of each pair"
                 );
             }
             self.conflict_warning = conflict_warning;

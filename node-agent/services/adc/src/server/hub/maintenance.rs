@@ -264,7 +264,8 @@ impl Hub {
         if front.is_some_and(|front| front.lost) && self.batcher.is_open() {
             warn!(
                 front = self.me,
-                "the leader declared this member lost; registering its connected users again"
+                "the leader declared this member lost, because it had no contact with it; registering its \
+                     connected users again"
             );
             self.batcher.lost();
         }

@@ -183,7 +183,8 @@ impl Authenticator {
             warn!(
                 cache,
                 writes = forbidden,
-                "dropped offline writes of an edge cache: their tokens may no longer write those keys"
+                "dropped offline writes of an edge cache: their tokens may no longer write those keys under \
+                     the current access rules"
             );
         }
         if unchecked > 0 {

@@ -180,7 +180,10 @@ impl HttpServer {
                 ("too_slow", HttpResponse::text(Status::RequestTimeout, TOO_SLOW))
             }
             Err(declined) => {
-                warn!(%client, file = %path, reason = declined.reason, "upload over HTTP not stored");
+                warn!(
+                    %client, file = %path, reason = declined.reason,
+                    "upload over HTTP not stored: the client must send the file again"
+                );
                 let end = match declined.kind {
                     DeclineKind::Broken => "client_error",
                     _ => "not_stored",

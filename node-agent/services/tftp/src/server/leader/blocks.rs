@@ -157,7 +157,9 @@ impl Leader {
                 }
             }
             // The transfer's timer retries, and its limits end the transfer if the content stays unavailable.
-            Err(error) => warn!(peer = %key.peer(), %error, "content could not be read"),
+            Err(error) => {
+                warn!(peer = %key.peer(), %error, "a file's content could not be read for a download; retrying")
+            }
         }
     }
 }

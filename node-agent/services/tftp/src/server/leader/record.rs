@@ -95,7 +95,7 @@ impl Leader {
         info!(
             term = self.term,
             sessions = self.sessions.len(),
-            "this member stops serving downloads"
+            "this member stops serving downloads; the next leader resumes them"
         );
         // Record the positions locally too: if only the lease has expired, this member may resume in the same term.
         for (id, block) in &acked {

@@ -323,7 +323,10 @@ impl Leader {
             UploadEvent::Put(Err(error)) => {
                 let path = running.partial.spec.path.clone();
                 self.give_up(key);
-                warn!(peer = %key.peer(), file = %path, error = %error_chain(&error), "upload not stored");
+                warn!(
+                    peer = %key.peer(), file = %path, error = %error_chain(&error),
+                    "upload not stored: the client must send the file again"
+                );
                 self.context.options.metrics.uploaded("not_stored");
                 let refusal = not_stored(&error);
                 return self.send_error(key, refusal.code, &refusal.message);

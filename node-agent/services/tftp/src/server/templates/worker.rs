@@ -33,17 +33,18 @@ pub(super) struct Worker {
 /// Why a worker did not finish its job.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WorkerFailure {
-    #[error("it takes more than {CPU_SECONDS_MAX} s of CPU time")]
+    #[error("the template takes more than {CPU_SECONDS_MAX} s of CPU time")]
     Cpu,
-    #[error("its worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
+    #[error("the template's worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
     Stalled,
     /// Rust aborts on a stack overflow and on a failed allocation alike.
     #[error(
-        "it needs more than {} MiB with its tables, or has a value that contains itself or is nested too deeply",
+        "the template needs more than {} MiB with its tables, or has a value that contains itself or is \
+             nested too deeply",
         HEAP_BYTES_MAX >> 20
     )]
     Memory,
-    #[error("its worker ended with {0}")]
+    #[error("the template's worker ended with {0}")]
     Exit(ExitStatus),
     #[error("{}", error_chain(.0))]
     Io(io::Error),
