@@ -112,7 +112,7 @@ fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     validate_name(&config.name)?;
     ensure!(
         !config.data_dir.as_os_str().is_empty(),
-        "field dataDir is empty: name a directory"
+        "field dataDir is empty: set it to a directory"
     );
     validate_address("peer.advertise", &config.peer.advertise)?;
     validate_address("admin.advertise", &config.admin.advertise)?;
@@ -152,11 +152,11 @@ fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     );
     ensure!(
         config.restore_from.is_some() || !config.accepts_backup,
-        "field acceptsBackup: an uploaded backup needs a file: set restoreFrom"
+        "field acceptsBackup: set restoreFrom to the path where the uploaded backup is to be saved"
     );
     ensure!(
         config.restore_from.is_some() || config.restore_archived.is_none(),
-        "field restoreArchived: a fetched backup needs a file: set restoreFrom"
+        "field restoreArchived: set restoreFrom to the path where the downloaded backup is to be saved"
     );
     config
         .service
@@ -185,7 +185,7 @@ pub(crate) fn check_cache(
     );
     ensure!(
         cache.members.iter().all(|member| member != own),
-        "{own} is this machine, but an edge cache's seeds must be members of the group"
+        "the seed {own} is this machine, but an edge cache's seeds must be members of the group"
     );
     Ok(())
 }
@@ -394,7 +394,8 @@ mod tests {
         check(
             &cache("").replace("tftp-1.example:1", "127.0.0.1:1"),
             expect![
-                "field cache: 127.0.0.1:1 is this machine, but an edge cache's seeds must be members of the group"
+                "field cache: the seed 127.0.0.1:1 is this machine, but an edge cache's seeds must be \
+                 members of the group"
             ],
         );
         let of_keys = |more: &str| {

@@ -123,7 +123,7 @@ pub(crate) fn read(
     options: &Options,
 ) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
     let Value::Object(chosen) = serde_json::to_value(options)? else {
-        bail!("the options are not a JSON object");
+        bail!("internal error: the command-line options are not a JSON object");
     };
     let mut fields = match file {
         Some(file) => {
@@ -165,7 +165,7 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
     let options: Options = config::typed(Value::Object(own.collect()))?;
     let mut service = match fields.remove("service") {
         Some(Value::Object(service)) => service,
-        _ => bail!("field service is missing: which service does the group run?"),
+        _ => bail!("field service is missing: set it to the service that the group runs"),
     };
     let kind: ServiceKind = serde_json::from_value(service.get("kind").cloned().unwrap_or_default())
         .context("field service.kind")?;

@@ -44,7 +44,7 @@ pub(crate) fn start_logging(format: LogFormat, level: &str) -> anyhow::Result<()
         }
         LogFormat::Text => registry().with(lines.with_ansi(false)).with(filter).try_init(),
     }
-    .map_err(|error| anyhow::anyhow!("starting the log: {error}"))?;
+    .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))?;
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::capture();
         tracing::error!(%panic, %backtrace, "a task of this process panicked; this is a bug, please report it");

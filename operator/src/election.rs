@@ -62,7 +62,7 @@ impl Candidate {
                 Err(error) => tracing::warn!(
                     lease = self.name,
                     error = error_chain(&error),
-                    "cannot acquire the lease yet"
+                    "cannot acquire the leader election lease yet; retrying"
                 ),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -84,7 +84,10 @@ impl Candidate {
             match tokio::time::timeout_at(until, self.try_acquire_or_renew()).await {
                 Ok(Ok(true)) => renewed = began,
                 Ok(Ok(false)) => {
-                    tracing::error!(lease = self.name, "another operator took the lease");
+                    tracing::error!(
+                        lease = self.name,
+                        "another operator took the leader election lease; this operator exits"
+                    );
                     return;
                 }
                 Ok(Err(error)) if Instant::now() < deadline => {
@@ -97,11 +100,14 @@ impl Candidate {
                 Err(_) if Instant::now() < deadline => {
                     tracing::warn!(
                         lease = self.name,
-                        "the API server took too long to renew the lease"
+                        "the API server took too long to renew the leader election lease; retrying"
                     );
                 }
                 Ok(Err(_)) | Err(_) => {
-                    tracing::error!(lease = self.name, "the lease could not be renewed in time");
+                    tracing::error!(
+                        lease = self.name,
+                        "the leader election lease could not be renewed in time; this operator exits"
+                    );
                     return;
                 }
             }

@@ -44,7 +44,7 @@ pub(crate) enum StepError {
     /// The member is still working on the request, which should be retried.
     #[error("{member} is busy: {reason}")]
     Busy { member: String, reason: String },
-    #[error("{member} has no running pod")]
+    #[error("the member {member} has no running pod")]
     NoPod { member: String },
 }
 

@@ -122,7 +122,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     port.spawn(metrics::serve(args.listen, metrics.clone()));
     let (shared, mut candidate) = tokio::select! {
         reason = &mut asked => {
-            tracing::info!(reason, "shutting down without having acquired the lease");
+            tracing::info!(reason, "this standby operator is shutting down; it never held the leader election lease");
             return Ok(ExitCode::SUCCESS);
         }
         ended = port.join_next() => return Err(port_ended(ended)),
@@ -150,7 +150,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         // The Lease is lost and another replica may be active, so this one must stop at once.
         () = candidate.keep() => Ok(ExitCode::FAILURE),
         ended = port.join_next() => Err(port_ended(ended)),
-        _ = controllers.join_next() => bail!("a controller exited unexpectedly"),
+        _ = controllers.join_next() => bail!("a controller exited unexpectedly, so the operator stops"),
     }
 }
 
@@ -174,7 +174,7 @@ impl kinds::Visitor for Controllers {
 fn port_ended(ended: Option<Result<anyhow::Result<()>, JoinError>>) -> anyhow::Error {
     match ended {
         Some(Ok(Err(error))) => error,
-        _ => anyhow!("the server for metrics and probes exited"),
+        _ => anyhow!("the operator stops because the server for metrics and probes exited"),
     }
 }
 

@@ -46,7 +46,10 @@ impl Bucket {
         timing: Timing,
     ) -> anyhow::Result<Self> {
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
-        ensure!(!name.is_empty(), "it names no bucket: write s3://BUCKET/PREFIX");
+        ensure!(
+            !name.is_empty(),
+            "the URL names no bucket: write s3://BUCKET/PREFIX"
+        );
         // An empty variable counts as unset, as manifests and shell scripts often intend.
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
         Ok(Self {
@@ -85,7 +88,7 @@ impl Bucket {
             );
             ensure!(
                 names.len() <= NAMES_MAX,
-                "there are more than {NAMES_MAX} objects"
+                "the archive has more than {NAMES_MAX} objects, which is too many to list"
             );
             next = page.next_continuation_token.filter(|token| !token.is_empty());
             if next.is_none() {
@@ -154,7 +157,7 @@ impl Bucket {
         while let Some((part, _)) = parts.try_next().await? {
             ensure!(
                 tags.len() < PARTS_MAX,
-                "it is larger than {PARTS_MAX} parts of {PART_BYTES} bytes"
+                "the file is too large to upload: it is larger than {PARTS_MAX} parts of {PART_BYTES} bytes"
             );
             let call = S3Request::new(Method::Put, key)
                 .query("partNumber", &(tags.len() + 1).to_string())

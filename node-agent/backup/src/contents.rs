@@ -29,7 +29,10 @@ impl FromStr for ContentDigest {
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let digest = Self(hex::FromHex::from_hex(text)?);
-        anyhow::ensure!(digest.to_string() == text, "`{text}` is not in lower case");
+        anyhow::ensure!(
+            digest.to_string() == text,
+            "the file digest `{text}` is not in lower case"
+        );
         Ok(digest)
     }
 }

@@ -58,15 +58,15 @@ pub(super) struct Fingerprint([u8; 4]);
 pub(super) enum OpenError {
     #[error(transparent)]
     Read(io::Error),
-    #[error("it is not encrypted")]
+    #[error("the file is not encrypted")]
     NotEncrypted,
-    #[error("it is encrypted: provide the archive's key file")]
+    #[error("the file cannot be read because it is encrypted: provide the archive's key file")]
     NoKey,
     #[error("the file is truncated")]
     CutOff,
     #[error("decryption failed: the key is wrong, or the file was modified")]
     OtherKey,
-    #[error("it was encrypted under another name: restore the file's original name")]
+    #[error("the file was encrypted under another name: rename it back to its original name")]
     Renamed,
 }
 
@@ -120,8 +120,11 @@ impl ArchiveKey {
             );
             keys.push(Self(line.into()));
         }
-        ensure!(!keys.is_empty(), "it is empty");
-        ensure!(keys.len() <= KEYS_MAX, "it has more than {KEYS_MAX} keys");
+        ensure!(!keys.is_empty(), "the key file is empty");
+        ensure!(
+            keys.len() <= KEYS_MAX,
+            "the key file has more than {KEYS_MAX} keys"
+        );
         Ok(keys)
     }
 
@@ -274,7 +277,7 @@ mod tests {
         }
         let plain = Bytes::from_static(b"QRBACK01 as it is");
         let error = opened(&[key(1)], &plain).await.unwrap_err();
-        assert_eq!(error.to_string(), "it is not encrypted");
+        assert_eq!(error.to_string(), "the file is not encrypted");
     }
 
     #[tokio::test]
@@ -296,7 +299,7 @@ mod tests {
         let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
         assert_eq!(keys, [new.as_bytes(), old.as_bytes()]);
         for (text, why) in [
-            (" \n".to_owned(), "it is empty"),
+            (" \n".to_owned(), "the key file is empty"),
             (format!("{new}\nshort"), "line 2 has 5 characters"),
             (format!("{new} {old}"), "line 1 must be one key"),
         ] {

@@ -18,17 +18,18 @@ use super::restore::EtcdUsers;
 pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result<Backup> {
     let snapshot = match Snapshot::read(File::open(file)?) {
         Err(Error::NotBolt) => anyhow::bail!(
-            "it is neither a backup that `quorate-agent backup` wrote, nor a snapshot of etcd, as `etcdctl snapshot save` \
-             writes it"
+            "the file is neither a backup that `quorate-agent backup` wrote, nor a snapshot of etcd, as \
+             `etcdctl snapshot save` writes it"
         ),
         snapshot => snapshot?,
     };
     if snapshot.auth_enabled {
         anyhow::ensure!(
             users == EtcdUsers::Drop,
-            "it is a snapshot of an etcd with authentication enabled. Its users and roles cannot be imported, so every \
-             client could read and write every key. Give the new store tokens (docs/guides/kv-authentication.md), or accept an open \
-             store with `quorate-agent restore FILE --drop-users`"
+            "the file is a snapshot of an etcd with authentication enabled. Its users and roles cannot be \
+             imported, so every client could read and write every key. Give the new store tokens \
+             (docs/guides/kv-authentication.md), or accept an open store with \
+             `quorate-agent restore FILE --drop-users`"
         );
         tracing::warn!("etcd's users and roles are not imported: its clients need this store's tokens");
     }
@@ -42,7 +43,8 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
             bytes += (key.key.len() + key.value.len()) as u64;
             anyhow::ensure!(
                 bytes <= BYTES_MAX,
-                "it has more than {BYTES_MAX} bytes of keys and values, which exceeds the largest quota of a store"
+                "the etcd snapshot has more than {BYTES_MAX} bytes of keys and values, which exceeds the \
+                 largest quota of a store"
             );
             Ok(pair(&key))
         });

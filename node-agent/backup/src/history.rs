@@ -28,7 +28,7 @@ pub(super) struct BackupOrigin {
 /// Why a backup's origin is not known.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unreadable {
-    #[error("it is encrypted with a key that was not given")]
+    #[error("the backup cannot be read because it is encrypted with a key that was not given")]
     OtherKey,
     #[error("{0}")]
     Damaged(String),
@@ -133,7 +133,7 @@ impl History {
                      {name}): add that key as a further line of the key file, use another archive, or add --adopt-archive"
                 ),
                 Err(Unreadable::Failed(why)) => {
-                    bail!("finding out which group wrote the backup {name}: {why}")
+                    bail!("cannot find out which group wrote the backup {name}: {why}")
                 }
                 Err(Unreadable::Damaged(_)) => {}
             }

@@ -53,7 +53,7 @@ pub(super) fn read_etcd_snapshot(
     _: super::restore::EtcdUsers,
 ) -> anyhow::Result<Backup> {
     anyhow::bail!(
-        "it was not written by `quorate-agent backup`, and cannot be read as an etcd snapshot: {}",
+        "the file was not written by `quorate-agent backup`, and cannot be read as an etcd snapshot: {}",
         ServiceKind::Kv.missing_feature()
     )
 }

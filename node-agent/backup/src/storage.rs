@@ -37,9 +37,9 @@ impl Storage {
         }
         let kind = match place.strip_prefix("s3://") {
             Some(bucket) => Bucket::open(bucket, config).map(|bucket| Backend::Bucket(Box::new(bucket))),
-            None if place.is_empty() || place.contains("://") => {
-                Err(anyhow!("name a directory, or a bucket as s3://BUCKET/PREFIX"))
-            }
+            None if place.is_empty() || place.contains("://") => Err(anyhow!(
+                "the location must be a directory, or a bucket as s3://BUCKET/PREFIX"
+            )),
             None => Ok(Backend::Directory(PathBuf::from(&place))),
         };
         let kind = kind.with_context(|| format!("the archive {place}"))?;

@@ -186,7 +186,9 @@ fn order(command: Command) -> anyhow::Result<HubOrder> {
             command: Account::Rm { nick },
         } => HubOrder::RemoveAccount { nick },
         Command::Users | Command::Bans | Command::Audit | Command::Account { .. } => {
-            return Err(anyhow!("this command does not change the hub"));
+            return Err(anyhow!(
+                "internal error: a read-only command was handled as a change to the hub"
+            ));
         }
     })
 }

@@ -122,7 +122,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             }
             match file {
                 Some(file) => writeln!(out, "{from} gets {}", printable(&file))?,
-                None => anyhow::bail!("{from} gets no file"),
+                None => anyhow::bail!("the client {from} gets no file for this request"),
             }
         }
         Command::Rm { name } => remove(&leader, &name, None).await?,
@@ -344,7 +344,7 @@ fn render(files: &[FileInfo]) -> String {
 }
 
 /// The hint for the user when access rules may have hidden files from a listing.
-const FILTERED: &str = "access rules may hide files from you: name the group's token with --token-file";
+const FILTERED: &str = "access rules may hide files from you: pass the group's token with --token-file";
 
 /// Buffer size for reading a local file.
 const CHUNK_BYTES: usize = 256 << 10;

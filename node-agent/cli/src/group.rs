@@ -96,7 +96,7 @@ impl GroupDescription {
         if let Some(writer) = self.writer.filter(|writer| *writer != reader) {
             ensure!(
                 owner == writer,
-                "{} is not owned by the user who runs the group: name it with --token-file if it is the right one",
+                "{} is not owned by the user who runs the group: pass it with --token-file if it is the right token",
                 path.display()
             );
         }

@@ -140,7 +140,7 @@ impl Layout {
         let offset = service.local_member_port_offset().unwrap_or_default();
         if client.port().checked_add(offset + REPLICAS_MAX).is_none() {
             bail!(
-                "the port {} leaves no room above it for the members' own ports: choose a lower one",
+                "the port {} leaves no room for the members' ports, which follow it: choose a lower one",
                 client.port()
             );
         }
@@ -268,7 +268,7 @@ fn settle(
 ) -> anyhow::Result<Settings> {
     let fixed = |option: &str, chosen: Option<u16>, known: Option<u16>, default: u16| match (chosen, known) {
         (Some(chosen), Some(known)) if chosen != known => bail!(
-            "the group in {} has --{option} {}, which its members have recorded: leave the option out, or use \
+            "the group in {} has --{option} {}, which cannot change after its creation: leave the option out, or use \
              another --dir",
             directory.path().display(),
             known - port_offset(service)
@@ -300,14 +300,14 @@ fn settle(
     ] {
         if port == 0 || port.checked_add(REPLICAS_MAX - 1).is_none() {
             bail!(
-                "--{option} {port}: choose a port from 1 to {}; members use the ports from there on",
+                "--{option} {port}: choose a port from 1 to {}; the members use consecutive ports from that one",
                 u16::MAX - REPLICAS_MAX + 1
             );
         }
     }
     if settings.admin_port.abs_diff(settings.peer_port) < settings.replicas {
         bail!(
-            "--admin-port {} and --peer-port {} are too close: {} members need as many ports of each kind",
+            "--admin-port {} and --peer-port {} are too close: each option needs {} consecutive ports, one per member",
             settings.admin_port,
             settings.peer_port,
             settings.replicas

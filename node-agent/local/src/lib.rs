@@ -245,7 +245,8 @@ fn validate(args: &Args) -> anyhow::Result<()> {
             let nearest = data.ancestors().find_map(|dir| dir.canonicalize().ok());
             ensure!(
                 !nearest.unwrap_or_default().starts_with(root.canonicalize()?),
-                "--{service}-root {}: clients would get the group's token and data, which are in {}: give a --dir outside of it",
+                "--{service}-root {}: clients would get the group's token and data, which are in {}: give a \
+                 --dir outside this root",
                 root.display(),
                 data.display()
             );

@@ -106,7 +106,7 @@ async fn restore_from(mut args: RestoreArgs, backup: Backup, file: PathBuf) -> a
         bail!("`restore` already takes the backup as FILE or --archive: remove --restore");
     }
     if args.local.services.iter().any(|named| *named != service) {
-        bail!("the backup belongs to a {service} group: name no other service");
+        bail!("the backup belongs to a {service} group: remove the other services from the command line");
     }
     (args.local.services, args.local.restore) = (vec![service], Some(file));
     crate::run(args.local).await

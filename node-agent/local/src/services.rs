@@ -106,7 +106,9 @@ impl ServiceOptions {
     fn with<T: Serialize>(self, own: &T) -> anyhow::Result<Self> {
         match serde_json::to_value(own)? {
             Value::Object(own) => Ok(Self { own, ..self }),
-            other => Err(anyhow!("`{other}` is not a JSON object")),
+            other => Err(anyhow!(
+                "internal error: the service's options `{other}` are not a JSON object"
+            )),
         }
     }
 }

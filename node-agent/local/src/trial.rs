@@ -74,7 +74,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
         let ended = member.try_wait().context("checking the member's process")?;
         ensure!(
             ended.is_none(),
-            "the member exited before the restored group served"
+            "the trial restore failed: the member exited before the restored group served requests"
         );
         ensure!(
             Instant::now() < give_up,

@@ -89,7 +89,9 @@ where
         }
         // A server may send less than the requested range.
         match self.position < self.length.unwrap_or(self.delivered) {
-            true => Err(Failure::Transient(anyhow!("the response ended early"))),
+            true => Err(Failure::Transient(anyhow!(
+                "the download is incomplete: the response ended early"
+            ))),
             false => Ok(None),
         }
     }

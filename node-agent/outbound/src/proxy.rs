@@ -88,7 +88,7 @@ impl Proxy {
         let authorization = userinfo::take_basic(&mut url);
         ensure!(
             !url.as_str().contains('@'),
-            "percent-encode `/`, `?` and `#` in its password"
+            "percent-encode `/`, `?` and `#` in the proxy's password"
         );
         Ok(Self {
             uri: url.origin().ascii_serialization().parse()?,

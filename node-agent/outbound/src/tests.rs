@@ -211,7 +211,7 @@ fn environment_decides_about_the_proxy() {
         (
             &unusable,
             "https://a.test",
-            "HTTPS_PROXY cannot be used: percent-encode `/`, `?` and `#` in its password",
+            "HTTPS_PROXY cannot be used: percent-encode `/`, `?` and `#` in the proxy's password",
         ),
     ] {
         let proxies = Proxies::from_environment(&environment(variables));

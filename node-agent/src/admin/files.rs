@@ -98,7 +98,7 @@ pub(crate) enum FileError {
     #[error("{0}")]
     InvalidPath(String),
     /// The file came from another source or a manual upload, so this source may not change it.
-    #[error("`{0}` did not come from this source: it was uploaded manually or by another source")]
+    #[error("this file source may not change `{0}`: the file was uploaded manually or by another source")]
     OfAnother(String),
     #[error("this is an edge cache: change files at a member of its group")]
     OfGroup,

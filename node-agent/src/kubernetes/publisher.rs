@@ -341,9 +341,9 @@ async fn watch_slice(api: Arc<ApiServer>, slice: String, changes: mpsc::Sender<C
         };
         match ended {
             Err(error) if failures == 1 => {
-                tracing::warn!(slice, %error, "the EndpointSlice cannot be watched")
+                tracing::warn!(slice, %error, "the EndpointSlice cannot be watched; retrying")
             }
-            Err(error) => tracing::debug!(slice, %error, "the EndpointSlice cannot be watched"),
+            Err(error) => tracing::debug!(slice, %error, "the EndpointSlice cannot be watched; retrying"),
             Ok(()) => {}
         }
         let pause = WATCH_PAUSE_MIN

@@ -56,7 +56,8 @@ impl AdvertiseAddress {
         match *own {
             [own] => Self::new(own),
             [_, _, ..] => bail!(
-                "the seeds {} are all this machine: choose this member's address with --advertise",
+                "several seeds ({}) point to this machine, so this member's address is ambiguous: set it \
+                 with --advertise",
                 own.iter()
                     .map(|seed| seed.as_str())
                     .collect::<Vec<_>>()

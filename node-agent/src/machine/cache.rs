@@ -162,7 +162,7 @@ pub(crate) fn news(trouble: Option<&(Duration, String)>) -> String {
 /// Logs why a seed has not responded, unless that was the last reason logged.
 fn tell_once(told: String, why: String) -> String {
     if why != told {
-        tracing::info!(why, "a seed has not responded to this edge cache yet");
+        tracing::info!(why, "a seed has not responded to this edge cache yet; retrying");
     }
     why
 }

@@ -129,7 +129,7 @@ impl Secret {
     pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
         let made = self.certificates();
         let [ca, certificate, key] =
-            made.map_err(|error| anyhow!("making the member's certificate: {error}"))?;
+            made.map_err(|error| anyhow!("cannot generate the member's certificate: {error}"))?;
         write(&files.token, &hex::encode(self.key("token")))?;
         write(&files.password_key, &hex::encode(self.key("passwords")))?;
         if files.has_certificate_of(&ca) {

@@ -40,7 +40,7 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
         group.title()
     );
     let token = port_forward::token(client, &group.namespace, &group.name).await?;
-    let mut problem = anyhow!("no member is reachable");
+    let mut problem = anyhow!("cannot take a backup: no member is reachable");
     for name in backup_sources {
         let member = Member {
             client,
@@ -64,7 +64,7 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
 
 async fn download(member: &AdminClient, at_least: u64) -> anyhow::Result<Bytes> {
     let body = member.backup(at_least).await?.bytes(BACKUP_BYTES_MAX).await;
-    body.map_err(|error| anyhow!(error).context("reading the response"))
+    body.map_err(|error| anyhow!(error).context("downloading the backup from the member"))
 }
 
 /// The members to request a backup from, in order. Followers come first, because serializing the state briefly stalls a

@@ -78,7 +78,7 @@ impl Member<'_> {
         })?;
         ensure!(
             status.name == self.name,
-            "another member, {}, responded at its admin port",
+            "the port forward reached the wrong pod: another member, {}, responded",
             status.name
         );
         Ok(status)

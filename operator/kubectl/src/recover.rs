@@ -143,15 +143,15 @@ fn check_replacement(group: &Group, leader: &MemberStatus, name: &str) -> anyhow
     }
     ensure!(
         detail.ready,
-        "the leader {} is not ready, and {name} may hold the last copy of a file that it lacks: wait, or put such files again \
-         or remove them",
+        "the leader {} is not ready, and {name} may hold the last copy of a file that the leader lacks: wait, or \
+         upload the missing files again, or remove them",
         leader.name
     );
     let own = group.answers.get(name).and_then(|answer| answer.as_ref().ok());
     if let Some(other) = own.and_then(|status| status.detail.as_ref()?.group_id.as_ref()) {
         ensure!(
             Some(other) == detail.group_id.as_ref(),
-            "{name} holds the data of another group, {other}, and perhaps its last copy"
+            "the member {name} holds the data of another group, {other}, and perhaps the last copy of that data"
         );
     }
     Ok(recorded.map(|member| member.node_id))

@@ -33,7 +33,7 @@ pub(super) fn locate(
     });
     ensure!(
         !url.as_str().contains('@'),
-        "the endpoint: percent-encode `/`, `?` and `#` in its secret key"
+        "the endpoint: the URL is malformed: percent-encode `/`, `?` and `#` in its secret key"
     );
     let bucket = Bucket::new(url, style, name.to_owned(), region)
         .map_err(|error| anyhow!("the endpoint and the bucket name do not form a valid URL: {error}"))?;

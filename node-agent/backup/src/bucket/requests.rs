@@ -139,7 +139,9 @@ impl S3Client {
                 return Err(S3ErrorResponse::new(head.status, &text).into());
             }
             if let Some(element) = call.result.filter(|element| !text.contains(element)) {
-                return Err(Failure::Transient(anyhow!("the response has no {element}")));
+                return Err(Failure::Transient(anyhow!(
+                    "the S3 response is incomplete: the response has no {element} element"
+                )));
             }
             Ok(Response::from_parts(head, text))
         })
@@ -179,7 +181,9 @@ impl S3Client {
                 None => return Err(self.refusal(response).await.into()),
             }
         }
-        Err(Failure::Transient(anyhow!("more than {REDIRECTS_MAX} redirects")))
+        Err(Failure::Transient(anyhow!(
+            "the S3 server sent more than {REDIRECTS_MAX} redirects"
+        )))
     }
 
     fn signed(

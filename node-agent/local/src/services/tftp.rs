@@ -89,7 +89,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceCo
     let own: SavedOptions = member.chosen()?;
     let usual = ServiceConfig::Tftp(TftpConfig::at(member.leader));
     let ServiceConfig::Tftp(mut config) = with_options(&usual, own.tftp.unwrap_or_default())? else {
-        bail!("the options belong to another service");
+        bail!("the `tftp` options describe a service other than TFTP");
     };
     if let Some(block_size_max) = own.block_size_max {
         config.limits.block_size_max = block_size_max;

@@ -235,7 +235,7 @@ pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
     // The error names a line, and never shows a password.
     let listed: Vec<Listed> = serde_json::from_slice(&bytes).map_err(|error| {
         let (file, line) = (file.display(), error.line());
-        anyhow!("usersFile {file}, line {line}: not a list of users such as {EXAMPLE}")
+        anyhow!("usersFile {file}, line {line}: the file must be a JSON list of users such as {EXAMPLE}")
     })?;
     let registration = |listed: Listed| {
         let wrong = |reason: String| anyhow!("usersFile {}: {}: {reason}", file.display(), listed.nick);
