@@ -136,6 +136,6 @@ mod tests {
     fn mistyped_selector_is_refused_since_it_would_select_every_pod() {
         let refused =
             group(json!({"clientsFrom": [{"podSelector": {"matchLabel": {"a": "b"}}}]})).unwrap_err();
-        assert!(refused.contains("no field `matchLabel`"), "{refused}");
+        assert!(refused.contains("`matchLabel` is not a field"), "{refused}");
     }
 }

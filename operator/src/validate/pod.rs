@@ -261,7 +261,7 @@ mod tests {
         );
         let refused = with("requiredDuringScheduling").unwrap_err().to_string();
         assert!(
-            refused.contains("no field `requiredDuringScheduling`"),
+            refused.contains("`requiredDuringScheduling` is not a field"),
             "{refused}"
         );
     }

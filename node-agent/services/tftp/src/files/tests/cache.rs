@@ -247,6 +247,6 @@ async fn nonsense_is_refused() {
             known,
         };
         let response = answerer(peer::encode_request(&request)).next().await.unwrap();
-        assert!(response.unwrap_err().0.contains("1 to 256 parts"));
+        assert!(response.unwrap_err().0.contains("1 to 256 bucket digests"));
     }
 }
