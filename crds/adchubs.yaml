@@ -42,10 +42,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A hub for clients of the ADC protocol that survives its machines: users keep their places and their names.'
+        description: 'A highly available ADC chat hub: users keep their slots and nicks across a failover.'
         properties:
           spec:
-            description: The wanted state of a chat hub.
+            description: The desired state of a chat hub.
             properties:
               admission:
                 default:
@@ -60,28 +60,28 @@ spec:
                   shareBytesMin: '0'
                   slotsMin: 0
                   usersMax: 20000
-                description: Who may come in, and what a user needs.
+                description: Who may log in, and the requirements for users.
                 properties:
                   exactNicks:
                     default: false
-                    description: 'Whether nicks that differ only in case are different. Default: false.'
+                    description: 'Whether nicks are case-sensitive. Default: false.'
                     type: boolean
                   graceSeconds:
                     default: 200
-                    description: 'Seconds for which the users of a lost member keep their places. From 0 to 86400. Default: 200.'
+                    description: 'Seconds for which the users of a failed member keep their slots and nicks. From 0 to 86400. Default: 200.'
                     format: int32
                     maximum: 86400
                     minimum: 0
                     type: integer
                   hubsMax:
                     default: 1000
-                    description: 'How many hubs a user may be in without being registered there, this one included. Registered users of this hub are not asked. From 1 to 100000. Default: 1000.'
+                    description: 'Maximum number of hubs in which a user may be unregistered, this one included. Registered users of this hub are exempt. From 1 to 100000. Default: 1000.'
                     format: int32
                     maximum: 100000
                     minimum: 1
                     type: integer
                   redirectWhenFull:
-                    description: 'Where a client is sent when the hub is full: `adc://host:port`, or several, separated by commas.'
+                    description: 'Where a client is redirected when the hub is full: `adc://host:port`, or several, separated by commas.'
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -90,18 +90,18 @@ spec:
                       rule: self.matches('^adcs?://[^, ]+(,adcs?://[^, ]+)*$')
                   registeredOnly:
                     default: false
-                    description: 'Whether only registered users may come in. Default: false.'
+                    description: 'Whether only registered users may log in. Default: false.'
                     type: boolean
                   reservedPlaces:
                     default: 50
-                    description: 'Further places for registered users and operators, at most 100000 together with `usersMax`. From 0 to 100000. Default: 50.'
+                    description: 'Extra slots reserved for registered users and operators, at most 100000 together with `usersMax`. From 0 to 100000. Default: 50.'
                     format: int32
                     maximum: 100000
                     minimum: 0
                     type: integer
                   searchCharsMin:
                     default: 3
-                    description: 'Characters that a search must have, unless it is for a hash. Chinese characters and Korean syllables count twice. From 0 to 100. Default: 3.'
+                    description: 'Minimum length of a search in characters, except searches by hash. Chinese characters and Korean syllables count twice. From 0 to 100. Default: 3.'
                     format: int32
                     maximum: 100
                     minimum: 0
@@ -112,28 +112,28 @@ spec:
                     type: boolean
                   setupSecondsMax:
                     default: 30
-                    description: 'Seconds that a client may take until it is let in. From 1 to 3600. Default: 30.'
+                    description: 'Seconds that a client may take to log in. From 1 to 3600. Default: 30.'
                     format: int32
                     maximum: 3600
                     minimum: 1
                     type: integer
                   shareBytesMin:
                     default: '0'
-                    description: 'Size of the files that a user must share; registered users need not. Default: 0.'
+                    description: 'Minimum share size of a user. Registered users are exempt. Default: 0.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                     x-kubernetes-int-or-string: true
                   slotsMin:
                     default: 0
-                    description: 'Upload slots that a user must offer; registered users need not. From 0 to 10000. Default: 0.'
+                    description: 'Minimum number of upload slots of a user. Registered users are exempt. From 0 to 10000. Default: 0.'
                     format: int32
                     maximum: 10000
                     minimum: 0
                     type: integer
                   usersMax:
                     default: 20000
-                    description: 'Users at the same time, at most 100000 together with `reservedPlaces`. From 1 to 100000. Default: 20000.'
+                    description: 'Maximum concurrent users, at most 100000 together with `reservedPlaces`. From 1 to 100000. Default: 20000.'
                     format: int32
                     maximum: 100000
                     minimum: 1
@@ -143,16 +143,16 @@ spec:
                 - message: '`admission.usersMax` and `admission.reservedPlaces` may be at most 100000 together'
                   rule: self.usersMax + self.reservedPlaces <= 100000
               backup:
-                description: Backups that happen by themselves, and where all backups of the group are kept.
+                description: Scheduled backups, and the archive for all backups of the group.
                 properties:
                   adoptArchive:
-                    description: 'Whether backups are written although the group''s folder in the archive holds those of another group, which are never removed. Default: false.'
+                    description: 'Write backups even if the group''s folder in the archive holds backups of another group. The other group''s backups are never removed. Default: false.'
                     type: boolean
                   archive:
-                    description: 'Where they are kept. Groups may share one place: each has a folder of its own there.'
+                    description: 'Where backups are stored. Groups may share a bucket or volume: each gets its own folder.'
                     properties:
                       encryptionSecretRef:
-                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, such as `openssl rand -hex 32` prints. Without this very key nobody reads them again. Default: they are not encrypted.'
+                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
                         properties:
                           name:
                             description: The object's name.
@@ -171,7 +171,7 @@ spec:
                             minLength: 1
                             type: string
                           path:
-                            description: 'Path of a folder on the volume, without a leading slash. Default: the volume''s own.'
+                            description: 'Path of a folder on the volume, without a leading slash. Default: the volume''s root.'
                             maxLength: 500
                             minLength: 1
                             pattern: ^[-_A-Za-z0-9][-._A-Za-z0-9]*(/[-_A-Za-z0-9][-._A-Za-z0-9]*)*$
@@ -189,13 +189,13 @@ spec:
                             pattern: ^[A-Za-z0-9][-._A-Za-z0-9]*$
                             type: string
                           endpoint:
-                            description: 'The server''s address, such as `https://minio.example:9000`. Default: Amazon S3.'
+                            description: 'URL of the S3 server, such as `https://minio.example:9000`. Default: Amazon S3.'
                             maxLength: 500
                             minLength: 8
                             pattern: ^https?://[!-~]+$
                             type: string
                           prefix:
-                            description: 'What the keys of all objects begin with, such as `backups/site-1`. Default: nothing.'
+                            description: 'Key prefix of all objects, such as `backups/site-1`. Default: none.'
                             maxLength: 500
                             minLength: 1
                             pattern: ^[-._A-Za-z0-9]+(/[-._A-Za-z0-9]+)*$
@@ -207,7 +207,7 @@ spec:
                             pattern: ^[-A-Za-z0-9]+$
                             type: string
                           secretRef:
-                            description: A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. It may also have `AWS_SESSION_TOKEN`, and `ca.crt` with the authority of the server's certificate.
+                            description: 'A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional entries: `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server''s certificate.'
                             properties:
                               name:
                                 description: The object's name.
@@ -222,7 +222,7 @@ spec:
                         - secretRef
                         type: object
                       type:
-                        description: '`S3`: a bucket of Amazon S3, or of a server that speaks its protocol. `PersistentVolumeClaim`: a volume.'
+                        description: '`S3`: a bucket of Amazon S3 or an S3-compatible server. `PersistentVolumeClaim`: a volume.'
                         enum:
                         - S3
                         - PersistentVolumeClaim
@@ -238,24 +238,24 @@ spec:
                   keep:
                     default:
                       last: 30
-                    description: Which of the backups that were taken by `schedule` stay. Those of a `QuorateBackup` of yours always do.
+                    description: Retention of scheduled backups. Backups from a `QuorateBackup` that you created are never removed.
                     properties:
                       days:
-                        description: 'Number of days for which a backup stays at most, 1 to 36500. Default: no limit.'
+                        description: 'Maximum age of a backup in days, 1 to 36500. Default: no limit.'
                         format: int32
                         maximum: 36500
                         minimum: 1
                         type: integer
                       last:
                         default: 30
-                        description: 'Number of backups that stay, 1 to 10000. Default: 30.'
+                        description: 'Number of backups to keep, 1 to 10000. Default: 30.'
                         format: int32
                         maximum: 10000
                         minimum: 1
                         type: integer
                     type: object
                   resources:
-                    description: 'What the backup pod requests and may use. Default: the same as a member.'
+                    description: 'Resource requests and limits of the backup pod. Default: the same as a member.'
                     properties:
                       limits:
                         additionalProperties:
@@ -263,7 +263,7 @@ spec:
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'What a pod may use at most, by resource: `cpu`, `memory`. Default: no limit.'
+                        description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
                         maxProperties: 16
                         type: object
                       requests:
@@ -272,19 +272,19 @@ spec:
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'What the scheduler reserves for each pod, by resource: `cpu`, `memory`.'
+                        description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`.'
                         maxProperties: 16
                         type: object
                     type: object
                   schedule:
-                    description: 'When backups are taken, as `cron` writes it, in UTC: minute, hour, day of the month, month, day of the week. The first one is taken when the group is bootstrapped. Default: only when a `QuorateBackup` asks for one.'
+                    description: 'Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
                     maxLength: 100
                     minLength: 9
                     pattern: ^\s*(\S+\s+){4}\S+\s*$
                     type: string
                   trialIntervalDays:
                     default: 7
-                    description: 'Days between two test restores of a scheduled backup, 0 to 365. 0 turns them off. Default: 7.'
+                    description: 'Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.'
                     format: int32
                     maximum: 365
                     minimum: 0
@@ -296,7 +296,7 @@ spec:
                 description: 'TLS for clients that connect to `adcs://`. Plain connections (`adc://`) use the same port. Default: plain connections only.'
                 properties:
                   secretRef:
-                    description: A Secret with `tls.crt` and `tls.key`, which all members share; cert-manager writes such Secrets. Members follow changes without a restart.
+                    description: A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it without a restart.
                     properties:
                       name:
                         description: The object's name.
@@ -311,67 +311,67 @@ spec:
                 type: object
               drainSeconds:
                 default: 5
-                description: 'Seconds for which a stopping member lets running work go on after it has handed leadership over, 0 to 600. Default: 5.'
+                description: 'Seconds for which a stopping member lets in-flight work finish after it has transferred leadership, from 0 to 600. Default: 5.'
                 format: int32
                 maximum: 600
                 minimum: 0
                 type: integer
               durability:
                 default: Strict
-                description: 'When a write counts as stored. `Strict`: when a majority has synced it to disk; it survives power cuts. `Relaxed`: when a majority has written it, not synced; it survives killed processes. Default: `Strict`.'
+                description: 'When a write is acknowledged. `Strict`: after a majority has fsynced it; it survives a power failure. `Relaxed`: after a majority has written it without fsync; it survives process crashes. Default: `Strict`.'
                 enum:
                 - Strict
                 - Relaxed
                 type: string
               frontends:
                 default: EveryMember
-                description: 'Which members take users in. `EveryMember`: all of them; the Service leads to every member, a change of leader disconnects nobody, and the loss of a member only its own users. `Leader`: the leader alone; the Service leads to it. May not be changed. Default: `EveryMember`.'
+                description: 'Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects no users, and a member''s failure disconnects only its own. `Leader`: the Service routes to the leader only. Immutable. Default: `EveryMember`.'
                 enum:
                 - Leader
                 - EveryMember
                 type: string
                 x-kubernetes-validations:
-                - message: '`frontends` may not be changed: the Service''s endpoints have another owner then'
+                - message: '`frontends` may not be changed: it determines whether Kubernetes or the leader writes the Service''s EndpointSlices'
                   rule: self == oldSelf
               hibernate:
                 default: false
-                description: 'Whether the group hibernates: no pod runs and nobody is served, while every volume stays with its data. With false again, the group goes on where it was. Default: false.'
+                description: 'Hibernate the group: stop all pods and keep every volume with its data. No clients are served. Set it back to false to resume. Default: false.'
                 type: boolean
               hub:
                 default:
                   historyLinesMax: 200
                   historyLinesOnJoin: 5
                   name: Quorate hub
-                description: What the hub says of itself, its addresses, and its chat history.
+                description: The hub's name and description, its addresses, and its chat history.
                 properties:
                   description:
-                    description: What the hub says of itself while it has no topic, at most 256 characters.
+                    description: The hub's description, shown while it has no topic; at most 256 characters.
                     maxLength: 256
                     type: string
                   historyLinesMax:
                     default: 200
-                    description: 'Lines of chat that the hub remembers. From 0 to 1000. Default: 200.'
+                    description: 'Lines of chat history that the hub keeps. From 0 to 1000. Default: 200.'
                     format: int32
                     maximum: 1000
                     minimum: 0
                     type: integer
                   historyLinesOnJoin:
                     default: 5
-                    description: 'How many of the remembered lines each user who comes in is sent. From 0 to 1000. Default: 5.'
+                    description: 'Lines of chat history sent to each user at login. From 0 to 1000. Default: 5.'
                     format: int32
                     maximum: 1000
                     minimum: 0
                     type: integer
                   hybrid:
-                    description: The hub's IPv4 and IPv6 addresses as clients reach them. Clients with addresses of both families prove their second one there (HBRI). Without it nobody can.
+                    description: The hub's public IPv4 and IPv6 addresses. A dual-stack client connects to one of them to verify its own address in the other IP family (the ADC extension HBRI). If unset, HBRI is disabled.
                     properties:
                       ipv4:
-                        description: The IPv4 address, for clients that came in over IPv6.
+                        description: The IPv4 address, for clients that connected over IPv6.
                         maxLength: 15
                         minLength: 7
                         type: string
                       ipv6:
-                        description: The IPv6 address, for clients that came in over IPv4.
+                        description: The IPv6 address, for clients that connected over IPv4.
                         maxLength: 45
                         minLength: 2
                         type: string
@@ -389,7 +389,7 @@ spec:
                     - message: '`hub.hybrid` must hold an IPv4 and an IPv6 address'
                       rule: isIP(self.ipv4) && ip(self.ipv4).family() == 4 && isIP(self.ipv6) && ip(self.ipv6).family() == 6
                   motd:
-                    description: 'The message of the day: sent to each user who comes in, line by line. At most 4096 characters.'
+                    description: The message of the day, sent line by line to each user at login. At most 4096 characters.
                     maxLength: 4096
                     type: string
                   name:
@@ -399,17 +399,17 @@ spec:
                     minLength: 1
                     type: string
                   network:
-                    description: Name of the network that the hub belongs to. It is told to pingers, the programs of hub lists.
+                    description: Name of the network that the hub belongs to. Reported to hub list pingers.
                     maxLength: 256
                     minLength: 1
                     type: string
                   owner:
-                    description: Who owns the hub. It is told to pingers, the programs of hub lists.
+                    description: The hub's owner. Reported to hub list pingers.
                     maxLength: 256
                     minLength: 1
                     type: string
                   publicAddress:
-                    description: Where clients find the hub, `adc://host:port`. It is told to pingers, the programs of hub lists.
+                    description: The hub's public address, `adc://host:port`. Reported to hub list pingers.
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -417,11 +417,11 @@ spec:
                     - message: '`hub.publicAddress` must begin with ''adc://'' or ''adcs://'''
                       rule: self.startsWith('adc://') || self.startsWith('adcs://')
                   rules:
-                    description: What the command `+rules` answers, line by line. At most 4096 characters.
+                    description: The reply to the command `+rules`, sent line by line. At most 4096 characters.
                     maxLength: 4096
                     type: string
                   website:
-                    description: The hub's website. It is told to pingers, the programs of hub lists.
+                    description: The hub's website. Reported to hub list pingers.
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -458,27 +458,27 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               inheritedMetadata:
-                description: Labels and annotations of all objects that the operator makes for the resource, except the members' pods, volumes, Secrets and EndpointSlices. Pods and the clients' Service can have more. A change replaces no pod.
+                description: Labels and annotations for all objects that the operator creates for the resource, except the members' pods, volumes, Secrets and EndpointSlices. Use `pod` and `service` to set metadata on the pods and the client Service. Changing this field restarts no pod.
                 properties:
                   annotations:
                     additionalProperties:
                       maxLength: 4096
                       type: string
-                    description: Annotations, at most 64. Keys that begin with `quorate.dev/` are the operator's.
+                    description: Annotations, at most 64. The prefix `quorate.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `inheritedMetadata.annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters
+                    - message: keys of `inheritedMetadata.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
                   labels:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+                    description: Labels, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters
+                    - message: keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                 type: object
               limits:
@@ -508,32 +508,32 @@ spec:
                   sendQueueBytesMax: 4Mi
                   slowReaderSecondsMax: 60
                   threads: 0
-                description: Limits for connections, messages and what the hub keeps.
+                description: Limits on connections, messages and stored data.
                 properties:
                   accountsMax:
                     default: 100000
-                    description: 'Registered users that the hub may have. From 1 to 10000000. Default: 100000.'
+                    description: 'Maximum number of registered users. From 1 to 10000000. Default: 100000.'
                     format: int32
                     maximum: 10000000
                     minimum: 1
                     type: integer
                   bansMax:
                     default: 10000
-                    description: 'Bans that the hub may have. From 1 to 10000000. Default: 10000.'
+                    description: 'Maximum number of bans. From 1 to 10000000. Default: 10000.'
                     format: int32
                     maximum: 10000000
                     minimum: 1
                     type: integer
                   connectionsMax:
                     default: 25000
-                    description: 'Connections of each member at the same time. Further ones are told to come back later. From 1 to 1000000. Default: 25000.'
+                    description: 'Maximum concurrent connections per member. Further clients get an error that asks them to retry later. From 1 to 1000000. Default: 25000.'
                     format: int32
                     maximum: 1000000
                     minimum: 1
                     type: integer
                   connectionsPerAddressMax:
                     default: 32
-                    description: 'Connections of one address to each member; 0 for no limit. Behind a load balancer that hides the clients'' addresses it must be 0. From 0 to 1000000. Default: 32.'
+                    description: 'Maximum connections from one IP address to each member; 0 for no limit. Must be 0 behind a load balancer that hides the clients'' addresses. From 0 to 1000000. Default: 32.'
                     format: int32
                     maximum: 1000000
                     minimum: 0
@@ -555,16 +555,16 @@ spec:
                       search:
                         burst: 6
                         intervalMilliseconds: 2500
-                    description: How much a user may send, for each kind of message. Operators are not limited.
+                    description: Rate limits per user, for each kind of message. Operators are exempt.
                     properties:
                       chat:
                         default:
                           burst: 10
                           intervalMilliseconds: 500
-                        description: 'Lines to all users. Default: burst 10, intervalMilliseconds 500.'
+                        description: 'Main chat messages. Default: burst 10, intervalMilliseconds 500.'
                         properties:
                           burst:
-                            description: Messages that may come at once, 1 to 1000000.
+                            description: Messages allowed in one burst, 1 to 1000000.
                             format: int32
                             maximum: 1000000
                             minimum: 1
@@ -583,10 +583,10 @@ spec:
                         default:
                           burst: 20
                           intervalMilliseconds: 1000
-                        description: 'Changes of what a user says of itself. Default: burst 20, intervalMilliseconds 1000.'
+                        description: 'Updates of a user''s own information (INF). Default: burst 20, intervalMilliseconds 1000.'
                         properties:
                           burst:
-                            description: Messages that may come at once, 1 to 1000000.
+                            description: Messages allowed in one burst, 1 to 1000000.
                             format: int32
                             maximum: 1000000
                             minimum: 1
@@ -608,7 +608,7 @@ spec:
                         description: 'Everything else: results, requests to connect. Default: burst 100, intervalMilliseconds 50.'
                         properties:
                           burst:
-                            description: Messages that may come at once, 1 to 1000000.
+                            description: Messages allowed in one burst, 1 to 1000000.
                             format: int32
                             maximum: 1000000
                             minimum: 1
@@ -630,7 +630,7 @@ spec:
                         description: 'Private messages. Default: burst 20, intervalMilliseconds 250.'
                         properties:
                           burst:
-                            description: Messages that may come at once, 1 to 1000000.
+                            description: Messages allowed in one burst, 1 to 1000000.
                             format: int32
                             maximum: 1000000
                             minimum: 1
@@ -649,10 +649,10 @@ spec:
                         default:
                           burst: 6
                           intervalMilliseconds: 2500
-                        description: 'Searches. A passive client sends each of them twice, to different audiences, so `burst` must be at least 3. Default: burst 6, intervalMilliseconds 2500.'
+                        description: 'Searches. A passive client (one that accepts no incoming connections) sends each search twice, to different recipients, so `burst` must be at least 3. Default: burst 6, intervalMilliseconds 2500.'
                         properties:
                           burst:
-                            description: Messages that may come at once, 1 to 1000000.
+                            description: Messages allowed in one burst, 1 to 1000000.
                             format: int32
                             maximum: 1000000
                             minimum: 1
@@ -673,7 +673,7 @@ spec:
                     type: object
                   keepAliveSeconds:
                     default: 45
-                    description: 'Seconds of silence after which a user is sent an empty line. It must be less than load balancers keep an idle connection. A connection whose other end is gone is given up after about as long. From 1 to 86400. Default: 45.'
+                    description: 'Idle seconds after which the hub sends a user an empty line as a keepalive. Must be less than the idle timeout of any load balancer. A dead connection is closed after about as long. From 1 to 86400. Default: 45.'
                     format: int32
                     maximum: 86400
                     minimum: 1
@@ -689,7 +689,7 @@ spec:
                     - message: '`limits.lineBytesMax` must be from 1Ki to 1Mi'
                       rule: quantity(string(self)).compareTo(quantity('1Ki')) >= 0 && quantity(string(self)).compareTo(quantity('1Mi')) <= 0
                   proxyNetworks:
-                    description: Networks of load balancers, such as `10.0.0.0/8`, at most 32. They must begin each connection with a PROXY header (version 1 or 2), which says where the client really connects from.
+                    description: CIDRs of load balancers, such as `10.0.0.0/8`, at most 32. Their connections must start with a PROXY protocol header (version 1 or 2) that gives the client's real address.
                     items:
                       maxLength: 64
                       minLength: 1
@@ -702,7 +702,7 @@ spec:
                       rule: self.all(range, isCIDR(range))
                   sendQueueBytesMax:
                     default: 4Mi
-                    description: 'How much may wait to be sent to one user, or 4Ki for each user of the hub if that is more. Who reads too slowly for that is disconnected. From 1 to 1Gi. Default: 4Mi.'
+                    description: 'Maximum size of one user''s send queue, or 4Ki per user of the hub if that is more. A user who reads too slowly is disconnected. From 1 to 1Gi. Default: 4Mi.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
@@ -719,7 +719,7 @@ spec:
                     type: integer
                   threads:
                     default: 0
-                    description: 'Threads that serve connections; 0 for one for each processor, but at most 8. From 0 to 64. Default: 0.'
+                    description: 'Threads that serve connections; 0 for one per CPU, but at most 8. From 0 to 64. Default: 0.'
                     format: int32
                     maximum: 64
                     minimum: 0
@@ -727,23 +727,23 @@ spec:
                 type: object
               logFormat:
                 default: Json
-                description: 'How log lines look. `Json`: one JSON object a line. `Text`: plain text for people. Default: `Json`.'
+                description: 'Log format. `Json`: one JSON object per line. `Text`: human-readable text. Default: `Json`.'
                 enum:
                 - Json
                 - Text
                 type: string
               logLevel:
                 default: info
-                description: 'Which log lines are written: `off`, `error`, `warn`, `info`, `debug` or `trace`, for all or by module (`info,tftp=debug`). Default: `info`.'
+                description: 'Log filter: `off`, `error`, `warn`, `info`, `debug` or `trace`, globally or by module (`info,tftp=debug`). Default: `info`.'
                 maxLength: 256
                 minLength: 1
                 pattern: ^([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace)(,([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace))*$
                 type: string
               networkPolicy:
-                description: 'Which sources may connect. Default: all to the client and admin ports, only the group''s own pods to the peer port.'
+                description: The NetworkPolicy for the group's pods. By default, any source may reach the client and admin ports, but only the group's own pods may reach the peer port.
                 properties:
                   adminFrom:
-                    description: 'The same for the admin port, which has the metrics. The operator and backup pods are always admitted. Default: all sources.'
+                    description: 'Sources that may reach the admin port, which serves the metrics, in the format of `clientsFrom`. The operator and backup pods are always admitted. Default: all sources.'
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -760,25 +760,25 @@ spec:
                     x-kubernetes-list-type: atomic
                   enabled:
                     default: true
-                    description: 'Whether the operator creates NetworkPolicies. With false it deletes its own, and yours decide. Default: true.'
+                    description: 'Whether the operator creates NetworkPolicies. If false, it deletes those that it created, and only yours apply. Default: true.'
                     type: boolean
                 type: object
               pod:
                 default: {}
-                description: What the members' pods have besides what the operator gives them. A change replaces the pods one by one, as an upgrade does.
+                description: Additional settings for the members' pods. A change triggers a rolling update.
                 properties:
                   annotations:
                     additionalProperties:
                       maxLength: 4096
                       type: string
-                    description: Annotations of the pods, at most 64, for service meshes, log collectors and the like. Keys that begin with `quorate.dev/` are the operator's.
+                    description: Annotations of the pods, at most 64, for service meshes, log collectors and the like. The prefix `quorate.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `pod.annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters
+                    - message: keys of `pod.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
                   env:
-                    description: Environment variables of the members, at most 32. The operator's own, such as `POD_NAME`, may not be among them.
+                    description: Environment variables of the members, at most 32. Names that the operator sets, such as `POD_NAME`, are reserved.
                     items:
                       description: An environment variable.
                       properties:
@@ -789,7 +789,7 @@ spec:
                           pattern: ^[A-Za-z_][A-Za-z0-9_]*$
                           type: string
                         value:
-                          description: 'Its value. Default: nothing.'
+                          description: 'Value of the variable. Default: empty.'
                           maxLength: 4096
                           type: string
                         valueFrom:
@@ -811,29 +811,29 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels of the pods, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+                    description: Labels of the pods, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters
+                    - message: keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   securityContext:
                     description: The user and the groups that pods run as, and their seccomp profile.
                     properties:
                       runAsGroup:
-                        description: 'The group id, 0 to 2147483647. Default: the number of `runAsUser`.'
+                        description: 'The GID, 0 to 2147483647. Default: the value of `runAsUser`.'
                         format: int32
                         maximum: 2147483647
                         minimum: 0
                         type: integer
                       runAsUser:
-                        description: 'The user id, which is also the group id of the members'' volumes, 1 to 2147483647. Default: 65532.'
+                        description: 'The UID, which is also the `fsGroup` of the members'' volumes, 1 to 2147483647. Default: 65532.'
                         format: int32
                         maximum: 2147483647
                         minimum: 1
                         type: integer
                       seccompProfile:
-                        description: 'Which system calls are allowed. Default: those of the container runtime''s profile.'
+                        description: 'The seccomp profile. Default: the container runtime''s profile.'
                         properties:
                           localhostProfile:
                             description: 'With type `Localhost`: the file, below the kubelet''s directory for profiles.'
@@ -854,7 +854,7 @@ spec:
                         - message: '`localhostProfile` must be set with type ''Localhost'', and may not be set otherwise'
                           rule: (self.type == 'Localhost') == has(self.localhostProfile)
                       supplementalGroups:
-                        description: More group ids, at most 16, such as one that may read the files of a shared volume.
+                        description: Supplemental GIDs, at most 16, for example to read the files of a shared volume.
                         items:
                           format: int32
                           maximum: 2147483647
@@ -865,9 +865,9 @@ spec:
                         x-kubernetes-list-type: set
                     type: object
                   volumeMounts:
-                    description: Where members find the files of `volumes`, which they only read; at most 16.
+                    description: Read-only mounts of `volumes` in the members' container, at most 16.
                     items:
-                      description: Where members find the files of a volume. They only read them.
+                      description: A read-only mount of a volume in the members' container.
                       properties:
                         mountPath:
                           description: The directory below `/mnt` at which the volume is mounted.
@@ -889,11 +889,11 @@ spec:
                     - mountPath
                     x-kubernetes-list-type: map
                   volumes:
-                    description: 'More volumes of the pods, at most 16: each is a `Volume` of Kubernetes, as in `pod.spec.volumes`.'
+                    description: Additional volumes of the pods, at most 16. Each is a Kubernetes `Volume`, as in `pod.spec.volumes`.
                     items:
                       properties:
                         name:
-                          description: Name of the volume, unique in the pod. What it holds stands beside it, such as `configMap`.
+                          description: Name of the volume, unique in the pod. The volume source, such as `configMap`, is a sibling field.
                           maxLength: 59
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
@@ -917,7 +917,7 @@ spec:
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: 'How many members may be missing after an eviction, 0 to 7. With 0 none is evicted, and whoever drains a node has to delete the pod. With half of the members or more, evictions may stop the group. Default: 1.'
+                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.'
                     format: int32
                     maximum: 7
                     minimum: 0
@@ -925,10 +925,10 @@ spec:
                 type: object
               podMonitor:
                 default: {}
-                description: The PodMonitor by which Prometheus finds the members, where the Prometheus operator is installed.
+                description: The PodMonitor for the members, created if the Prometheus operator is installed.
                 properties:
                   intervalSeconds:
-                    description: 'Seconds between two scrapes of a member, 1 to 3600. Default: as the operator was installed, otherwise as Prometheus is set up.'
+                    description: 'Scrape interval in seconds, 1 to 3600. Default: the operator''s setting, or else that of Prometheus.'
                     format: int32
                     maximum: 3600
                     minimum: 1
@@ -937,15 +937,15 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: 'Labels of the PodMonitor, at most 32, besides those that the operator was installed with. Many a Prometheus takes only PodMonitors with a certain label, such as `release: prometheus`.'
+                    description: 'Labels of the PodMonitor, at most 32, in addition to those in the operator''s settings. Prometheus often selects PodMonitors by a label such as `release: prometheus`.'
                     maxProperties: 32
                     type: object
                 type: object
               registeredUsers:
-                description: Registered users that the hub takes from a Secret.
+                description: Registered users that the hub imports from a Secret.
                 properties:
                   secretRef:
-                    description: 'A Secret with the key `users.json`: `[{"nick": ..., "password": ..., "class": "operator"}]`. A class is `registered`, `operator` or `owner`. The hub follows changes of the Secret.'
+                    description: 'A Secret with the key `users.json`: `[{"nick": ..., "password": ..., "class": "operator"}]`. A class is `registered`, `operator` or `owner`. The hub reloads the Secret when it changes.'
                     properties:
                       name:
                         description: The object's name.
@@ -960,7 +960,7 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Number of members: 1, 3, 5 or 7. A group of three goes on when one is lost, a group of five when two are. Default: 3.'
+                description: 'Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of two. Default: 3.'
                 format: int32
                 maximum: 7
                 minimum: 1
@@ -970,7 +970,7 @@ spec:
                   rule: self % 2 == 1
               resources:
                 default: {}
-                description: What each pod requests and may use. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
                 properties:
                   limits:
                     additionalProperties:
@@ -978,7 +978,7 @@ spec:
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'What a pod may use at most, by resource: `cpu`, `memory`. Default: no limit.'
+                    description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
                     maxProperties: 16
                     type: object
                   requests:
@@ -987,41 +987,41 @@ spec:
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'What the scheduler reserves for each pod, by resource: `cpu`, `memory`.'
+                    description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`.'
                     maxProperties: 16
                     type: object
                 type: object
               restoreFrom:
-                description: 'The backup with which the new hub begins, as `kubectl quorate backup` writes it: registered users, bans, mutes, topic, history and audit. It is used once; later it may be removed, but neither added nor changed. Without it the hub begins empty.'
+                description: 'The backup to restore the new hub from, as written by `kubectl quorate backup`: registered users, bans, mutes, topic, history and audit log. It is used once, at bootstrap; later it may be removed, but not added or changed. If unset, the hub starts empty.'
                 properties:
                   archive:
-                    description: 'With type `Archive`: which of the backups there. Default: the newest one of a group that has the same kind, name and namespace.'
+                    description: 'With type `Archive`: selects the backup. Default: the newest backup of a group with the same kind, name and namespace.'
                     properties:
                       backup:
-                        description: 'The backup: its name in the archive, or that of a `QuorateBackup` of yours. Default: the newest one.'
+                        description: 'The backup''s name in the archive, or the name of a `QuorateBackup` that you created. Default: the newest backup.'
                         maxLength: 300
                         minLength: 1
                         pattern: ^[-._A-Za-z0-9]+$
                         type: string
                       before:
-                        description: 'The newest backup that was taken at this time or before, such as `2026-12-21T09:36:15Z`. Default: now.'
+                        description: 'Selects the newest backup taken at or before this time, such as `2026-12-21T09:36:15Z`. Default: now.'
                         format: date-time
                         type: string
                       name:
-                        description: 'Name of the group''s resource. Default: that of this one.'
+                        description: 'Name of the resource that was backed up. Default: this resource''s name.'
                         maxLength: 40
                         minLength: 1
                         pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                         type: string
                       namespace:
-                        description: 'Namespace of the group''s resource. Default: that of this one.'
+                        description: 'Namespace of the resource that was backed up. Default: this resource''s namespace.'
                         maxLength: 63
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                     type: object
                   optional:
-                    description: 'With type `Archive`: whether the group bootstraps empty if the archive has no backup, so that one manifest serves the first day and disaster recovery. An archive that cannot be read never counts as empty. Default: false.'
+                    description: 'With type `Archive`: bootstrap an empty group if the archive has no backup, so that one manifest serves both the first deployment and disaster recovery. An unreadable archive never counts as empty. Default: false.'
                     type: boolean
                   persistentVolumeClaim:
                     description: 'With type `PersistentVolumeClaim`: the backup''s file on a volume that every member can mount. It is mounted read-only.'
@@ -1042,7 +1042,7 @@ spec:
                     - path
                     type: object
                   secret:
-                    description: 'With type `Secret`: the Secret that holds the backup. It has room for a megabyte at most.'
+                    description: 'With type `Secret`: the Secret that holds the backup. A Secret is limited to 1 MiB.'
                     properties:
                       key:
                         default: backup
@@ -1085,7 +1085,7 @@ spec:
                 description: On which nodes pods may run, and how they are spread.
                 properties:
                   affinity:
-                    description: 'Which nodes and which other pods the pods prefer, need or avoid: an `Affinity` of Kubernetes, as in `pod.spec.affinity`.'
+                    description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   nodeSelector:
@@ -1101,13 +1101,13 @@ spec:
                     minLength: 1
                     type: string
                   schedulerName:
-                    description: 'Name of the scheduler that finds nodes for the pods. Default: that of Kubernetes.'
+                    description: 'Name of the scheduler for the pods. Default: the Kubernetes default scheduler.'
                     maxLength: 253
                     minLength: 1
                     type: string
                   spread:
                     default: Required
-                    description: 'How the pods are spread over nodes. `Required`: evenly; a pod waits until there is room on the right node. `Preferred`: evenly where there is room. Default: `Required`.'
+                    description: 'How the pods are spread over nodes. `Required`: evenly; a pod stays pending until a suitable node has capacity. `Preferred`: evenly where capacity allows. Default: `Required`.'
                     enum:
                     - Required
                     - Preferred
@@ -1125,7 +1125,7 @@ spec:
                           - NoExecute
                           type: string
                         key:
-                          description: The taint's key. Without it every key fits; `operator` must be `Exists` then.
+                          description: The taint's key. If unset, every key matches, and `operator` must be `Exists`.
                           maxLength: 316
                           minLength: 1
                           type: string
@@ -1137,7 +1137,7 @@ spec:
                           - Exists
                           type: string
                         tolerationSeconds:
-                          description: 'Seconds for which a pod stays on a node that gets the taint; only with effect `NoExecute`. Default: for ever.'
+                          description: 'Seconds for which a pod stays on a node after it is tainted; only with effect `NoExecute`. Default: forever.'
                           format: int32
                           maximum: 2147483647
                           minimum: 0
@@ -1158,13 +1158,13 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   topologySpreadConstraints:
-                    description: How the pods are spread over racks, rooms or zones, at most 8 constraints. One for `kubernetes.io/hostname` replaces `spread`; one for `topology.kubernetes.io/zone` replaces the usual preference for different zones.
+                    description: How the pods are spread over racks, rooms or zones, at most 8 constraints. A constraint on `kubernetes.io/hostname` replaces `spread`. A constraint on `topology.kubernetes.io/zone` replaces the default preference for different zones.
                     items:
                       description: How pods are spread over the values of one node label.
                       properties:
                         maxSkew:
                           default: 1
-                          description: 'By how many pods two values of the label may differ, 1 to 7. Default: 1.'
+                          description: 'Maximum difference in the number of pods between two values of the label, 1 to 7. Default: 1.'
                           format: int32
                           maximum: 7
                           minimum: 1
@@ -1176,7 +1176,7 @@ spec:
                           type: string
                         whenUnsatisfiable:
                           default: DoNotSchedule
-                          description: 'What happens to a pod that fits nowhere under this constraint. `DoNotSchedule`: it waits. `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.'
+                          description: 'What happens to a pod that cannot satisfy this constraint. `DoNotSchedule`: it stays pending. `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.'
                           enum:
                           - DoNotSchedule
                           - ScheduleAnyway
@@ -1197,7 +1197,7 @@ spec:
                 description: The Service for clients.
                 properties:
                   addresses:
-                    description: 'Addresses that follow the leader, with `hostNetwork`: the leader''s node has them, and clients outside the cluster use them. Each stands with the length of its network''s prefix, `10.0.0.100/24`; IPv4 or IPv6, at most 8.'
+                    description: Virtual IPs (VIPs) for clients outside the cluster, in CIDR notation such as `10.0.0.100/24`; IPv4 or IPv6, at most 8. They are assigned to the leader's node and move on failover. Requires `hostNetwork`.
                     items:
                       maxLength: 64
                       minLength: 1
@@ -1208,35 +1208,35 @@ spec:
                     x-kubernetes-validations:
                     - message: each of `service.addresses` must be an address with its prefix, such as '10.0.0.100/24'
                       rule: self.all(address, isCIDR(address))
-                    - message: each of `service.addresses` must be one that a single node can have
+                    - message: each of `service.addresses` must be a unicast address
                       rule: self.all(address, !isCIDR(address) || cidr(address).ip().isGlobalUnicast() || cidr(address).ip().isLinkLocalUnicast())
                   annotations:
                     additionalProperties:
                       maxLength: 4096
                       type: string
-                    description: Annotations of the Service, at most 64, for load balancers and DNS. Keys that begin with `quorate.dev/` are the operator's.
+                    description: Annotations of the Service, at most 64, for load balancers and DNS. The prefix `quorate.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters
+                    - message: keys of `annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
                   externalTrafficPolicy:
-                    description: What nodes do with traffic from outside the cluster. `Local` lets a download survive its leader for clients outside the cluster.
+                    description: How nodes route external traffic. With `Local`, the downloads of external clients survive a failover.
                     enum:
                     - Cluster
                     - Local
                     type: string
                   hostNetwork:
                     default: false
-                    description: 'Pods use the network of their node, for clients that must see a node''s address. Each member then needs a node of its own, `scheduling.spread` must be `Required`, and the `restricted` pod security standard does not allow it. Default: false.'
+                    description: 'Run the pods in their node''s network, for clients that must see a node''s address. Each member then needs a node of its own, so `scheduling.spread` must be `Required`. The `restricted` pod security standard does not allow host networking. Default: false.'
                     type: boolean
                   interface:
-                    description: 'The nodes'' interface for `addresses`. Default: the one that has another address in their network.'
+                    description: 'The nodes'' network interface for the virtual IPs. Default: the interface that already has an address in their subnet.'
                     maxLength: 15
                     minLength: 1
                     type: string
                   ipFamilies:
-                    description: 'IP families of the Service''s addresses: `IPv4`, `IPv6` or both. The first one may not be changed. Default: the cluster''s first.'
+                    description: 'IP families of the Service: `IPv4`, `IPv6` or both. The first one is immutable. Default: the cluster''s primary family.'
                     items:
                       description: A family of IP addresses.
                       enum:
@@ -1250,19 +1250,19 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels of the Service, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+                    description: Labels of the Service, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters
+                    - message: keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   loadBalancerClass:
-                    description: 'The implementation of load balancers to use, with type `LoadBalancer`. May not be changed while that is the type. Default: the cluster''s.'
+                    description: 'The load balancer implementation, with type `LoadBalancer`. Immutable while the type is `LoadBalancer`. Default: the cluster''s default.'
                     maxLength: 317
                     minLength: 1
                     type: string
                   loadBalancerSourceRanges:
-                    description: 'Networks of the clients that the load balancer lets through, such as `192.0.2.0/24`, at most 64. Default: all clients.'
+                    description: 'Client CIDRs that the load balancer admits, such as `192.0.2.0/24`, at most 64. Default: all clients.'
                     items:
                       maxLength: 64
                       minLength: 1
@@ -1274,13 +1274,13 @@ spec:
                     - message: each of `loadBalancerSourceRanges` must be an address range like '192.0.2.0/24'
                       rule: self.all(range, isCIDR(range))
                   nodePort:
-                    description: 'The port of every node that leads to the Service, with type `NodePort` or `LoadBalancer`. Default: Kubernetes chooses one.'
+                    description: 'The Service''s port on every node, with type `NodePort` or `LoadBalancer`. Default: Kubernetes chooses one.'
                     format: int32
                     maximum: 65535
                     minimum: 1
                     type: integer
                   port:
-                    description: 'The port that clients use, 1 to 65535. Default: the service''s own, such as 69 for TFTP, 2390 for a key-value store and 1511 for a hub.'
+                    description: 'The port that clients use, 1 to 65535. Default: 69 for TFTP, 2390 for a key-value store and 1511 for a hub.'
                     format: int32
                     maximum: 65535
                     minimum: 1
@@ -1294,7 +1294,7 @@ spec:
                     - LoadBalancer
                     type: string
                   virtualMac:
-                    description: 'Each IPv4 address of `addresses` has a hardware address of its own, which moves with it. GRUB needs that to go on when a whole node is lost. Hosts of virtual machines may drop its packets. Default: false.'
+                    description: 'Give each virtual IPv4 address its own MAC address, which moves with it on failover. The GRUB boot loader needs this to continue a download when a whole node fails. Hypervisors may drop frames from such extra MAC addresses. Default: false.'
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -1308,9 +1308,9 @@ spec:
                   rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
                 - message: '`loadBalancerClass` may not be changed while the type is ''LoadBalancer'''
                   rule: self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) == has(oldSelf.loadBalancerClass) && (!has(self.loadBalancerClass) || self.loadBalancerClass == oldSelf.loadBalancerClass))
-                - message: '`service.addresses` may only be set with `service.hostNetwork`: a pod''s own network does not have them'
+                - message: '`service.addresses` may only be set with `service.hostNetwork`: virtual IPs are assigned to the node, not to the pod network'
                   rule: '!has(self.addresses) || self.hostNetwork'
-                - message: '`service.addresses` may only be set with type ''ClusterIP'': clients outside the cluster use the addresses'
+                - message: '`service.addresses` may only be set with type ''ClusterIP'': clients outside the cluster use the virtual IPs'
                   rule: '!has(self.addresses) || self.type == ''ClusterIP'''
                 - message: '`service.interface` may only be set with `service.addresses`'
                   rule: '!has(self.interface) || has(self.addresses)'
@@ -1336,20 +1336,20 @@ spec:
                     - message: '`storage.size` must be at least 256Mi'
                       rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                   storageClassName:
-                    description: 'The storage class of the volumes. May not be changed. Default: the cluster''s.'
+                    description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
                     maxLength: 253
                     minLength: 1
                     type: string
                   type:
                     default: PersistentVolume
-                    description: 'What kind of disk each member has. `PersistentVolume`: a volume that outlives its pod; a restarted member goes on where it was. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the others. May not be changed. Default: `PersistentVolume`.'
+                    description: 'Type of each member''s disk. `PersistentVolume`: a volume that outlives its pod; a restarted member resumes with its data. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the others. Immutable. Default: `PersistentVolume`.'
                     enum:
                     - PersistentVolume
                     - Ephemeral
                     type: string
                   whenDeleted:
                     default: Retain
-                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they stay. `Delete`: they are deleted, too; `Ephemeral` disks need this value. The volume of a member that is scaled away is always deleted: it must not vote again. Default: `Retain`.'
+                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                     enum:
                     - Retain
                     - Delete
@@ -1366,7 +1366,7 @@ spec:
                   rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
               timing:
                 default: Lan
-                description: 'How soon a lost leader is replaced. `Lan`, for members at one site: heartbeats every 30 ms, a new leader after about 0.3 s. `Edge`, for slow or lossy links between members: every 100 ms, after about 1 s. Default: `Lan`.'
+                description: 'Raft timeouts, which determine the failover time. `Lan`, for members at one site: heartbeats every 30 ms, failover in about 0.3 s. `Edge`, for slow or lossy links between members: heartbeats every 100 ms, failover in about 1 s. Default: `Lan`.'
                 enum:
                 - Lan
                 - Edge
@@ -1378,14 +1378,14 @@ spec:
                 properties:
                   mode:
                     default: Disabled
-                    description: 'Where the members'' certificates come from. `Disabled`: there are none, members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.'
+                    description: 'Source of the members'' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.'
                     enum:
                     - Disabled
                     - SelfIssued
                     - Secret
                     type: string
                   secretRef:
-                    description: 'With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, which all members share; cert-manager writes such Secrets. The certificate must carry the DNS name `<name>-members.<namespace>.svc`. Members follow changes without a restart.'
+                    description: 'With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. The certificate must have the DNS name `<name>-members.<namespace>.svc`. Members reload it without a restart.'
                     properties:
                       name:
                         description: The object's name.
@@ -1404,11 +1404,11 @@ spec:
                   minReadySeconds: 0
                   progressDeadlineSeconds: 600
                   type: RollingUpdate
-                description: 'How a new image or configuration reaches the members: one at a time, followers first, the leader last.'
+                description: 'Rolling updates of the image or configuration: one member at a time, followers first, the leader last.'
                 properties:
                   minReadySeconds:
                     default: 0
-                    description: 'Seconds for which a restarted member must be ready and caught up before the next one follows, 0 to 3600. Default: 0.'
+                    description: 'Seconds for which a restarted member must be ready and caught up before the next one is replaced, from 0 to 3600. Default: 0.'
                     format: int32
                     maximum: 3600
                     minimum: 0
@@ -1422,7 +1422,7 @@ spec:
                     type: integer
                   type:
                     default: RollingUpdate
-                    description: 'Who replaces the pods. `RollingUpdate`: the operator. `OnDelete`: you do, by deleting them. Default: `RollingUpdate`.'
+                    description: 'Who replaces outdated pods. `RollingUpdate`: the operator replaces them. `OnDelete`: you replace them by deleting them. Default: `RollingUpdate`.'
                     enum:
                     - RollingUpdate
                     - OnDelete
@@ -1430,23 +1430,23 @@ spec:
                 type: object
             type: object
             x-kubernetes-validations:
-            - message: '`scheduling.spread` must be ''Required'' with `service.hostNetwork`: members on one node would want the same ports'
+            - message: '`scheduling.spread` must be ''Required'' with `service.hostNetwork`: members on one node would conflict over ports'
               rule: '!self.service.hostNetwork || self.scheduling.spread == ''Required'''
-            - message: '`pod.securityContext.runAsUser` may not be set with `service.addresses`: such pods begin as root and go on as 65532'
+            - message: '`pod.securityContext.runAsUser` may not be set with `service.addresses`: such pods start as root and switch to UID 65532'
               rule: '!has(self.service.addresses) || !has(self.pod.securityContext) || !has(self.pod.securityContext.runAsUser)'
             - message: '`storage.type` must be ''PersistentVolume'' with `hibernate`: other disks are lost with their pods'
               rule: '!self.hibernate || self.storage.type == ''PersistentVolume'''
-            - message: '`replicas` may not fall while the group hibernates: members have to be awake to leave it'
+            - message: '`replicas` may not be lowered while the group hibernates: members must be running to leave it'
               rule: '!oldSelf.hibernate || self.replicas >= oldSelf.replicas'
-            - message: '`restoreFrom` may be taken out, but not be added or changed unless it is `optional`: it is for a new group'
+            - message: '`restoreFrom` may be removed, but not added or changed unless it is `optional`: it applies only at bootstrap'
               rule: '!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
-            - message: '`backup.archive` must say where the backup is, with type ''Archive'' of `restoreFrom`'
+            - message: '`backup.archive` must be set if `restoreFrom.type` is ''Archive'''
               rule: '!has(self.restoreFrom) || self.restoreFrom.type != ''Archive'' || has(self.backup)'
           status:
-            description: The group as the operator saw it last. All of it can be found out anew, except `initialization`, which is also kept in a Secret.
+            description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
             properties:
               addresses:
-                description: Addresses that the leader's node has for clients; none while there is no leader.
+                description: The virtual IPs on the leader's node; empty while there is no leader.
                 items:
                   maxLength: 64
                   type: string
@@ -1454,25 +1454,25 @@ spec:
                 type: array
                 x-kubernetes-list-type: set
               caches:
-                description: The caches, an entry for each place; an AdcHub has none.
+                description: The edge caches, one entry per site. An AdcHub has none.
                 items:
-                  description: The caches at one place.
+                  description: The edge caches at one site.
                   properties:
                     lacksBytes:
-                      description: Bytes that they have yet to fetch, all together, rounded up to a power of two; none if members know of none.
+                      description: Bytes that the site's caches have yet to fetch in total, rounded up to a power of two; unset if none are reported.
                       format: int64
                       type: integer
                     name:
-                      description: Name of the place, as the specification has it.
+                      description: Name of the site, as in `spec.caches`.
                       maxLength: 20
                       minLength: 1
                       type: string
                     readyReplicas:
-                      description: Number of caches that serve.
+                      description: Number of edge caches that are ready.
                       format: int32
                       type: integer
                     replicas:
-                      description: Number of caches that are wanted there.
+                      description: Desired number of edge caches at the site.
                       format: int32
                       type: integer
                   required:
@@ -1485,25 +1485,25 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               conditions:
-                description: What holds for the group. `Ready` sums up the other conditions.
+                description: The group's conditions. `Ready` summarizes the others.
                 items:
-                  description: What is true of the resource, as of an observed generation.
+                  description: One aspect of the resource's state, as of an observed generation.
                   properties:
                     lastTransitionTime:
                       description: When `status` last changed.
                       format: date-time
                       type: string
                     message:
-                      description: What is the matter and what to do about it, in sentences.
+                      description: Human-readable details, and what to do.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the specification that the condition speaks about.
+                      description: The generation of the spec that the condition refers to.
                       format: int64
                       minimum: 0
                       type: integer
                     reason:
-                      description: The cause of the last change, one word for programs.
+                      description: Machine-readable cause of the last transition.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
@@ -1537,7 +1537,7 @@ spec:
                 maxLength: 512
                 type: string
               initialization:
-                description: The mark that the group was founded, or is about to be. A group is founded once.
+                description: Records that the group was bootstrapped, or is about to be. A group is bootstrapped only once.
                 properties:
                   groupId:
                     description: The group's UUID.
@@ -1545,12 +1545,12 @@ spec:
                     minLength: 1
                     type: string
                   member:
-                    description: The member that was asked to found the group, until the group is known to exist.
+                    description: The member chosen to bootstrap the group; unset once the group is known to exist.
                     maxLength: 253
                     minLength: 1
                     type: string
                   state:
-                    description: 'How far the founding is. `Asked`: a member was asked to found the group, or is about to be; whether it did is unknown. `Done`: the group exists.'
+                    description: 'Bootstrap progress. `Asked`: bootstrap was requested from a member, or is about to be; the outcome is unknown. `Done`: the group exists.'
                     enum:
                     - Asked
                     - Done
@@ -1567,7 +1567,7 @@ spec:
                     maxLength: 300
                     type: string
                   passed:
-                    description: Whether a group was restored from the backup, and served.
+                    description: 'Whether the test passed: a temporary group was restored from the backup and served its data.'
                     type: boolean
                   time:
                     description: When the test ended.
@@ -1579,7 +1579,7 @@ spec:
                 - time
                 type: object
               leader:
-                description: The member that leads; none while there is no leader.
+                description: The current leader; unset while there is none.
                 properties:
                   epoch:
                     description: Raft term and node id of the leader, such as `7.12`. A later leader has a greater epoch.
@@ -1596,16 +1596,16 @@ spec:
                 - name
                 type: object
               members:
-                description: The members, in the order of their names.
+                description: The members, sorted by name.
                 items:
                   description: A member of a group.
                   properties:
                     alarm:
-                      description: What is wrong with the member and needs a person, in a sentence.
+                      description: A fault of the member that needs an administrator.
                       maxLength: 1024
                       type: string
                     lag:
-                      description: Log entries by which the member is behind the leader, rounded up to a power of two; none up to 1000.
+                      description: Replication lag in log entries, rounded up to a power of two; unset for a lag of up to 1000.
                       format: int64
                       type: integer
                     name:
@@ -1618,7 +1618,7 @@ spec:
                       maxLength: 253
                       type: string
                     nodeId:
-                      description: Raft node id of the member; none before it has joined. A member that lost its disk gets a new one.
+                      description: Raft node id of the member; unset before it has joined. A member that lost its disk gets a new one.
                       format: int64
                       type: integer
                     ready:
@@ -1633,7 +1633,7 @@ spec:
                       - Candidate
                       type: string
                     state:
-                      description: 'How the leader sees the member: `joining`, `up`, `leaving`, `suspected` (silent for longer than a living member should be) or `down` (silent for 5 seconds or longer). Later versions may add others.'
+                      description: 'The member''s liveness as the leader sees it: `joining`, `up`, `leaving`, `suspected` (its heartbeats are overdue) or `down` (no heartbeat for 5 seconds or more). Later versions may add others.'
                       maxLength: 32
                       type: string
                     version:
@@ -1649,11 +1649,11 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               membersReady:
-                description: 'Members that are ready, of those that are wanted: `2/3`.'
+                description: Ready members out of the desired number, such as `2/3`.
                 maxLength: 16
                 type: string
               observedGeneration:
-                description: Generation of the specification that this status describes.
+                description: Generation of the spec that this status describes.
                 format: int64
                 type: integer
               readyReplicas:
@@ -1665,7 +1665,7 @@ spec:
                 format: int32
                 type: integer
               route:
-                description: The pod that the Service leads to.
+                description: The pod that the Service routes to.
                 maxLength: 253
                 type: string
               selector:
@@ -1673,15 +1673,15 @@ spec:
                 maxLength: 1024
                 type: string
               upgradeStep:
-                description: What a running upgrade does right now.
+                description: The current step of a rolling update.
                 properties:
                   pod:
-                    description: The pod that is replaced or waited for.
+                    description: The pod that the operator is replacing or waiting for.
                     maxLength: 253
                     minLength: 1
                     type: string
                   reason:
-                    description: What is done or waited for, in a sentence.
+                    description: What the operator is doing or waiting for.
                     maxLength: 1024
                     type: string
                 required:
@@ -1698,7 +1698,7 @@ spec:
         title: AdcHub
         type: object
         x-kubernetes-validations:
-        - message: 'the name may have at most 40 characters: names of pods and Services begin with it'
+        - message: 'the name may have at most 40 characters: it is the prefix of pod and Service names'
           rule: self.metadata.name.size() <= 40
         - message: 'the name must begin with a letter and have only lowercase letters, digits and ''-'': it names Services'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')

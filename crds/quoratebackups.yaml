@@ -41,20 +41,20 @@ spec:
         description: One backup of a group.
         properties:
           spec:
-            description: 'One backup, taken now: a `TftpCluster`, `KvCluster` or `AdcHub` of the same namespace must say in `backup.archive` where it goes. The file stays when this object is deleted.'
+            description: An on-demand backup of a `TftpCluster`, `KvCluster` or `AdcHub` in the same namespace, which must set `backup.archive`. Deleting this object does not delete the backup.
             properties:
               of:
-                description: The group of which it is taken.
+                description: The group to back up.
                 properties:
                   kind:
-                    description: The kind of its resource.
+                    description: Kind of the group's resource.
                     enum:
                     - TftpCluster
                     - KvCluster
                     - AdcHub
                     type: string
                   name:
-                    description: The name of its resource.
+                    description: Name of the group's resource.
                     maxLength: 40
                     minLength: 1
                     type: string
@@ -64,43 +64,43 @@ spec:
                 type: object
               trial:
                 default: false
-                description: 'Whether the backup is tried: a group of one member is founded from it in a pod of its own, which nobody else reaches, serves with all that is in it, and ends. Default: false.'
+                description: 'Verify the backup with a test restore: an isolated pod restores a one-member group from it, checks that the group serves all its data, and exits. Default: false.'
                 type: boolean
             required:
             - of
             type: object
             x-kubernetes-validations:
-            - message: 'a QuorateBackup cannot be changed: make another one'
+            - message: 'a QuorateBackup is immutable: create a new one'
               rule: self == oldSelf
           status:
-            description: What became of a backup.
+            description: Progress and result of a backup.
             properties:
               backup:
-                description: 'Its name in the archive: a new group can begin with it.'
+                description: The backup's name in the archive, for use in `restoreFrom`.
                 maxLength: 300
                 type: string
               bytes:
-                description: Bytes of the state and of all files.
+                description: Size of the state and all files, in bytes.
                 format: int64
                 type: integer
               completedAt:
-                description: When it was done, or had failed.
+                description: When the backup completed or failed.
                 format: date-time
                 type: string
               logIndex:
-                description: The last index of the group's log whose effects it holds.
+                description: Last Raft log index included in the backup.
                 format: int64
                 type: integer
               message:
-                description: What went wrong or is waited for, in a sentence.
+                description: What went wrong, or what the backup is waiting for.
                 maxLength: 1024
                 type: string
               reason:
-                description: 'Why it is delayed or has failed, in one word: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive` or `TrialFailed`. None while nothing is wrong.'
+                description: 'Machine-readable cause of a delay or failure: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive` or `TrialFailed`. Unset while nothing is wrong.'
                 maxLength: 64
                 type: string
               state:
-                description: '`Waiting`: another backup of the group is taken first. `Running`. `Done`. `Failed`: `message` says why.'
+                description: '`Waiting`: queued behind another backup of the group. `Running`. `Done`. `Failed`: `message` says why.'
                 enum:
                 - Waiting
                 - Running

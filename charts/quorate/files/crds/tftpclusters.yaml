@@ -42,22 +42,22 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A TFTP server that survives its machines: running downloads go on when the leader is lost.'
+        description: 'A highly available TFTP server: running downloads continue after a failover.'
         properties:
           spec:
-            description: The wanted state of a TFTP server.
+            description: The desired state of a TFTP server.
             properties:
               backup:
-                description: Backups that happen by themselves, and where all backups of the group are kept.
+                description: Scheduled backups, and the archive for all backups of the group.
                 properties:
                   adoptArchive:
-                    description: 'Whether backups are written although the group''s folder in the archive holds those of another group, which are never removed. Default: false.'
+                    description: 'Write backups even if the group''s folder in the archive holds backups of another group. The other group''s backups are never removed. Default: false.'
                     type: boolean
                   archive:
-                    description: 'Where they are kept. Groups may share one place: each has a folder of its own there.'
+                    description: 'Where backups are stored. Groups may share a bucket or volume: each gets its own folder.'
                     properties:
                       encryptionSecretRef:
-                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, such as `openssl rand -hex 32` prints. Without this very key nobody reads them again. Default: they are not encrypted.'
+                        description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
                         properties:
                           name:
                             description: The object's name.
@@ -76,7 +76,7 @@ spec:
                             minLength: 1
                             type: string
                           path:
-                            description: 'Path of a folder on the volume, without a leading slash. Default: the volume''s own.'
+                            description: 'Path of a folder on the volume, without a leading slash. Default: the volume''s root.'
                             maxLength: 500
                             minLength: 1
                             pattern: ^[-_A-Za-z0-9][-._A-Za-z0-9]*(/[-_A-Za-z0-9][-._A-Za-z0-9]*)*$
@@ -94,13 +94,13 @@ spec:
                             pattern: ^[A-Za-z0-9][-._A-Za-z0-9]*$
                             type: string
                           endpoint:
-                            description: 'The server''s address, such as `https://minio.example:9000`. Default: Amazon S3.'
+                            description: 'URL of the S3 server, such as `https://minio.example:9000`. Default: Amazon S3.'
                             maxLength: 500
                             minLength: 8
                             pattern: ^https?://[!-~]+$
                             type: string
                           prefix:
-                            description: 'What the keys of all objects begin with, such as `backups/site-1`. Default: nothing.'
+                            description: 'Key prefix of all objects, such as `backups/site-1`. Default: none.'
                             maxLength: 500
                             minLength: 1
                             pattern: ^[-._A-Za-z0-9]+(/[-._A-Za-z0-9]+)*$
@@ -112,7 +112,7 @@ spec:
                             pattern: ^[-A-Za-z0-9]+$
                             type: string
                           secretRef:
-                            description: A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. It may also have `AWS_SESSION_TOKEN`, and `ca.crt` with the authority of the server's certificate.
+                            description: 'A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional entries: `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server''s certificate.'
                             properties:
                               name:
                                 description: The object's name.
@@ -127,7 +127,7 @@ spec:
                         - secretRef
                         type: object
                       type:
-                        description: '`S3`: a bucket of Amazon S3, or of a server that speaks its protocol. `PersistentVolumeClaim`: a volume.'
+                        description: '`S3`: a bucket of Amazon S3 or an S3-compatible server. `PersistentVolumeClaim`: a volume.'
                         enum:
                         - S3
                         - PersistentVolumeClaim
@@ -143,24 +143,24 @@ spec:
                   keep:
                     default:
                       last: 30
-                    description: Which of the backups that were taken by `schedule` stay. Those of a `QuorateBackup` of yours always do.
+                    description: Retention of scheduled backups. Backups from a `QuorateBackup` that you created are never removed.
                     properties:
                       days:
-                        description: 'Number of days for which a backup stays at most, 1 to 36500. Default: no limit.'
+                        description: 'Maximum age of a backup in days, 1 to 36500. Default: no limit.'
                         format: int32
                         maximum: 36500
                         minimum: 1
                         type: integer
                       last:
                         default: 30
-                        description: 'Number of backups that stay, 1 to 10000. Default: 30.'
+                        description: 'Number of backups to keep, 1 to 10000. Default: 30.'
                         format: int32
                         maximum: 10000
                         minimum: 1
                         type: integer
                     type: object
                   resources:
-                    description: 'What the backup pod requests and may use. Default: the same as a member.'
+                    description: 'Resource requests and limits of the backup pod. Default: the same as a member.'
                     properties:
                       limits:
                         additionalProperties:
@@ -168,7 +168,7 @@ spec:
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'What a pod may use at most, by resource: `cpu`, `memory`. Default: no limit.'
+                        description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
                         maxProperties: 16
                         type: object
                       requests:
@@ -177,19 +177,19 @@ spec:
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'What the scheduler reserves for each pod, by resource: `cpu`, `memory`.'
+                        description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`.'
                         maxProperties: 16
                         type: object
                     type: object
                   schedule:
-                    description: 'When backups are taken, as `cron` writes it, in UTC: minute, hour, day of the month, month, day of the week. The first one is taken when the group is bootstrapped. Default: only when a `QuorateBackup` asks for one.'
+                    description: 'Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
                     maxLength: 100
                     minLength: 9
                     pattern: ^\s*(\S+\s+){4}\S+\s*$
                     type: string
                   trialIntervalDays:
                     default: 7
-                    description: 'Days between two test restores of a scheduled backup, 0 to 365. 0 turns them off. Default: 7.'
+                    description: 'Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.'
                     format: int32
                     maximum: 365
                     minimum: 0
@@ -198,12 +198,12 @@ spec:
                 - archive
                 type: object
               caches:
-                description: 'Caches near clients, an entry for each place, at most 32. They hold the server''s files and are no members: they serve also while the line to the members is down.'
+                description: Edge caches, one entry per site, at most 32. They replicate the server's files but are not members, and keep serving while the WAN link to the members is down.
                 items:
-                  description: The caches at one place. What is not set here, such as the image, is as members have it.
+                  description: The edge caches at one site. Other settings, such as the image, are inherited from the members.
                   properties:
                     budget:
-                      description: 'How much disk the files of a cache may take together. Those of the first prefixes have room first, and what does not fit is left out. Default: three quarters of `storage.size`.'
+                      description: 'Maximum disk space for cached files. Files of earlier prefixes have priority; files that do not fit are not cached. Default: three quarters of `storage.size`.'
                       maxLength: 12
                       minimum: 0
                       pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
@@ -212,13 +212,13 @@ spec:
                       - message: '`caches.budget` must be at least 1'
                         rule: quantity(string(self)).compareTo(quantity('1')) >= 0
                     name:
-                      description: 'Name of the place, unique: 1 to 20 lowercase letters, digits or `-`. The Service `boot-cache-NAME` of a resource `boot` leads to the caches there.'
+                      description: 'Unique name of the site: 1 to 20 lowercase letters, digits or `-`. For a resource `boot`, the Service `boot-cache-NAME` routes to the site''s caches.'
                       maxLength: 20
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     prefixes:
-                      description: 'How the names of the files begin that a cache holds, the most important first, at most 64. Default: all files.'
+                      description: 'File name prefixes to cache, in order of priority, at most 64. Default: all files.'
                       items:
                         maxLength: 500
                         minLength: 1
@@ -227,7 +227,7 @@ spec:
                       type: array
                       x-kubernetes-list-type: atomic
                     rate:
-                      description: 'How much a cache fetches in a second at most, such as `256Ki`. Default: as much as the line carries.'
+                      description: 'Rate limit for fetching from the members, in bytes per second, such as `256Ki`. Default: no limit.'
                       maxLength: 12
                       minimum: 0
                       pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
@@ -237,7 +237,7 @@ spec:
                         rule: quantity(string(self)).compareTo(quantity('1')) >= 0
                     replicas:
                       default: 1
-                      description: 'Number of caches there, 1 to 32. Each file comes over their line once. Default: 1.'
+                      description: 'Number of edge caches at the site, 1 to 32. They share downloads, so each file crosses the WAN link once. Default: 1.'
                       format: int32
                       maximum: 32
                       minimum: 1
@@ -245,10 +245,10 @@ spec:
                     scheduling:
                       default:
                         spread: Required
-                      description: 'On which nodes they run, and how they are spread: the fields of the resource''s own `scheduling`.'
+                      description: Scheduling of the caches' pods, with the same fields as `spec.scheduling`.
                       properties:
                         affinity:
-                          description: 'Which nodes and which other pods the pods prefer, need or avoid: an `Affinity` of Kubernetes, as in `pod.spec.affinity`.'
+                          description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         nodeSelector:
@@ -264,13 +264,13 @@ spec:
                           minLength: 1
                           type: string
                         schedulerName:
-                          description: 'Name of the scheduler that finds nodes for the pods. Default: that of Kubernetes.'
+                          description: 'Name of the scheduler for the pods. Default: the Kubernetes default scheduler.'
                           maxLength: 253
                           minLength: 1
                           type: string
                         spread:
                           default: Required
-                          description: 'How the pods are spread over nodes. `Required`: evenly; a pod waits until there is room on the right node. `Preferred`: evenly where there is room. Default: `Required`.'
+                          description: 'How the pods are spread over nodes. `Required`: evenly; a pod stays pending until a suitable node has capacity. `Preferred`: evenly where capacity allows. Default: `Required`.'
                           enum:
                           - Required
                           - Preferred
@@ -288,7 +288,7 @@ spec:
                                 - NoExecute
                                 type: string
                               key:
-                                description: The taint's key. Without it every key fits; `operator` must be `Exists` then.
+                                description: The taint's key. If unset, every key matches, and `operator` must be `Exists`.
                                 maxLength: 316
                                 minLength: 1
                                 type: string
@@ -300,7 +300,7 @@ spec:
                                 - Exists
                                 type: string
                               tolerationSeconds:
-                                description: 'Seconds for which a pod stays on a node that gets the taint; only with effect `NoExecute`. Default: for ever.'
+                                description: 'Seconds for which a pod stays on a node after it is tainted; only with effect `NoExecute`. Default: forever.'
                                 format: int32
                                 maximum: 2147483647
                                 minimum: 0
@@ -321,13 +321,13 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         topologySpreadConstraints:
-                          description: How the pods are spread over racks, rooms or zones, at most 8 constraints. One for `kubernetes.io/hostname` replaces `spread`; one for `topology.kubernetes.io/zone` replaces the usual preference for different zones.
+                          description: How the pods are spread over racks, rooms or zones, at most 8 constraints. A constraint on `kubernetes.io/hostname` replaces `spread`. A constraint on `topology.kubernetes.io/zone` replaces the default preference for different zones.
                           items:
                             description: How pods are spread over the values of one node label.
                             properties:
                               maxSkew:
                                 default: 1
-                                description: 'By how many pods two values of the label may differ, 1 to 7. Default: 1.'
+                                description: 'Maximum difference in the number of pods between two values of the label, 1 to 7. Default: 1.'
                                 format: int32
                                 maximum: 7
                                 minimum: 1
@@ -339,7 +339,7 @@ spec:
                                 type: string
                               whenUnsatisfiable:
                                 default: DoNotSchedule
-                                description: 'What happens to a pod that fits nowhere under this constraint. `DoNotSchedule`: it waits. `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.'
+                                description: 'What happens to a pod that cannot satisfy this constraint. `DoNotSchedule`: it stays pending. `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.'
                                 enum:
                                 - DoNotSchedule
                                 - ScheduleAnyway
@@ -358,7 +358,7 @@ spec:
                         size: 2Gi
                         type: PersistentVolume
                         whenDeleted: Retain
-                      description: 'The disk of each cache: the fields of the resource''s own `storage`. The volumes of an entry that is taken out are always deleted. Default: a volume of 2Gi.'
+                      description: 'The disk of each cache, with the same fields as `spec.storage`. Removing an entry always deletes its volumes. Default: a volume of 2Gi.'
                       properties:
                         size:
                           default: 2Gi
@@ -371,20 +371,20 @@ spec:
                           - message: '`storage.size` must be at least 256Mi'
                             rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                         storageClassName:
-                          description: 'The storage class of the volumes. May not be changed. Default: the cluster''s.'
+                          description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
                           maxLength: 253
                           minLength: 1
                           type: string
                         type:
                           default: PersistentVolume
-                          description: 'What kind of disk each member has. `PersistentVolume`: a volume that outlives its pod; a restarted member goes on where it was. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the others. May not be changed. Default: `PersistentVolume`.'
+                          description: 'Type of each member''s disk. `PersistentVolume`: a volume that outlives its pod; a restarted member resumes with its data. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the others. Immutable. Default: `PersistentVolume`.'
                           enum:
                           - PersistentVolume
                           - Ephemeral
                           type: string
                         whenDeleted:
                           default: Retain
-                          description: 'What happens to the volumes when the resource is deleted. `Retain`: they stay. `Delete`: they are deleted, too; `Ephemeral` disks need this value. The volume of a member that is scaled away is always deleted: it must not vote again. Default: `Retain`.'
+                          description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                           enum:
                           - Retain
                           - Delete
@@ -412,35 +412,35 @@ spec:
                 x-kubernetes-list-type: map
               drainSeconds:
                 default: 5
-                description: 'Seconds for which a stopping member lets running work go on after it has handed leadership over, 0 to 600. Default: 5.'
+                description: 'Seconds for which a stopping member lets in-flight work finish after it has transferred leadership, from 0 to 600. Default: 5.'
                 format: int32
                 maximum: 600
                 minimum: 0
                 type: integer
               durability:
                 default: Strict
-                description: 'When a write counts as stored. `Strict`: when a majority has synced it to disk; it survives power cuts. `Relaxed`: when a majority has written it, not synced; it survives killed processes. Default: `Strict`.'
+                description: 'When a write is acknowledged. `Strict`: after a majority has fsynced it; it survives a power failure. `Relaxed`: after a majority has written it without fsync; it survives process crashes. Default: `Strict`.'
                 enum:
                 - Strict
                 - Relaxed
                 type: string
               hibernate:
                 default: false
-                description: 'Whether the group hibernates: no pod runs and nobody is served, while every volume stays with its data. With false again, the group goes on where it was. Default: false.'
+                description: 'Hibernate the group: stop all pods and keep every volume with its data. No clients are served. Set it back to false to resume. Default: false.'
                 type: boolean
               http:
-                description: The same files over HTTP. Without it they are not.
+                description: Also serve the files over HTTP. Disabled if unset.
                 properties:
                   connectionsMax:
                     default: 4096
-                    description: 'HTTP connections to a member at the same time. Further clients are answered with the status 503. From 1 to 1000000. Default: 4096.'
+                    description: 'Maximum concurrent HTTP connections per member. Further clients get status 503. From 1 to 1000000. Default: 4096.'
                     format: int32
                     maximum: 1000000
                     minimum: 1
                     type: integer
                   listDirectories:
                     default: false
-                    description: 'Whether the address of a directory answers with a list of its files. Default: false.'
+                    description: 'Whether a request for a directory returns a listing of its files. Default: false.'
                     type: boolean
                   port:
                     description: 'Port of the Services. Default: 80, or 443 with `tls`.'
@@ -452,7 +452,7 @@ spec:
                     description: 'The certificate, for HTTPS. Default: plain HTTP.'
                     properties:
                       secretRef:
-                        description: A Secret with `tls.crt` and `tls.key`, which all members share; cert-manager writes such Secrets. Members follow changes without a restart.
+                        description: A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it without a restart.
                         properties:
                           name:
                             description: The object's name.
@@ -467,7 +467,7 @@ spec:
                     type: object
                 type: object
               ignoreCase:
-                description: 'Whether a name that no file has also leads to a file whose name differs in letter case only. Default: false.'
+                description: 'Whether to fall back to a case-insensitive match if no file has the exact name. Default: false.'
                 type: boolean
               image:
                 description: 'The members'' image. Default: the agent image with which the operator was installed.'
@@ -501,27 +501,27 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               inheritedMetadata:
-                description: Labels and annotations of all objects that the operator makes for the resource, except the members' pods, volumes, Secrets and EndpointSlices. Pods and the clients' Service can have more. A change replaces no pod.
+                description: Labels and annotations for all objects that the operator creates for the resource, except the members' pods, volumes, Secrets and EndpointSlices. Use `pod` and `service` to set metadata on the pods and the client Service. Changing this field restarts no pod.
                 properties:
                   annotations:
                     additionalProperties:
                       maxLength: 4096
                       type: string
-                    description: Annotations, at most 64. Keys that begin with `quorate.dev/` are the operator's.
+                    description: Annotations, at most 64. The prefix `quorate.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `inheritedMetadata.annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters
+                    - message: keys of `inheritedMetadata.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
                   labels:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+                    description: Labels, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters
+                    - message: keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                 type: object
               limits:
@@ -548,60 +548,60 @@ spec:
                     type: integer
                   cacheBytesMax:
                     default: 64Mi
-                    description: 'How much file content each member keeps in memory, for all transfers together. Default: 64Mi.'
+                    description: 'Size of each member''s in-memory cache of file content, shared by all transfers. Default: 64Mi.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                     x-kubernetes-int-or-string: true
                   contentBytesMax:
                     default: 1Ti
-                    description: 'How much disk all files together may take on each member. Default: 1Ti.'
+                    description: 'Maximum disk space for all files on each member. Default: 1Ti.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                     x-kubernetes-int-or-string: true
                   filesMax:
                     default: 100000
-                    description: 'Files that the group may hold. From 1 to 10000000. Default: 100000.'
+                    description: 'Maximum number of files. From 1 to 10000000. Default: 100000.'
                     format: int32
                     maximum: 10000000
                     minimum: 1
                     type: integer
                   fragments:
                     default: false
-                    description: 'Whether blocks may be larger than what the network carries in one packet. They travel as IP fragments then, which some firmware puts together wrongly. Default: false.'
+                    description: 'Whether blocks may exceed the path MTU. They are then sent as IP fragments, which some firmware reassembles incorrectly. Default: false.'
                     type: boolean
                   idleSecondsMax:
                     default: 120
-                    description: 'Seconds without any packet from the client after which its transfer is given up. curl waits 72 s before it repeats anything. From 1 to 86400. Default: 120.'
+                    description: 'Seconds without a packet from the client after which its transfer is aborted. curl waits 72 s before it retransmits. From 1 to 86400. Default: 120.'
                     format: int32
                     maximum: 86400
                     minimum: 1
                     type: integer
                   retransmissionsMax:
                     default: 10
-                    description: 'How often a packet is sent again to a silent client, with growing pauses, before its transfer is given up. From 1 to 1000. Default: 10.'
+                    description: 'Maximum retransmissions of a packet, with exponential backoff, before the transfer is aborted. From 1 to 1000. Default: 10.'
                     format: int32
                     maximum: 1000
                     minimum: 1
                     type: integer
                   sessionsMax:
                     default: 10000
-                    description: 'Transfers at the same time. Further requests are answered with an ERROR (code 0). From 1 to 1000000. Default: 10000.'
+                    description: 'Maximum concurrent transfers. Further requests get an ERROR (code 0). From 1 to 1000000. Default: 10000.'
                     format: int32
                     maximum: 1000000
                     minimum: 1
                     type: integer
                   sessionsPerClientMax:
                     default: 1000
-                    description: 'Transfers of one client address at the same time, at most `sessionsMax`. Further requests are answered with an ERROR (code 0). From 1 to 1000000. Default: 1000.'
+                    description: 'Maximum concurrent transfers per client address, at most `sessionsMax`. Further requests get an ERROR (code 0). From 1 to 1000000. Default: 1000.'
                     format: int32
                     maximum: 1000000
                     minimum: 1
                     type: integer
                   uploadBytesMax:
                     default: 1Gi
-                    description: 'Size of the largest file that a client may upload. With 0, only empty files are taken. Default: 1Gi.'
+                    description: 'Maximum size of an upload. With 0, only empty files are accepted. Default: 1Gi.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
@@ -619,20 +619,20 @@ spec:
                   rule: self.sessionsPerClientMax <= self.sessionsMax
               logFormat:
                 default: Json
-                description: 'How log lines look. `Json`: one JSON object a line. `Text`: plain text for people. Default: `Json`.'
+                description: 'Log format. `Json`: one JSON object per line. `Text`: human-readable text. Default: `Json`.'
                 enum:
                 - Json
                 - Text
                 type: string
               logLevel:
                 default: info
-                description: 'Which log lines are written: `off`, `error`, `warn`, `info`, `debug` or `trace`, for all or by module (`info,tftp=debug`). Default: `info`.'
+                description: 'Log filter: `off`, `error`, `warn`, `info`, `debug` or `trace`, globally or by module (`info,tftp=debug`). Default: `info`.'
                 maxLength: 256
                 minLength: 1
                 pattern: ^([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace)(,([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace))*$
                 type: string
               mapFile:
-                description: A file of rules as tftpd-hpa's `--map-file` takes it, in a ConfigMap. They come before those of `names`. Members follow its changes.
+                description: A remap file in the format of tftpd-hpa's `--map-file`, in a ConfigMap. Its rules apply before those of `names`. Members reload it when it changes.
                 properties:
                   key:
                     description: The key whose value is the file.
@@ -649,9 +649,9 @@ spec:
                 - name
                 type: object
               names:
-                description: Rules for the names that clients ask for, at most 64. A name goes through them from the first to the last.
+                description: Rules that rewrite or refuse requested file names, at most 64. They apply in order.
                 items:
-                  description: Changes names that clients ask for, refuses them, or limits the options that clients get. A name goes through the rules from the first to the last.
+                  description: Rewrites or refuses requested file names, or limits the TFTP options of some clients. Rules apply in order.
                   properties:
                     blockSizeMax:
                       description: 'The largest `blksize` (RFC 2348) that these clients get, in bytes, 8 to 65464. Default: `limits.blockSizeMax`.'
@@ -660,7 +660,7 @@ spec:
                       minimum: 8
                       type: integer
                     from:
-                      description: 'Networks of the clients that the rule is for, such as `192.0.2.0/24`, at most 16. Default: all clients.'
+                      description: 'Client CIDRs that the rule applies to, such as `192.0.2.0/24`, at most 16. Default: all clients.'
                       items:
                         maxLength: 64
                         minLength: 1
@@ -672,7 +672,7 @@ spec:
                       - message: each of `from` must be an address range like '192.0.2.0/24'
                         rule: self.all(range, isCIDR(range))
                     ignoredOptions:
-                      description: 'TFTP options that are treated as if these clients had not sent them, such as `blksize`: for firmware that asks for an option and then cannot do it.'
+                      description: 'TFTP options to ignore from these clients, such as `blksize`: for firmware that requests an option and then mishandles it.'
                       items:
                         maxLength: 32
                         minLength: 1
@@ -682,17 +682,17 @@ spec:
                       x-kubernetes-list-type: set
                     pattern:
                       default: ''
-                      description: 'A regular expression that is searched in the name, which has no leading slash and no backslashes. Default: fits all names.'
+                      description: 'A regular expression, searched in the requested name, which has no leading slash and no backslashes. Default: matches all names.'
                       maxLength: 500
                       type: string
                     refuse:
-                      description: Whether the client gets no file.
+                      description: Whether to refuse the request.
                       type: boolean
                     template:
-                      description: 'Says that the file is a template, which is filled in for each client: docs/reference/tftp-templates.md describes how. Default: the file is sent as it is.'
+                      description: 'Treat the file as a template and render it for each client; see docs/reference/tftp-templates.md. Default: the file is sent unchanged.'
                       properties:
                         tables:
-                          description: 'JSON files of the group that the template may read, at most 8: `phones` is the content of `lab/phones.json`.'
+                          description: 'JSON files, stored in the group, that the template may read; at most 8. Each becomes a variable named after its file: `lab/phones.json` becomes `phones`.'
                           items:
                             maxLength: 500
                             minLength: 1
@@ -702,7 +702,7 @@ spec:
                           x-kubernetes-list-type: set
                       type: object
                     to:
-                      description: 'What takes the place of the part that the pattern matched, at most 16 of them: the first that leads to a file counts. `$1` and `${name}` stand for groups of the pattern, `$0` for the whole part, `${address}` for the client''s address. Default: the name stays.'
+                      description: 'Replacements for the matched part, at most 16; the first that names an existing file wins. `$1` and `${name}` expand to capture groups, `$0` to the whole match, `${address}` to the client''s address. Default: the name is unchanged.'
                       items:
                         maxLength: 500
                         type: string
@@ -721,10 +721,10 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               networkPolicy:
-                description: 'Which sources may connect. Default: all to the client and admin ports, only the group''s own pods to the peer port.'
+                description: The NetworkPolicy for the group's pods. By default, any source may reach the client and admin ports, but only the group's own pods may reach the peer port.
                 properties:
                   adminFrom:
-                    description: 'The same for the admin port, which has the metrics. The operator and backup pods are always admitted. Default: all sources.'
+                    description: 'Sources that may reach the admin port, which serves the metrics, in the format of `clientsFrom`. The operator and backup pods are always admitted. Default: all sources.'
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -741,25 +741,25 @@ spec:
                     x-kubernetes-list-type: atomic
                   enabled:
                     default: true
-                    description: 'Whether the operator creates NetworkPolicies. With false it deletes its own, and yours decide. Default: true.'
+                    description: 'Whether the operator creates NetworkPolicies. If false, it deletes those that it created, and only yours apply. Default: true.'
                     type: boolean
                 type: object
               pod:
                 default: {}
-                description: What the members' pods have besides what the operator gives them. A change replaces the pods one by one, as an upgrade does.
+                description: Additional settings for the members' pods. A change triggers a rolling update.
                 properties:
                   annotations:
                     additionalProperties:
                       maxLength: 4096
                       type: string
-                    description: Annotations of the pods, at most 64, for service meshes, log collectors and the like. Keys that begin with `quorate.dev/` are the operator's.
+                    description: Annotations of the pods, at most 64, for service meshes, log collectors and the like. The prefix `quorate.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `pod.annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters
+                    - message: keys of `pod.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
                   env:
-                    description: Environment variables of the members, at most 32. The operator's own, such as `POD_NAME`, may not be among them.
+                    description: Environment variables of the members, at most 32. Names that the operator sets, such as `POD_NAME`, are reserved.
                     items:
                       description: An environment variable.
                       properties:
@@ -770,7 +770,7 @@ spec:
                           pattern: ^[A-Za-z_][A-Za-z0-9_]*$
                           type: string
                         value:
-                          description: 'Its value. Default: nothing.'
+                          description: 'Value of the variable. Default: empty.'
                           maxLength: 4096
                           type: string
                         valueFrom:
@@ -792,29 +792,29 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels of the pods, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+                    description: Labels of the pods, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters
+                    - message: keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   securityContext:
                     description: The user and the groups that pods run as, and their seccomp profile.
                     properties:
                       runAsGroup:
-                        description: 'The group id, 0 to 2147483647. Default: the number of `runAsUser`.'
+                        description: 'The GID, 0 to 2147483647. Default: the value of `runAsUser`.'
                         format: int32
                         maximum: 2147483647
                         minimum: 0
                         type: integer
                       runAsUser:
-                        description: 'The user id, which is also the group id of the members'' volumes, 1 to 2147483647. Default: 65532.'
+                        description: 'The UID, which is also the `fsGroup` of the members'' volumes, 1 to 2147483647. Default: 65532.'
                         format: int32
                         maximum: 2147483647
                         minimum: 1
                         type: integer
                       seccompProfile:
-                        description: 'Which system calls are allowed. Default: those of the container runtime''s profile.'
+                        description: 'The seccomp profile. Default: the container runtime''s profile.'
                         properties:
                           localhostProfile:
                             description: 'With type `Localhost`: the file, below the kubelet''s directory for profiles.'
@@ -835,7 +835,7 @@ spec:
                         - message: '`localhostProfile` must be set with type ''Localhost'', and may not be set otherwise'
                           rule: (self.type == 'Localhost') == has(self.localhostProfile)
                       supplementalGroups:
-                        description: More group ids, at most 16, such as one that may read the files of a shared volume.
+                        description: Supplemental GIDs, at most 16, for example to read the files of a shared volume.
                         items:
                           format: int32
                           maximum: 2147483647
@@ -846,9 +846,9 @@ spec:
                         x-kubernetes-list-type: set
                     type: object
                   volumeMounts:
-                    description: Where members find the files of `volumes`, which they only read; at most 16.
+                    description: Read-only mounts of `volumes` in the members' container, at most 16.
                     items:
-                      description: Where members find the files of a volume. They only read them.
+                      description: A read-only mount of a volume in the members' container.
                       properties:
                         mountPath:
                           description: The directory below `/mnt` at which the volume is mounted.
@@ -870,11 +870,11 @@ spec:
                     - mountPath
                     x-kubernetes-list-type: map
                   volumes:
-                    description: 'More volumes of the pods, at most 16: each is a `Volume` of Kubernetes, as in `pod.spec.volumes`.'
+                    description: Additional volumes of the pods, at most 16. Each is a Kubernetes `Volume`, as in `pod.spec.volumes`.
                     items:
                       properties:
                         name:
-                          description: Name of the volume, unique in the pod. What it holds stands beside it, such as `configMap`.
+                          description: Name of the volume, unique in the pod. The volume source, such as `configMap`, is a sibling field.
                           maxLength: 59
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
@@ -898,7 +898,7 @@ spec:
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: 'How many members may be missing after an eviction, 0 to 7. With 0 none is evicted, and whoever drains a node has to delete the pod. With half of the members or more, evictions may stop the group. Default: 1.'
+                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.'
                     format: int32
                     maximum: 7
                     minimum: 0
@@ -906,10 +906,10 @@ spec:
                 type: object
               podMonitor:
                 default: {}
-                description: The PodMonitor by which Prometheus finds the members, where the Prometheus operator is installed.
+                description: The PodMonitor for the members, created if the Prometheus operator is installed.
                 properties:
                   intervalSeconds:
-                    description: 'Seconds between two scrapes of a member, 1 to 3600. Default: as the operator was installed, otherwise as Prometheus is set up.'
+                    description: 'Scrape interval in seconds, 1 to 3600. Default: the operator''s setting, or else that of Prometheus.'
                     format: int32
                     maximum: 3600
                     minimum: 1
@@ -918,13 +918,13 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: 'Labels of the PodMonitor, at most 32, besides those that the operator was installed with. Many a Prometheus takes only PodMonitors with a certain label, such as `release: prometheus`.'
+                    description: 'Labels of the PodMonitor, at most 32, in addition to those in the operator''s settings. Prometheus often selects PodMonitors by a label such as `release: prometheus`.'
                     maxProperties: 32
                     type: object
                 type: object
               replicas:
                 default: 3
-                description: 'Number of members: 1, 3, 5 or 7. A group of three goes on when one is lost, a group of five when two are. Default: 3.'
+                description: 'Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of two. Default: 3.'
                 format: int32
                 maximum: 7
                 minimum: 1
@@ -934,7 +934,7 @@ spec:
                   rule: self % 2 == 1
               resources:
                 default: {}
-                description: What each pod requests and may use. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+                description: Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
                 properties:
                   limits:
                     additionalProperties:
@@ -942,7 +942,7 @@ spec:
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'What a pod may use at most, by resource: `cpu`, `memory`. Default: no limit.'
+                    description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
                     maxProperties: 16
                     type: object
                   requests:
@@ -951,41 +951,41 @@ spec:
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'What the scheduler reserves for each pod, by resource: `cpu`, `memory`.'
+                    description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`.'
                     maxProperties: 16
                     type: object
                 type: object
               restoreFrom:
-                description: The backup with which the new server begins. It is used once; later it may be removed, but neither added nor changed. Without it the server begins without files.
+                description: The backup to restore the new server from. It is used once, at bootstrap; later it may be removed, but not added or changed. If unset, the server starts without files.
                 properties:
                   archive:
-                    description: 'With type `Archive`: which of the backups there. Default: the newest one of a group that has the same kind, name and namespace.'
+                    description: 'With type `Archive`: selects the backup. Default: the newest backup of a group with the same kind, name and namespace.'
                     properties:
                       backup:
-                        description: 'The backup: its name in the archive, or that of a `QuorateBackup` of yours. Default: the newest one.'
+                        description: 'The backup''s name in the archive, or the name of a `QuorateBackup` that you created. Default: the newest backup.'
                         maxLength: 300
                         minLength: 1
                         pattern: ^[-._A-Za-z0-9]+$
                         type: string
                       before:
-                        description: 'The newest backup that was taken at this time or before, such as `2026-12-21T09:36:15Z`. Default: now.'
+                        description: 'Selects the newest backup taken at or before this time, such as `2026-12-21T09:36:15Z`. Default: now.'
                         format: date-time
                         type: string
                       name:
-                        description: 'Name of the group''s resource. Default: that of this one.'
+                        description: 'Name of the resource that was backed up. Default: this resource''s name.'
                         maxLength: 40
                         minLength: 1
                         pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                         type: string
                       namespace:
-                        description: 'Namespace of the group''s resource. Default: that of this one.'
+                        description: 'Namespace of the resource that was backed up. Default: this resource''s namespace.'
                         maxLength: 63
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                     type: object
                   optional:
-                    description: 'With type `Archive`: whether the group bootstraps empty if the archive has no backup, so that one manifest serves the first day and disaster recovery. An archive that cannot be read never counts as empty. Default: false.'
+                    description: 'With type `Archive`: bootstrap an empty group if the archive has no backup, so that one manifest serves both the first deployment and disaster recovery. An unreadable archive never counts as empty. Default: false.'
                     type: boolean
                   persistentVolumeClaim:
                     description: 'With type `PersistentVolumeClaim`: the backup''s file on a volume that every member can mount. It is mounted read-only.'
@@ -1006,7 +1006,7 @@ spec:
                     - path
                     type: object
                   secret:
-                    description: 'With type `Secret`: the Secret that holds the backup. It has room for a megabyte at most.'
+                    description: 'With type `Secret`: the Secret that holds the backup. A Secret is limited to 1 MiB.'
                     properties:
                       key:
                         default: backup
@@ -1049,7 +1049,7 @@ spec:
                 description: On which nodes pods may run, and how they are spread.
                 properties:
                   affinity:
-                    description: 'Which nodes and which other pods the pods prefer, need or avoid: an `Affinity` of Kubernetes, as in `pod.spec.affinity`.'
+                    description: 'Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.'
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   nodeSelector:
@@ -1065,13 +1065,13 @@ spec:
                     minLength: 1
                     type: string
                   schedulerName:
-                    description: 'Name of the scheduler that finds nodes for the pods. Default: that of Kubernetes.'
+                    description: 'Name of the scheduler for the pods. Default: the Kubernetes default scheduler.'
                     maxLength: 253
                     minLength: 1
                     type: string
                   spread:
                     default: Required
-                    description: 'How the pods are spread over nodes. `Required`: evenly; a pod waits until there is room on the right node. `Preferred`: evenly where there is room. Default: `Required`.'
+                    description: 'How the pods are spread over nodes. `Required`: evenly; a pod stays pending until a suitable node has capacity. `Preferred`: evenly where capacity allows. Default: `Required`.'
                     enum:
                     - Required
                     - Preferred
@@ -1089,7 +1089,7 @@ spec:
                           - NoExecute
                           type: string
                         key:
-                          description: The taint's key. Without it every key fits; `operator` must be `Exists` then.
+                          description: The taint's key. If unset, every key matches, and `operator` must be `Exists`.
                           maxLength: 316
                           minLength: 1
                           type: string
@@ -1101,7 +1101,7 @@ spec:
                           - Exists
                           type: string
                         tolerationSeconds:
-                          description: 'Seconds for which a pod stays on a node that gets the taint; only with effect `NoExecute`. Default: for ever.'
+                          description: 'Seconds for which a pod stays on a node after it is tainted; only with effect `NoExecute`. Default: forever.'
                           format: int32
                           maximum: 2147483647
                           minimum: 0
@@ -1122,13 +1122,13 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   topologySpreadConstraints:
-                    description: How the pods are spread over racks, rooms or zones, at most 8 constraints. One for `kubernetes.io/hostname` replaces `spread`; one for `topology.kubernetes.io/zone` replaces the usual preference for different zones.
+                    description: How the pods are spread over racks, rooms or zones, at most 8 constraints. A constraint on `kubernetes.io/hostname` replaces `spread`. A constraint on `topology.kubernetes.io/zone` replaces the default preference for different zones.
                     items:
                       description: How pods are spread over the values of one node label.
                       properties:
                         maxSkew:
                           default: 1
-                          description: 'By how many pods two values of the label may differ, 1 to 7. Default: 1.'
+                          description: 'Maximum difference in the number of pods between two values of the label, 1 to 7. Default: 1.'
                           format: int32
                           maximum: 7
                           minimum: 1
@@ -1140,7 +1140,7 @@ spec:
                           type: string
                         whenUnsatisfiable:
                           default: DoNotSchedule
-                          description: 'What happens to a pod that fits nowhere under this constraint. `DoNotSchedule`: it waits. `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.'
+                          description: 'What happens to a pod that cannot satisfy this constraint. `DoNotSchedule`: it stays pending. `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.'
                           enum:
                           - DoNotSchedule
                           - ScheduleAnyway
@@ -1161,7 +1161,7 @@ spec:
                 description: The Service for clients.
                 properties:
                   addresses:
-                    description: 'Addresses that follow the leader, with `hostNetwork`: the leader''s node has them, and clients outside the cluster use them. Each stands with the length of its network''s prefix, `10.0.0.100/24`; IPv4 or IPv6, at most 8.'
+                    description: Virtual IPs (VIPs) for clients outside the cluster, in CIDR notation such as `10.0.0.100/24`; IPv4 or IPv6, at most 8. They are assigned to the leader's node and move on failover. Requires `hostNetwork`.
                     items:
                       maxLength: 64
                       minLength: 1
@@ -1172,35 +1172,35 @@ spec:
                     x-kubernetes-validations:
                     - message: each of `service.addresses` must be an address with its prefix, such as '10.0.0.100/24'
                       rule: self.all(address, isCIDR(address))
-                    - message: each of `service.addresses` must be one that a single node can have
+                    - message: each of `service.addresses` must be a unicast address
                       rule: self.all(address, !isCIDR(address) || cidr(address).ip().isGlobalUnicast() || cidr(address).ip().isLinkLocalUnicast())
                   annotations:
                     additionalProperties:
                       maxLength: 4096
                       type: string
-                    description: Annotations of the Service, at most 64, for load balancers and DNS. Keys that begin with `quorate.dev/` are the operator's.
+                    description: Annotations of the Service, at most 64, for load balancers and DNS. The prefix `quorate.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters
+                    - message: keys of `annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
                   externalTrafficPolicy:
-                    description: What nodes do with traffic from outside the cluster. `Local` lets a download survive its leader for clients outside the cluster.
+                    description: How nodes route external traffic. With `Local`, the downloads of external clients survive a failover.
                     enum:
                     - Cluster
                     - Local
                     type: string
                   hostNetwork:
                     default: false
-                    description: 'Pods use the network of their node, for clients that must see a node''s address. Each member then needs a node of its own, `scheduling.spread` must be `Required`, and the `restricted` pod security standard does not allow it. Default: false.'
+                    description: 'Run the pods in their node''s network, for clients that must see a node''s address. Each member then needs a node of its own, so `scheduling.spread` must be `Required`. The `restricted` pod security standard does not allow host networking. Default: false.'
                     type: boolean
                   interface:
-                    description: 'The nodes'' interface for `addresses`. Default: the one that has another address in their network.'
+                    description: 'The nodes'' network interface for the virtual IPs. Default: the interface that already has an address in their subnet.'
                     maxLength: 15
                     minLength: 1
                     type: string
                   ipFamilies:
-                    description: 'IP families of the Service''s addresses: `IPv4`, `IPv6` or both. The first one may not be changed. Default: the cluster''s first.'
+                    description: 'IP families of the Service: `IPv4`, `IPv6` or both. The first one is immutable. Default: the cluster''s primary family.'
                     items:
                       description: A family of IP addresses.
                       enum:
@@ -1214,19 +1214,19 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels of the Service, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+                    description: Labels of the Service, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
-                    - message: keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters
+                    - message: keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
                       rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   loadBalancerClass:
-                    description: 'The implementation of load balancers to use, with type `LoadBalancer`. May not be changed while that is the type. Default: the cluster''s.'
+                    description: 'The load balancer implementation, with type `LoadBalancer`. Immutable while the type is `LoadBalancer`. Default: the cluster''s default.'
                     maxLength: 317
                     minLength: 1
                     type: string
                   loadBalancerSourceRanges:
-                    description: 'Networks of the clients that the load balancer lets through, such as `192.0.2.0/24`, at most 64. Default: all clients.'
+                    description: 'Client CIDRs that the load balancer admits, such as `192.0.2.0/24`, at most 64. Default: all clients.'
                     items:
                       maxLength: 64
                       minLength: 1
@@ -1238,13 +1238,13 @@ spec:
                     - message: each of `loadBalancerSourceRanges` must be an address range like '192.0.2.0/24'
                       rule: self.all(range, isCIDR(range))
                   nodePort:
-                    description: 'The port of every node that leads to the Service, with type `NodePort` or `LoadBalancer`. Default: Kubernetes chooses one.'
+                    description: 'The Service''s port on every node, with type `NodePort` or `LoadBalancer`. Default: Kubernetes chooses one.'
                     format: int32
                     maximum: 65535
                     minimum: 1
                     type: integer
                   port:
-                    description: 'The port that clients use, 1 to 65535. Default: the service''s own, such as 69 for TFTP, 2390 for a key-value store and 1511 for a hub.'
+                    description: 'The port that clients use, 1 to 65535. Default: 69 for TFTP, 2390 for a key-value store and 1511 for a hub.'
                     format: int32
                     maximum: 65535
                     minimum: 1
@@ -1258,7 +1258,7 @@ spec:
                     - LoadBalancer
                     type: string
                   virtualMac:
-                    description: 'Each IPv4 address of `addresses` has a hardware address of its own, which moves with it. GRUB needs that to go on when a whole node is lost. Hosts of virtual machines may drop its packets. Default: false.'
+                    description: 'Give each virtual IPv4 address its own MAC address, which moves with it on failover. The GRUB boot loader needs this to continue a download when a whole node fails. Hypervisors may drop frames from such extra MAC addresses. Default: false.'
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -1272,9 +1272,9 @@ spec:
                   rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
                 - message: '`loadBalancerClass` may not be changed while the type is ''LoadBalancer'''
                   rule: self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) == has(oldSelf.loadBalancerClass) && (!has(self.loadBalancerClass) || self.loadBalancerClass == oldSelf.loadBalancerClass))
-                - message: '`service.addresses` may only be set with `service.hostNetwork`: a pod''s own network does not have them'
+                - message: '`service.addresses` may only be set with `service.hostNetwork`: virtual IPs are assigned to the node, not to the pod network'
                   rule: '!has(self.addresses) || self.hostNetwork'
-                - message: '`service.addresses` may only be set with type ''ClusterIP'': clients outside the cluster use the addresses'
+                - message: '`service.addresses` may only be set with type ''ClusterIP'': clients outside the cluster use the virtual IPs'
                   rule: '!has(self.addresses) || self.type == ''ClusterIP'''
                 - message: '`service.interface` may only be set with `service.addresses`'
                   rule: '!has(self.interface) || has(self.addresses)'
@@ -1283,12 +1283,12 @@ spec:
                 - message: the first of `ipFamilies` may not be changed
                   rule: '!has(self.ipFamilies) || !has(oldSelf.ipFamilies) || self.ipFamilies[0] == oldSelf.ipFamilies[0]'
               sources:
-                description: ConfigMaps, volumes and web servers from which the server takes files by itself, at most 16.
+                description: ConfigMaps, volumes and web servers from which the server syncs files, at most 16.
                 items:
-                  description: 'A source of files: the group''s files are kept the same as the source''s. A file that somebody put or uploaded is never touched, even if a source has one of the same name.'
+                  description: 'A file source: a ConfigMap, volume or URL from which the group syncs files. Syncing never changes a file that an administrator stored or a client uploaded, even if the source has a file of the same name.'
                   properties:
                     configMap:
-                      description: 'With type `ConfigMap`: each key of the ConfigMap is a file. The group follows its changes.'
+                      description: 'With type `ConfigMap`: each key of the ConfigMap is a file. The group watches it for changes.'
                       properties:
                         name:
                           description: The ConfigMap's name.
@@ -1297,7 +1297,7 @@ spec:
                           type: string
                         prefix:
                           default: ''
-                          description: 'Put before each file''s name, without a slash at either end: `pxe` makes `pxe/NAME`. Default: nothing.'
+                          description: 'Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. Default: none.'
                           maxLength: 200
                           pattern: ^([^/\s]+(/[^/\s]+)*)?$
                           type: string
@@ -1305,7 +1305,7 @@ spec:
                       - name
                       type: object
                     directory:
-                      description: 'With type `Directory`: the files below a directory at which `pod.volumeMounts` mounts a volume, such as an NFS share. The group follows their changes.'
+                      description: 'With type `Directory`: the files below a directory at which `pod.volumeMounts` mounts a volume, such as an NFS share. The group watches it for changes.'
                       properties:
                         path:
                           description: The directory, at or below the `mountPath` of one of `pod.volumeMounts`.
@@ -1314,7 +1314,7 @@ spec:
                           type: string
                         prefix:
                           default: ''
-                          description: 'Put before each file''s name, without a slash at either end: `pxe` makes `pxe/NAME`. Default: nothing.'
+                          description: 'Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. Default: none.'
                           maxLength: 200
                           pattern: ^([^/\s]+(/[^/\s]+)*)?$
                           type: string
@@ -1326,7 +1326,7 @@ spec:
                       properties:
                         bytesMax:
                           default: 1Gi
-                          description: 'Size of the largest file that is taken. Default: 1Gi.'
+                          description: 'Maximum size of the download. Default: 1Gi.'
                           maxLength: 12
                           minimum: 0
                           pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
@@ -1343,19 +1343,19 @@ spec:
                           - name
                           type: object
                         path:
-                          description: The name by which clients ask for the file, without a leading slash.
+                          description: The name that clients request, without a leading slash.
                           maxLength: 500
                           minLength: 1
                           pattern: ^[^/\s]+(/[^/\s]+)*$
                           type: string
                         sha256:
-                          description: SHA-256 of the file's bytes, 64 hexadecimal digits. Other bytes are refused.
+                          description: Expected SHA-256 of the file, 64 hex digits. A download that does not match is rejected.
                           maxLength: 64
                           minLength: 64
                           pattern: ^[0-9a-fA-F]{64}$
                           type: string
                         url:
-                          description: Address of the file, `http://` or `https://`.
+                          description: URL of the file, `http://` or `https://`.
                           maxLength: 2048
                           minLength: 8
                           pattern: ^https?://[!-~]+$
@@ -1366,13 +1366,13 @@ spec:
                       - url
                       type: object
                     name:
-                      description: 'Name of the source, unique and stable, because files remember it: 1 to 40 lowercase letters, digits or `-`.'
+                      description: 'Name of the source: 1 to 40 lowercase letters, digits or `-`. It must be unique and stable, because each file records its source by name.'
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     persistentVolumeClaim:
-                      description: 'With type `PersistentVolumeClaim`: the files of a volume that every member can mount. It is mounted read-only, and the group follows its changes.'
+                      description: 'With type `PersistentVolumeClaim`: the files of a volume that every member can mount. It is mounted read-only, and the group watches it for changes.'
                       properties:
                         claimName:
                           description: Name of the PersistentVolumeClaim.
@@ -1381,7 +1381,7 @@ spec:
                           type: string
                         prefix:
                           default: ''
-                          description: 'Put before each file''s name, without a slash at either end: `pxe` makes `pxe/NAME`. Default: nothing.'
+                          description: 'Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. Default: none.'
                           maxLength: 200
                           pattern: ^([^/\s]+(/[^/\s]+)*)?$
                           type: string
@@ -1389,7 +1389,7 @@ spec:
                       - claimName
                       type: object
                     type:
-                      description: 'What the source is. `ConfigMap` or `PersistentVolumeClaim`: such an object of this namespace. `Directory`: files of one of `pod.volumes`. `Http`: a web server. Details are in the field of the same name.'
+                      description: 'Type of the source. `ConfigMap` or `PersistentVolumeClaim`: such an object in this namespace. `Directory`: files in one of `pod.volumes`. `Http`: a web server. Details go in the field of the same name.'
                       enum:
                       - ConfigMap
                       - PersistentVolumeClaim
@@ -1432,20 +1432,20 @@ spec:
                     - message: '`storage.size` must be at least 256Mi'
                       rule: quantity(string(self)).compareTo(quantity('256Mi')) >= 0
                   storageClassName:
-                    description: 'The storage class of the volumes. May not be changed. Default: the cluster''s.'
+                    description: 'The storage class of the volumes. Immutable. Default: the cluster''s default class.'
                     maxLength: 253
                     minLength: 1
                     type: string
                   type:
                     default: PersistentVolume
-                    description: 'What kind of disk each member has. `PersistentVolume`: a volume that outlives its pod; a restarted member goes on where it was. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the others. May not be changed. Default: `PersistentVolume`.'
+                    description: 'Type of each member''s disk. `PersistentVolume`: a volume that outlives its pod; a restarted member resumes with its data. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the others. Immutable. Default: `PersistentVolume`.'
                     enum:
                     - PersistentVolume
                     - Ephemeral
                     type: string
                   whenDeleted:
                     default: Retain
-                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they stay. `Delete`: they are deleted, too; `Ephemeral` disks need this value. The volume of a member that is scaled away is always deleted: it must not vote again. Default: `Retain`.'
+                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                     enum:
                     - Retain
                     - Delete
@@ -1462,7 +1462,7 @@ spec:
                   rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
               timing:
                 default: Lan
-                description: 'How soon a lost leader is replaced. `Lan`, for members at one site: heartbeats every 30 ms, a new leader after about 0.3 s. `Edge`, for slow or lossy links between members: every 100 ms, after about 1 s. Default: `Lan`.'
+                description: 'Raft timeouts, which determine the failover time. `Lan`, for members at one site: heartbeats every 30 ms, failover in about 0.3 s. `Edge`, for slow or lossy links between members: heartbeats every 100 ms, failover in about 1 s. Default: `Lan`.'
                 enum:
                 - Lan
                 - Edge
@@ -1474,14 +1474,14 @@ spec:
                 properties:
                   mode:
                     default: Disabled
-                    description: 'Where the members'' certificates come from. `Disabled`: there are none, members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.'
+                    description: 'Source of the members'' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.'
                     enum:
                     - Disabled
                     - SelfIssued
                     - Secret
                     type: string
                   secretRef:
-                    description: 'With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, which all members share; cert-manager writes such Secrets. The certificate must carry the DNS name `<name>-members.<namespace>.svc`. Members follow changes without a restart.'
+                    description: 'With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. The certificate must have the DNS name `<name>-members.<namespace>.svc`. Members reload it without a restart.'
                     properties:
                       name:
                         description: The object's name.
@@ -1500,11 +1500,11 @@ spec:
                   minReadySeconds: 0
                   progressDeadlineSeconds: 600
                   type: RollingUpdate
-                description: 'How a new image or configuration reaches the members: one at a time, followers first, the leader last.'
+                description: 'Rolling updates of the image or configuration: one member at a time, followers first, the leader last.'
                 properties:
                   minReadySeconds:
                     default: 0
-                    description: 'Seconds for which a restarted member must be ready and caught up before the next one follows, 0 to 3600. Default: 0.'
+                    description: 'Seconds for which a restarted member must be ready and caught up before the next one is replaced, from 0 to 3600. Default: 0.'
                     format: int32
                     maximum: 3600
                     minimum: 0
@@ -1518,7 +1518,7 @@ spec:
                     type: integer
                   type:
                     default: RollingUpdate
-                    description: 'Who replaces the pods. `RollingUpdate`: the operator. `OnDelete`: you do, by deleting them. Default: `RollingUpdate`.'
+                    description: 'Who replaces outdated pods. `RollingUpdate`: the operator replaces them. `OnDelete`: you replace them by deleting them. Default: `RollingUpdate`.'
                     enum:
                     - RollingUpdate
                     - OnDelete
@@ -1527,10 +1527,10 @@ spec:
               uploads:
                 description: Which files clients may upload, at most 16 rules. Without any rule all uploads are refused.
                 items:
-                  description: Lets clients upload files. Of several rules that fit the file's name and the client's address, the one with the longest prefix counts.
+                  description: Allows clients to upload files. If several rules match the file's name and the client's address, the one with the longest prefix applies.
                   properties:
                     from:
-                      description: 'Networks of the clients that may upload, such as `192.0.2.0/24`, at most 16. Default: all clients. With `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.'
+                      description: 'Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. Default: all clients. With `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.'
                       items:
                         maxLength: 64
                         minLength: 1
@@ -1542,7 +1542,7 @@ spec:
                       - message: each of `from` must be an address range like '192.0.2.0/24'
                         rule: self.all(range, isCIDR(range))
                     leaderOnly:
-                      description: Whether only the leader has an upload until it is complete. That is faster, but an upload is lost with its leader.
+                      description: Replicate an upload only once it is complete. This is faster, but a partial upload does not survive a failover.
                       type: boolean
                     overwrite:
                       default: false
@@ -1550,12 +1550,12 @@ spec:
                       type: boolean
                     prefix:
                       default: ''
-                      description: 'How the files'' names begin, without a leading slash, such as `backup/`. Default: all names.'
+                      description: 'File name prefix, without a leading slash, such as `backup/`. Default: all names.'
                       maxLength: 200
                       pattern: ^([^/\s]\S*)?$
                       type: string
                     writeOnly:
-                      description: Whether no client can read or list the files with this prefix, and edge caches do not get them. Reading them needs the group's token.
+                      description: 'Make files with this prefix write-only: clients cannot read or list them, and edge caches do not fetch them. Reading them requires the group''s token.'
                       type: boolean
                   type: object
                 maxItems: 16
@@ -1565,29 +1565,29 @@ spec:
                 x-kubernetes-list-type: map
             type: object
             x-kubernetes-validations:
-            - message: '`scheduling.spread` must be ''Required'' with `service.hostNetwork`: members on one node would want the same ports'
+            - message: '`scheduling.spread` must be ''Required'' with `service.hostNetwork`: members on one node would conflict over ports'
               rule: '!self.service.hostNetwork || self.scheduling.spread == ''Required'''
-            - message: '`pod.securityContext.runAsUser` may not be set with `service.addresses`: such pods begin as root and go on as 65532'
+            - message: '`pod.securityContext.runAsUser` may not be set with `service.addresses`: such pods start as root and switch to UID 65532'
               rule: '!has(self.service.addresses) || !has(self.pod.securityContext) || !has(self.pod.securityContext.runAsUser)'
             - message: '`storage.type` must be ''PersistentVolume'' with `hibernate`: other disks are lost with their pods'
               rule: '!self.hibernate || self.storage.type == ''PersistentVolume'''
-            - message: '`replicas` may not fall while the group hibernates: members have to be awake to leave it'
+            - message: '`replicas` may not be lowered while the group hibernates: members must be running to leave it'
               rule: '!oldSelf.hibernate || self.replicas >= oldSelf.replicas'
-            - message: '`caches` need certificates, by which members know them: `tls.mode` must be ''SelfIssued'' or ''Secret'''
+            - message: '`caches` require mTLS to authenticate to the members: `tls.mode` must be ''SelfIssued'' or ''Secret'''
               rule: '!has(self.caches) || self.caches.size() == 0 || self.tls.mode != ''Disabled'''
-            - message: '`restoreFrom` may be taken out, but not be added or changed unless it is `optional`: it is for a new group'
+            - message: '`restoreFrom` may be removed, but not added or changed unless it is `optional`: it applies only at bootstrap'
               rule: '!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
-            - message: '`backup.archive` must say where the backup is, with type ''Archive'' of `restoreFrom`'
+            - message: '`backup.archive` must be set if `restoreFrom.type` is ''Archive'''
               rule: '!has(self.restoreFrom) || self.restoreFrom.type != ''Archive'' || has(self.backup)'
-            - message: '`restoreFrom.type` must be ''Archive'': only there, backups have the files of a TftpCluster'
+            - message: '`restoreFrom.type` must be ''Archive'': only archived backups contain the files of a TftpCluster'
               rule: '!has(self.restoreFrom) || self.restoreFrom.type == ''Archive'''
             - message: the `directory.path` of each source must be in one of `pod.volumeMounts`
               rule: '!has(self.sources) || self.sources.all(source, !has(source.directory) || has(self.pod.volumeMounts) && self.pod.volumeMounts.exists(mount, (source.directory.path + ''/'').startsWith(mount.mountPath + ''/'')))'
           status:
-            description: The group as the operator saw it last. All of it can be found out anew, except `initialization`, which is also kept in a Secret.
+            description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
             properties:
               addresses:
-                description: Addresses that the leader's node has for clients; none while there is no leader.
+                description: The virtual IPs on the leader's node; empty while there is no leader.
                 items:
                   maxLength: 64
                   type: string
@@ -1595,25 +1595,25 @@ spec:
                 type: array
                 x-kubernetes-list-type: set
               caches:
-                description: The caches, an entry for each place; an AdcHub has none.
+                description: The edge caches, one entry per site. An AdcHub has none.
                 items:
-                  description: The caches at one place.
+                  description: The edge caches at one site.
                   properties:
                     lacksBytes:
-                      description: Bytes that they have yet to fetch, all together, rounded up to a power of two; none if members know of none.
+                      description: Bytes that the site's caches have yet to fetch in total, rounded up to a power of two; unset if none are reported.
                       format: int64
                       type: integer
                     name:
-                      description: Name of the place, as the specification has it.
+                      description: Name of the site, as in `spec.caches`.
                       maxLength: 20
                       minLength: 1
                       type: string
                     readyReplicas:
-                      description: Number of caches that serve.
+                      description: Number of edge caches that are ready.
                       format: int32
                       type: integer
                     replicas:
-                      description: Number of caches that are wanted there.
+                      description: Desired number of edge caches at the site.
                       format: int32
                       type: integer
                   required:
@@ -1626,25 +1626,25 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               conditions:
-                description: What holds for the group. `Ready` sums up the other conditions.
+                description: The group's conditions. `Ready` summarizes the others.
                 items:
-                  description: What is true of the resource, as of an observed generation.
+                  description: One aspect of the resource's state, as of an observed generation.
                   properties:
                     lastTransitionTime:
                       description: When `status` last changed.
                       format: date-time
                       type: string
                     message:
-                      description: What is the matter and what to do about it, in sentences.
+                      description: Human-readable details, and what to do.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the specification that the condition speaks about.
+                      description: The generation of the spec that the condition refers to.
                       format: int64
                       minimum: 0
                       type: integer
                     reason:
-                      description: The cause of the last change, one word for programs.
+                      description: Machine-readable cause of the last transition.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
@@ -1678,7 +1678,7 @@ spec:
                 maxLength: 512
                 type: string
               initialization:
-                description: The mark that the group was founded, or is about to be. A group is founded once.
+                description: Records that the group was bootstrapped, or is about to be. A group is bootstrapped only once.
                 properties:
                   groupId:
                     description: The group's UUID.
@@ -1686,12 +1686,12 @@ spec:
                     minLength: 1
                     type: string
                   member:
-                    description: The member that was asked to found the group, until the group is known to exist.
+                    description: The member chosen to bootstrap the group; unset once the group is known to exist.
                     maxLength: 253
                     minLength: 1
                     type: string
                   state:
-                    description: 'How far the founding is. `Asked`: a member was asked to found the group, or is about to be; whether it did is unknown. `Done`: the group exists.'
+                    description: 'Bootstrap progress. `Asked`: bootstrap was requested from a member, or is about to be; the outcome is unknown. `Done`: the group exists.'
                     enum:
                     - Asked
                     - Done
@@ -1708,7 +1708,7 @@ spec:
                     maxLength: 300
                     type: string
                   passed:
-                    description: Whether a group was restored from the backup, and served.
+                    description: 'Whether the test passed: a temporary group was restored from the backup and served its data.'
                     type: boolean
                   time:
                     description: When the test ended.
@@ -1720,7 +1720,7 @@ spec:
                 - time
                 type: object
               leader:
-                description: The member that leads; none while there is no leader.
+                description: The current leader; unset while there is none.
                 properties:
                   epoch:
                     description: Raft term and node id of the leader, such as `7.12`. A later leader has a greater epoch.
@@ -1737,16 +1737,16 @@ spec:
                 - name
                 type: object
               members:
-                description: The members, in the order of their names.
+                description: The members, sorted by name.
                 items:
                   description: A member of a group.
                   properties:
                     alarm:
-                      description: What is wrong with the member and needs a person, in a sentence.
+                      description: A fault of the member that needs an administrator.
                       maxLength: 1024
                       type: string
                     lag:
-                      description: Log entries by which the member is behind the leader, rounded up to a power of two; none up to 1000.
+                      description: Replication lag in log entries, rounded up to a power of two; unset for a lag of up to 1000.
                       format: int64
                       type: integer
                     name:
@@ -1759,7 +1759,7 @@ spec:
                       maxLength: 253
                       type: string
                     nodeId:
-                      description: Raft node id of the member; none before it has joined. A member that lost its disk gets a new one.
+                      description: Raft node id of the member; unset before it has joined. A member that lost its disk gets a new one.
                       format: int64
                       type: integer
                     ready:
@@ -1774,7 +1774,7 @@ spec:
                       - Candidate
                       type: string
                     state:
-                      description: 'How the leader sees the member: `joining`, `up`, `leaving`, `suspected` (silent for longer than a living member should be) or `down` (silent for 5 seconds or longer). Later versions may add others.'
+                      description: 'The member''s liveness as the leader sees it: `joining`, `up`, `leaving`, `suspected` (its heartbeats are overdue) or `down` (no heartbeat for 5 seconds or more). Later versions may add others.'
                       maxLength: 32
                       type: string
                     version:
@@ -1790,11 +1790,11 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               membersReady:
-                description: 'Members that are ready, of those that are wanted: `2/3`.'
+                description: Ready members out of the desired number, such as `2/3`.
                 maxLength: 16
                 type: string
               observedGeneration:
-                description: Generation of the specification that this status describes.
+                description: Generation of the spec that this status describes.
                 format: int64
                 type: integer
               readyReplicas:
@@ -1806,7 +1806,7 @@ spec:
                 format: int32
                 type: integer
               route:
-                description: The pod that the Service leads to.
+                description: The pod that the Service routes to.
                 maxLength: 253
                 type: string
               selector:
@@ -1814,15 +1814,15 @@ spec:
                 maxLength: 1024
                 type: string
               upgradeStep:
-                description: What a running upgrade does right now.
+                description: The current step of a rolling update.
                 properties:
                   pod:
-                    description: The pod that is replaced or waited for.
+                    description: The pod that the operator is replacing or waiting for.
                     maxLength: 253
                     minLength: 1
                     type: string
                   reason:
-                    description: What is done or waited for, in a sentence.
+                    description: What the operator is doing or waiting for.
                     maxLength: 1024
                     type: string
                 required:
@@ -1839,11 +1839,11 @@ spec:
         title: TftpCluster
         type: object
         x-kubernetes-validations:
-        - message: 'the name may have at most 40 characters: names of pods and Services begin with it'
+        - message: 'the name may have at most 40 characters: it is the prefix of pod and Service names'
           rule: self.metadata.name.size() <= 40
         - message: 'the name must begin with a letter and have only lowercase letters, digits and ''-'': it names Services'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: 'the name of an entry of `caches` and that of the resource may have at most 45 characters together: names of pods begin with both'
+        - message: 'the name of an entry of `caches` and that of the resource may have at most 45 characters together: both are part of pod names'
           rule: '!has(self.spec.caches) || self.spec.caches.all(cache, self.metadata.name.size() + cache.name.size() <= 45)'
     served: true
     storage: true
