@@ -30,21 +30,20 @@ pub(super) struct Worker {
     process: Option<Child>,
 }
 
-/// Why a worker did not finish its job.
+/// Why a worker did not finish its job. Each message follows the template's name, and a TFTP ERROR packet truncates it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WorkerFailure {
-    #[error("the template takes more than {CPU_SECONDS_MAX} s of CPU time")]
+    #[error("it takes more than {CPU_SECONDS_MAX} s of CPU time")]
     Cpu,
-    #[error("the template's worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
+    #[error("its worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
     Stalled,
     /// Rust aborts on a stack overflow and on a failed allocation alike.
     #[error(
-        "the template needs more than {} MiB with its tables, or has a value that contains itself or is \
-             nested too deeply",
+        "it needs more than {} MiB with its tables, or has a value that contains itself or is nested too deeply",
         HEAP_BYTES_MAX >> 20
     )]
     Memory,
-    #[error("the template's worker ended with {0}")]
+    #[error("its worker ended with {0}")]
     Exit(ExitStatus),
     #[error("{}", error_chain(.0))]
     Io(io::Error),
