@@ -233,7 +233,7 @@ async fn append(world: Arc<World>, number: u64) {
         };
         match certain(&world, &mut rng, (session, seq), ask).await {
             Some(DefiniteOutcome::Answer(answer)) if answer.timeout => {
-                drop(lock(&world.records.never).insert(entry))
+                lock(&world.records.never).insert(entry);
             }
             Some(DefiniteOutcome::Answer(answer)) if answer.index.is_some() => {
                 agree(&world, answer.index.unwrap_or_default(), &entry, "its client");
