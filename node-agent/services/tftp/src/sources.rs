@@ -38,7 +38,7 @@ pub struct Sources {
 }
 
 /// The file sources whose initial import has not finished since this member started. An initial import finishes when
-/// all files are imported, or after [`INITIAL_SCANS_MAX`] scans.
+/// all files are imported, or after `INITIAL_SCANS_MAX` scans.
 #[derive(Clone)]
 pub struct PendingSources {
     names: Arc<Mutex<BTreeSet<String>>>,
@@ -48,7 +48,7 @@ pub struct PendingSources {
 impl PendingSources {
     /// The name of a file source that keeps the leader from being ready: its initial import is unfinished, and the
     /// group has none of its files yet. Always `None` on followers. A failing source blocks readiness for only
-    /// [`INITIAL_SCANS_MAX`] scans, so that the other files get served.
+    /// `INITIAL_SCANS_MAX` scans, so that the other files get served.
     pub fn first_blocking(&self) -> Option<String> {
         if !leads(&self.replica.leadership().borrow()) {
             return None;
