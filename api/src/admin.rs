@@ -107,6 +107,10 @@ impl MemberStatus {
 pub struct MemberDetail {
     /// Version of the member's binary.
     pub version: String,
+    /// The first 12 digits of the commit that the binary was built from, or `unknown`. `None` from versions that
+    /// predate this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The group's UUID; `None` before the member has joined.
     pub group_id: Option<String>,
     /// Node id of the current leader, if the member knows one.

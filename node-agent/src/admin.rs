@@ -357,6 +357,7 @@ impl Admin {
             admin_address: self.admin_address.clone(),
             detail: Some(MemberDetail {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
+                commit: Some(env!("BUILD_COMMIT").to_owned()),
                 group_id: status.group_id.map(|id| id.to_string()),
                 leader_id: status.leader.or_else(|| self.discovery.leader()),
                 serving: status.serving,

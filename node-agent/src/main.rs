@@ -33,7 +33,7 @@ use operator_api::ServiceKind;
 
 /// Quorate replicates small network services so that their clients do not notice when a machine dies.
 #[derive(Debug, Parser)]
-#[command(name = "quorate-agent", version)]
+#[command(name = "quorate-agent", version = env!("BUILD_VERSION"))]
 struct Cli {
     #[command(subcommand)]
     command: Command,

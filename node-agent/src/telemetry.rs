@@ -135,9 +135,12 @@ impl Metrics {
             ),
             &["peer"],
         )?;
-        let build = IntGaugeVec::new(Opts::new("quorate_build_info", "Always 1."), &["version"])?;
+        let build = IntGaugeVec::new(
+            Opts::new("quorate_build_info", "Version and commit of the agent; always 1."),
+            &["version", "commit"],
+        )?;
         register(&registry, build)?
-            .with_label_values(&[env!("CARGO_PKG_VERSION")])
+            .with_label_values(&[env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT")])
             .set(1);
         let gauges = Gauges {
             values,
@@ -380,7 +383,13 @@ mod tests {
             ("quorate_member_lag_entries{peer=\"tftp-1\"}", 0.0),
             ("quorate_member_lag_entries{peer=\"tftp-2\"}", 40.0),
             (
-                concat!("quorate_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"}"),
+                concat!(
+                    "quorate_build_info{commit=\"",
+                    env!("BUILD_COMMIT"),
+                    "\",version=\"",
+                    env!("CARGO_PKG_VERSION"),
+                    "\"}"
+                ),
                 1.0,
             ),
         ] {

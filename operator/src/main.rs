@@ -28,7 +28,7 @@ use clap::{Parser, Subcommand};
 
 /// The Quorate operator: runs highly available TFTP, key-value and chat services on Kubernetes.
 #[derive(Debug, Parser)]
-#[command(name = "quorate-operator", version)]
+#[command(name = "quorate-operator", version = env!("BUILD_VERSION"))]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

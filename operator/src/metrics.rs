@@ -80,6 +80,7 @@ impl Metrics {
             ),
             &["kind"],
         )?;
+        registry.register(Box::new(build_info()?))?;
         registry.register(Box::new(reconciles.clone()))?;
         registry.register(Box::new(durations.clone()))?;
         registry.register(Box::new(requests.clone()))?;
@@ -169,6 +170,18 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
         }
         other => other,
     }
+}
+
+fn build_info() -> Result<IntGauge, prometheus::Error> {
+    let options = Opts::new(
+        "quorate_operator_build_info",
+        "Version and commit of the operator; always 1.",
+    )
+    .const_label("version", env!("CARGO_PKG_VERSION"))
+    .const_label("commit", env!("BUILD_COMMIT"));
+    let gauge = IntGauge::with_opts(options)?;
+    gauge.set(1);
+    Ok(gauge)
 }
 
 /// Readiness probe. A replica is ready once it has reached the API server and found the CRDs, even if it is on standby.

@@ -179,6 +179,7 @@ mod tests {
             admin_address: format!("127.0.0.1:{port}"),
             detail: Some(MemberDetail {
                 version: String::new(),
+                commit: None,
                 group_id: None,
                 leader_id,
                 serving,

@@ -1,11 +1,13 @@
 //! A local group: its files, its members, its startup and its shutdown.
 
 use std::net::{Ipv4Addr, UdpSocket};
+use std::process::Command;
 
 use e2e::clock::DEADLINE;
 use e2e::data::{MIB, ensure_same_bytes, random_bytes, sha256};
 use e2e::group::{detail, pid};
 use e2e::process::all_running_on;
+use e2e::program::agent;
 use e2e::raw::RawClient;
 use e2e::{Client, Group, GroupOptions, eventually};
 use operator_api::{GroupMember, MemberStatus, Role};
@@ -226,6 +228,29 @@ fn status_is_what_scripts_expect() {
     let table = group.succeed(&["status"]).unwrap();
     for member in &members {
         assert!(table.contains(&member.name), "{table}");
+    }
+}
+
+#[test]
+fn version_flag_status_and_metric_name_the_same_build() {
+    let group = Group::start().unwrap();
+    let leader = group.all_ready().unwrap();
+    let detail = detail(&leader).unwrap();
+    let (version, commit) = (&detail.version, detail.commit.as_ref().unwrap());
+    // The operator compares this field, so it must hold nothing but the version.
+    assert_eq!(version, env!("CARGO_PKG_VERSION"));
+    assert!(u64::from_str_radix(commit, 16).is_ok(), "{commit}");
+    let build = format!("{version} (commit {commit})");
+    let flag = Command::new(agent().unwrap()).arg("--version").output().unwrap();
+    assert_eq!(flag.stdout, format!("quorate-agent {build}\n").as_bytes());
+    let get = |path| group.admin().get(group.admin_port(0), path, "*/*").unwrap().body;
+    let metric = format!("commit=\"{commit}\"");
+    for (text, expected) in [
+        (group.succeed(&["status"]).unwrap(), &build),
+        (get("/"), &build),
+        (get("/metrics"), &metric),
+    ] {
+        assert!(text.contains(expected), "no `{expected}` in {text}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod architecture;
 mod chart;
+mod commit;
 mod harness;
 mod images;
 mod layers;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use admin_client::AdminClient;
+use base::printable;
 use futures::future::join_all;
 use operator_api::MemberStatus;
 use operator_api::admin::{ListedCache, Phi, Role};
@@ -31,7 +32,37 @@ pub struct Args {
 /// The output of `--json`.
 #[derive(Debug, Serialize)]
 struct Listing<'a> {
-    members: &'a [MemberStatus],
+    members: Vec<ListedMember<'a>>,
+}
+
+/// A member's status without the details, except for its build.
+#[derive(Debug, Serialize)]
+struct ListedMember<'a> {
+    #[serde(flatten)]
+    status: MemberStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    commit: Option<&'a str>,
+}
+
+impl<'a> Listing<'a> {
+    fn new(members: &'a [MemberStatus]) -> Self {
+        let members = members.iter().map(|member| {
+            let detail = member.detail.as_ref();
+            ListedMember {
+                status: MemberStatus {
+                    detail: None,
+                    ..member.clone()
+                },
+                version: detail.map(|detail| detail.version.as_str()),
+                commit: detail.and_then(|detail| detail.commit.as_deref()),
+            }
+        });
+        Self {
+            members: members.collect(),
+        }
+    }
 }
 
 /// Prints the status of every member. The exit code is 1 if none responds, and 3 if a group has no quorum.
@@ -56,10 +87,9 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let is_running = members.iter().any(|member| member.pid.is_some());
     let members = [members, caches].concat();
     let text = if args.json {
-        let members = &without_details(members);
-        format!("{}\n", serde_json::to_string(&Listing { members })?)
+        format!("{}\n", serde_json::to_string(&Listing::new(&members))?)
     } else {
-        render(&members) + &notes
+        render(&members) + &builds(&members) + &notes
     };
     std::io::stdout().write_all(text.as_bytes())?;
     if is_running {
@@ -169,9 +199,22 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
 /// An edge cache polls its group at least once a minute.
 const CACHE_IDLE_SECONDS: u64 = 60;
 
-fn without_details(mut members: Vec<MemberStatus>) -> Vec<MemberStatus> {
-    members.iter_mut().for_each(|member| member.detail = None);
-    members
+/// Returns a line for each build that members run. If there are several, each line names its members.
+fn builds(members: &[MemberStatus]) -> String {
+    let mut builds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for member in members {
+        let Some(detail) = &member.detail else { continue };
+        let build = match &detail.commit {
+            Some(commit) => format!("version {} (commit {commit})", detail.version),
+            None => format!("version {}", detail.version),
+        };
+        builds.entry(build).or_default().push(&member.name);
+    }
+    let lines = builds.iter().map(|(build, names)| match builds.len() {
+        1 => build.clone(),
+        _ => format!("{build}: {}", names.join(", ")),
+    });
+    lines.map(|line| format!("{}\n", printable(&line))).collect()
 }
 
 /// Requests every member's status concurrently. Members that do not respond are listed without a process id.
@@ -344,7 +387,8 @@ mod tests {
         (leader.node_id, leader.pid, leader.role) = (Some(2), Some(4711), Role::Leader);
         (leader.term, leader.commit_index, leader.applied_index) = (3, 99, 99);
         leader.detail = Some(MemberDetail {
-            version: String::new(),
+            version: "0.1.0".to_owned(),
+            commit: Some("0123456789ab".to_owned()),
             group_id: None,
             leader_id: Some(2),
             serving: true,
@@ -371,16 +415,27 @@ mod tests {
 
     #[test]
     fn json_is_what_the_design_shows() {
-        let json = serde_json::to_string(&Listing {
-            members: &without_details(rows()),
-        })
-        .unwrap();
-        let first = r#"{"members":[{"service":"tftp","name":"tftp-0","nodeId":2,"pid":4711,"role":"leader","term":3,"commitIndex":99,"appliedIndex":99,"clientAddress":"127.0.0.1:6969","adminAddress":"127.0.0.1:9401"},"#;
+        let json = serde_json::to_string(&Listing::new(&rows())).unwrap();
+        let first = r#"{"members":[{"service":"tftp","name":"tftp-0","nodeId":2,"pid":4711,"role":"leader","term":3,"commitIndex":99,"appliedIndex":99,"clientAddress":"127.0.0.1:6969","adminAddress":"127.0.0.1:9401","version":"0.1.0","commit":"0123456789ab"},"#;
         assert!(json.starts_with(first), "{json}");
         assert!(
             json.contains(r#""name":"tftp-1","nodeId":9,"pid":null"#),
             "{json}"
         );
+    }
+
+    #[test]
+    fn builds_name_their_members_only_while_they_differ() {
+        let mut members = rows();
+        members[1].detail = members[0].detail.clone();
+        assert_eq!(builds(&members), "version 0.1.0 (commit 0123456789ab)\n");
+        members[2].detail = members[0].detail.clone();
+        members[2].detail.as_mut().unwrap().commit = None;
+        expect![[r#"
+            version 0.1.0: tftp-2
+            version 0.1.0 (commit 0123456789ab): tftp-0, tftp-1
+        "#]]
+        .assert_eq(&builds(&members));
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl PageData<'_> {
              <script nonce=\"{nonce}\">\n{SCRIPT}</script>\n</body>\n</html>\n",
             group = Text(group.unwrap_or("none yet")),
             pid = status.pid.unwrap_or_default(),
-            version = env!("CARGO_PKG_VERSION"),
+            version = env!("BUILD_VERSION"),
         )
     }
 }

@@ -27,7 +27,7 @@ use crate::view::Group;
 
 /// Inspect, diagnose and operate Quorate groups in Kubernetes.
 #[derive(Debug, Parser)]
-#[command(name = "kubectl-quorate", bin_name = "kubectl quorate", version)]
+#[command(name = "kubectl-quorate", bin_name = "kubectl quorate", version = env!("BUILD_VERSION"))]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -214,6 +214,7 @@ fn answer(ordinal: usize, node_id: Option<u64>) -> MemberStatus {
             members: Vec::new(),
             alarm: None,
             version: "1".to_owned(),
+            commit: None,
             peer_certificates: None,
             succession: None,
             process: None,
