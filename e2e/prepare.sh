@@ -1,31 +1,10 @@
-# Sourced by e2e/run, bench/run and packaging/deb: where builds go, and how missing programs are installed.
+# Sourced by e2e/run and bench/run in the root of the sources: how binaries are built, and missing programs installed.
 
-# Builds are kept outside the checkout, and builds.sh lets a fresh clone use them.
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate/target}
+source packaging/lib/build.sh
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-auto}
 
-# build_programs PROFILE PACKAGE...: of node-agent and operator, linked so that they need no file beside them: these very
-# files also go into images. Those of one call are built with one set of features of what they use.
-build_programs() {
-    local profile=$1 packages=("${@:2}") host package program flags="-C target-feature=+crt-static"
-    built_profile=$profile
-    # Half a megabyte less, where size counts.
-    [[ $profile == dist ]] && flags+=" -C link-arg=-Wl,-z,pack-relative-relocs"
-    host=$(rustc -vV | sed -n 's/^host: //p')
-    # Only with `--target` are the compiler's own plugins built without these flags, which they cannot have.
-    RUSTFLAGS=$flags cargo build --locked --profile "$profile" --target "$host" \
-        "${packages[@]/#/--package=}"
-    mkdir -p "$CARGO_TARGET_DIR/$profile"
-    for package in "${packages[@]}"; do
-        program=quorate-${package#node-}
-        ln -f "$CARGO_TARGET_DIR/$host/$profile/$program" "$CARGO_TARGET_DIR/$profile/$program"
-    done
-}
-
-# build_commit COMMIT: builds the agent and the operator of an earlier commit. Sets `commit_sources` and `commit_programs` to
-# their folders.
-build_commit() {
-    local host built=$CARGO_TARGET_DIR/$1
+# unpack_commit COMMIT: sets `commit_sources` to a folder with the sources of an earlier commit.
+unpack_commit() {
     commit_sources=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/oldest/$1
     if [[ ! -d $commit_sources ]]; then
         git cat-file -e "$1^{commit}" || { echo "this needs the whole history: git fetch --unshallow" >&2; exit 1; }
@@ -34,7 +13,14 @@ build_commit() {
         git archive "$1" | tar -x -C "$commit_sources.new"
         mv "$commit_sources.new" "$commit_sources"
     fi
-    host=$(rustc -vV | sed -n 's/^host: //p')
+}
+
+# build_commit COMMIT: builds the agent and the operator of an earlier commit. Sets `commit_sources` and `commit_programs` to
+# their folders.
+build_commit() {
+    local host built=$CARGO_TARGET_DIR/$1
+    unpack_commit "$1"
+    host=$(host_target)
     # Little optimisation, since no benchmark uses them.
     (cd "$commit_sources" && RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --release --target "$host" \
         --target-dir "$built" -p node-agent -p operator --config 'profile.release.lto="off"' \
@@ -148,6 +134,21 @@ install_cargo_deny() {
         micromamba create --quiet --yes --prefix "$place" --channel conda-forge "cargo-deny=$version"
     else
         cargo install --quiet --locked --debug --root "$place" "cargo-deny@$version"
+    fi
+}
+
+# install_go_tool COMMAND CONDA-PACKAGE VERSION GO-PACKAGE: makes that version of a tool that Debian lacks findable. The
+# package of conda-forge takes seconds, and building it takes minutes.
+install_go_tool() {
+    local place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/$2-$3
+    export PATH=$place/bin:$PATH
+    [[ -x $place/bin/$1 ]] && return
+    echo "installing $1 $3"
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$place" --channel conda-forge "$2=$3"
+    else
+        require go "Go or micromamba, either of which can install $1"
+        GOBIN=$place/bin CGO_ENABLED=0 go install "$4@v$3"
     fi
 }
 

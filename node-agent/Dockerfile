@@ -1,14 +1,22 @@
-# The image of a member: docker build -f node-agent/Dockerfile -t quorate/agent:0.1.0 .
+# The image of a member, with the same files as that of packaging/release:
+#
+#   docker build -f node-agent/Dockerfile --build-arg QUORATE_COMMIT=$(git rev-parse HEAD) -t quorate/agent:0.1.0 .
 FROM docker.io/library/rust:1.95-slim-bookworm AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends jq
 WORKDIR /src
 COPY . .
-# Linked so that it needs no file beside it.
-RUN cargo rustc --locked --profile dist -p node-agent --bin quorate-agent -- -C target-feature=+crt-static \
-    -C link-arg=-Wl,-z,pack-relative-relocs
+# The build context has no .git. Without this argument, the binary reports its commit as unknown.
+ARG QUORATE_COMMIT
+ARG SOURCE_DATE_EPOCH
+RUN packaging/image-root quorate-agent /image
 
 FROM scratch
-# The public CAs, for HTTPS servers without a CA file of their own.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build /src/target/dist/quorate-agent /bin/quorate-agent
+ARG QUORATE_COMMIT
+LABEL org.opencontainers.image.title="quorate-agent"
+LABEL org.opencontainers.image.description="A member of a highly available TFTP server, key-value store or ADC hub"
+LABEL org.opencontainers.image.licenses="Apache-2.0"
+LABEL org.opencontainers.image.revision="$QUORATE_COMMIT"
+COPY --from=build /image/ /
+ENV PATH=/bin
 USER 65532:65532
 ENTRYPOINT ["/bin/quorate-agent"]

@@ -30,7 +30,7 @@ install_cluster_programs() {
         find "$cache" -mindepth 1 -maxdepth 1 -type d -name 'v*' -mtime +14 -exec rm -rf {} +
         mkdir -p "$programs/bin" "$images"
         # It unpacks zip files.
-        command -v busybox >/dev/null || (source "$here/prepare.sh" && install_packages busybox-static)
+        command -v busybox >/dev/null || (cd "$here/.." && source e2e/prepare.sh && install_packages busybox-static)
         unpack_packages
         unpack_kubectl
         build_go_programs

@@ -39,11 +39,15 @@ default
 {{- end -}}
 {{- end -}}
 
-{{/* An image: (dict "root" $ "image" .Values.agent.image). */}}
+{{/* An image: (dict "root" $ "image" .Values.agent.image). The chart of a release pins its default images to the digests
+that packaging/release has recorded in an annotation. */}}
 {{- define "quorate.image" -}}
 {{- $name := printf "%s/%s" (.image.registry | default .root.Values.image.registry) .image.repository -}}
+{{- $released := get (index .root.Chart.Annotations "quorate.dev/image-digests" | fromYaml) .image.repository -}}
 {{- if .image.digest -}}
 {{- printf "%s@%s" $name .image.digest -}}
+{{- else if and $released (not .image.tag) -}}
+{{- printf "%s:%s@%s" $name .root.Chart.AppVersion $released -}}
 {{- else -}}
 {{- printf "%s:%s" $name (.image.tag | default .root.Chart.AppVersion) -}}
 {{- end -}}

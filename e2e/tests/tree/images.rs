@@ -1,20 +1,19 @@
-//! What the container images hold.
+//! The Dockerfiles and the release workflow use one compiler. `e2e/release.d/dockerfiles.sh` compares the rest of their
+//! builds.
 
 use e2e::program::source_root;
 
-/// Where Debian keeps its CAs, and the first place where rustls looks for them.
-const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
-
-/// Without CAs, a backup to Amazon S3 fails with `UnknownIssuer`.
 #[test]
-fn images_carry_ca_roots() {
-    for file in ["node-agent/Dockerfile", "operator/Dockerfile"] {
+fn images_and_releases_are_built_with_the_workspaces_rust() {
+    let rust = env!("CARGO_PKG_RUST_VERSION");
+    let base_image = format!("\nFROM docker.io/library/rust:{rust}-slim-");
+    let toolchain = format!("RUSTUP_TOOLCHAIN: \"{rust}\"");
+    for (file, expected) in [
+        ("node-agent/Dockerfile", &base_image),
+        ("operator/Dockerfile", &base_image),
+        (".github/workflows/release.yaml", &toolchain),
+    ] {
         let text = std::fs::read_to_string(source_root().join(file)).unwrap();
-        let (_, last_stage) = text.rsplit_once("\nFROM ").unwrap();
-        let copy = format!("COPY --from=build {CA_BUNDLE} {CA_BUNDLE}");
-        assert!(
-            last_stage.lines().any(|line| line == copy),
-            "{file} lacks `{copy}`"
-        );
+        assert!(text.contains(expected), "{file} lacks `{expected}`");
     }
 }
