@@ -11,7 +11,8 @@
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "cargo passes a build script's input in the environment"
+    clippy::print_stdout,
+    reason = "a build script reads the environment, and instructs cargo on standard output"
 )]
 
 use std::env;
