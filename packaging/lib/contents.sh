@@ -35,18 +35,23 @@ linked_crates() {
 
 # linked_libraries TARGET: a JSON array of the Debian packages whose C libraries are statically linked.
 linked_libraries() {
-    local library file package
-    for library in libc.a:LGPL-2.1-or-later "libgcc_eh.a:GPL-3.0-or-later WITH GCC-exception-3.1"; do
-        file=$("$(c_compiler "$1")" "-print-file-name=${library%:*}")
-        package=$(owner_of "$file") || fail "no Debian package owns ${library%:*} for $1, so its licence is unknown"
-        printf '%s\t' "${library#*:}"
-        dpkg-query --show --showformat '${Package}\t${Version}\t${Built-Using}, ${source:Package} (= ${source:Version})\n' \
-            "$package"
-    done |
-        # A package for cross-compiling names the library's real source in Built-Using.
-        jq --null-input --raw-input '[inputs | split("\t") | {license: .[0], name: .[1], version: .[2]}
-            + (.[3] | capture("(?<source>glibc|gcc-[0-9]+) [(]= (?<sourceVersion>[^)]+)"))]
-            | if length == 2 then . else error("cannot find the source packages of glibc and libgcc") end'
+    {
+        linked_library "$1" libc.a glibc LGPL-2.1-or-later
+        linked_library "$1" libgcc_eh.a 'gcc-[0-9]+' "GPL-3.0-or-later WITH GCC-exception-3.1"
+    } | jq --slurp .
+}
+
+# linked_library TARGET FILE SOURCE-PATTERN LICENSE
+linked_library() {
+    local package fields
+    package=$(owner_of "$("$(c_compiler "$1")" "-print-file-name=$2")") ||
+        fail "no Debian package owns $2 for $1, so its licence is unknown"
+    # A package for cross-compiling names the library's real source in Built-Using.
+    fields=$(dpkg-query --show --showformat '${Package} ${Version} ${Built-Using}, ${source:Package} (= ${source:Version})' "$package")
+    [[ $fields =~ ^([^ ]+)\ ([^ ]+).*\ ($3)\ \(=\ ([^\)]+) ]] || fail "cannot tell the source of $package from '$fields'"
+    jq --null-input --arg license "$4" \
+        '$ARGS.positional as [$name, $version, $source, $sourceVersion] | {$name, $version, $source, $sourceVersion, $license}' \
+        --args "${BASH_REMATCH[@]:1}"
 }
 
 owner_of() {
