@@ -167,6 +167,9 @@ fn spread(group: &Validated) -> Vec<TopologySpreadConstraint> {
             ..LabelSelector::default()
         }),
         max_skew,
+        // By default, a node that the pods cannot run on, such as a control-plane node, counts as an empty domain. No
+        // other node could then take more than `max_skew` pods.
+        node_taints_policy: Some("Honor".to_owned()),
         topology_key: key.to_owned(),
         when_unsatisfiable: if is_required {
             "DoNotSchedule"

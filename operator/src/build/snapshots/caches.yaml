@@ -321,6 +321,7 @@ spec:
             app.kubernetes.io/instance: boot-cache-harbour
             app.kubernetes.io/name: quorate
         maxSkew: 1
+        nodeTaintsPolicy: Honor
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: DoNotSchedule
       - labelSelector:
@@ -329,6 +330,7 @@ spec:
             app.kubernetes.io/instance: boot-cache-harbour
             app.kubernetes.io/name: quorate
         maxSkew: 1
+        nodeTaintsPolicy: Honor
         topologyKey: topology.kubernetes.io/zone
         whenUnsatisfiable: ScheduleAnyway
       volumes:

@@ -571,6 +571,7 @@ spec:
             app.kubernetes.io/instance: boot
             app.kubernetes.io/name: quorate
         maxSkew: 1
+        nodeTaintsPolicy: Honor
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: ScheduleAnyway
       - labelSelector:
@@ -579,6 +580,7 @@ spec:
             app.kubernetes.io/instance: boot
             app.kubernetes.io/name: quorate
         maxSkew: 2
+        nodeTaintsPolicy: Honor
         topologyKey: topology.kubernetes.io/zone
         whenUnsatisfiable: DoNotSchedule
       - labelSelector:
@@ -587,6 +589,7 @@ spec:
             app.kubernetes.io/instance: boot
             app.kubernetes.io/name: quorate
         maxSkew: 1
+        nodeTaintsPolicy: Honor
         topologyKey: example.com/rack
         whenUnsatisfiable: ScheduleAnyway
       volumes:

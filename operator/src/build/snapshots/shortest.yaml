@@ -417,6 +417,7 @@ spec:
             app.kubernetes.io/instance: boot
             app.kubernetes.io/name: quorate
         maxSkew: 1
+        nodeTaintsPolicy: Honor
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: DoNotSchedule
       - labelSelector:
@@ -425,6 +426,7 @@ spec:
             app.kubernetes.io/instance: boot
             app.kubernetes.io/name: quorate
         maxSkew: 1
+        nodeTaintsPolicy: Honor
         topologyKey: topology.kubernetes.io/zone
         whenUnsatisfiable: ScheduleAnyway
       volumes:
