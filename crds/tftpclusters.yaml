@@ -1249,6 +1249,15 @@ spec:
                     maximum: 65535
                     minimum: 1
                     type: integer
+                  portOffset:
+                    description: 'A number that is added to the ports on which the pods listen, so that groups with `hostNetwork` can share nodes: with 10, the peer port is 7410 and the admin port 9410. The client ports of Services and virtual IPs stay the same. A multiple of 10, from 0 to 500. Immutable. Default: 0.'
+                    format: int32
+                    maximum: 500
+                    minimum: 0
+                    type: integer
+                    x-kubernetes-validations:
+                    - message: '`service.portOffset` must be a multiple of 10'
+                      rule: self % 10 == 0
                   type:
                     default: ClusterIP
                     description: 'Where clients can reach the Service. `ClusterIP`: inside the cluster. `NodePort`: also at a port of every node. `LoadBalancer`: also at the address of a load balancer. Default: `ClusterIP`.'
@@ -1280,6 +1289,8 @@ spec:
                   rule: '!has(self.interface) || has(self.addresses)'
                 - message: '`service.virtualMac` may only be set with `service.addresses`'
                   rule: '!has(self.virtualMac) || !self.virtualMac || has(self.addresses)'
+                - message: '`service.portOffset` may not be changed'
+                  rule: '(has(self.portOffset) ? self.portOffset : 0) == (has(oldSelf.portOffset) ? oldSelf.portOffset : 0)'
                 - message: the first of `ipFamilies` may not be changed
                   rule: '!has(self.ipFamilies) || !has(oldSelf.ipFamilies) || self.ipFamilies[0] == oldSelf.ipFamilies[0]'
               sources:

@@ -455,7 +455,7 @@ impl ActionExecutor<'_> {
             Initialization::Never => "",
             Initialization::Asked { group_id, .. } | Initialization::Done { group_id } => group_id,
         };
-        let admin_endpoints = observe::admin_endpoints(self.observed.pods.values());
+        let admin_endpoints = observe::admin_endpoints(self.group, self.observed.pods.values());
         let offer = self
             .members
             .execute(step, &admin_endpoints, group_id, &self.secret.token)

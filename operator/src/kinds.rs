@@ -146,6 +146,7 @@ impl ClientPort {
         })?;
         let member_port = resource.member_port();
         check_port(given, "service.port", service_port, member_port)?;
+        let inner_port = shifted(given, service.client_port());
         Ok(Self {
             name: service.name(),
             protocol: match service.protocol() {
@@ -153,8 +154,8 @@ impl ClientPort {
                 Protocol::Tcp => "TCP",
             },
             service_port,
-            pod_port: pod_port(given, service.client_port(), service_port),
-            inner_port: service.client_port(),
+            pod_port: pod_port(given, inner_port, service_port),
+            inner_port,
             member_port,
         })
     }
@@ -163,13 +164,14 @@ impl ClientPort {
     /// messages.
     fn web(given: &ServiceSpec, field: &'static str, service_port: u16) -> Result<Self, Invalid> {
         check_port(given, field, service_port, None)?;
-        let pod_port = pod_port(given, WEB_PORT, service_port);
+        let inner_port = shifted(given, WEB_PORT);
+        let pod_port = pod_port(given, inner_port, service_port);
         Ok(Self {
             name: "http",
             protocol: "TCP",
             service_port,
             pod_port,
-            inner_port: WEB_PORT,
+            inner_port,
             member_port: Some(pod_port),
         })
     }
@@ -185,6 +187,11 @@ impl ClientPort {
     pub(crate) fn route_port(&self) -> u16 {
         self.member_port.unwrap_or(self.pod_port)
     }
+}
+
+/// Adds `service.portOffset` to one of the pods' default ports.
+fn shifted(given: &ServiceSpec, port: u16) -> u16 {
+    port.saturating_add(given.port_offset.unwrap_or_default())
 }
 
 /// The port on which the pod listens. With a virtual IP this is the Service's port, because no node translates the port
@@ -203,7 +210,8 @@ fn check_port(
     service_port: u16,
     member_port: Option<u16>,
 ) -> Result<(), Invalid> {
-    let is_taken = [Some(PEER_PORT), Some(ADMIN_PORT), member_port].contains(&Some(service_port));
+    let own = [PEER_PORT, ADMIN_PORT].map(|port| shifted(given, port));
+    let is_taken = own.contains(&service_port) || member_port == Some(service_port);
     if given.addresses.is_empty() || !is_taken {
         return Ok(());
     }

@@ -54,10 +54,10 @@ pub(crate) const CERTIFICATES_ANNOTATION: &str = "quorate.dev/certificates";
 /// template in memory.
 pub(crate) const PODS_CERTIFICATES_ANNOTATION: &str = "quorate.dev/pods-certificates";
 
-/// Port at which a member listens to its peers, in every pod.
+/// Port at which a member listens to its peers, before `service.portOffset` is added.
 pub(crate) const PEER_PORT: u16 = 7400;
 
-/// The admin port in every pod: probes, metrics, status, membership.
+/// The admin port for probes, metrics, status and membership, before `service.portOffset` is added.
 pub(crate) const ADMIN_PORT: u16 = 9400;
 
 /// Where the members' disk is mounted.
@@ -112,6 +112,8 @@ pub(crate) struct Names {
     pub cluster_domain: String,
     /// Name of the entry of `caches` that these pods belong to; `None` for the members.
     pub cache: Option<String>,
+    /// The resource's `service.portOffset`.
+    pub port_offset: u16,
 }
 
 impl Names {
@@ -282,14 +284,24 @@ impl Names {
         )
     }
 
+    /// Port at which these pods listen to their peers.
+    pub(crate) const fn peer_port(&self) -> u16 {
+        PEER_PORT.saturating_add(self.port_offset)
+    }
+
+    /// The admin port of these pods.
+    pub(crate) const fn admin_port(&self) -> u16 {
+        ADMIN_PORT.saturating_add(self.port_offset)
+    }
+
     /// `host:port` where peers reach a member. The host is a name, because a pod's IP address changes.
     pub(crate) fn peer_address(&self, pod: &str) -> String {
-        format!("{}:{PEER_PORT}", self.host(pod))
+        format!("{}:{}", self.host(pod), self.peer_port())
     }
 
     /// `host:port` of a member's admin port, by DNS name. Followers return the leader's when they redirect a request.
     pub(crate) fn admin_address(&self, pod: &str) -> String {
-        format!("{}:{ADMIN_PORT}", self.host(pod))
+        format!("{}:{}", self.host(pod), self.admin_port())
     }
 
     fn host(&self, pod: &str) -> String {

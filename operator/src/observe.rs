@@ -18,7 +18,7 @@ use crate::build::LeaderEndpoint;
 use crate::ip_family::IpFamily;
 use crate::members::{AdminEndpoint, Members};
 use crate::names::{
-    ADMIN_PORT, CONFIG_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
+    CONFIG_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
     PODS_CERTIFICATES_ANNOTATION, TOKEN_KEY,
 };
 use crate::plan::old_volumes::OldVolume;
@@ -277,7 +277,7 @@ pub(crate) async fn observe(
         .map(|found| pod(&found, now))
         .map(|pod| (pod.name.clone(), pod))
         .collect();
-    let admin_endpoints = admin_endpoints(pods.values());
+    let admin_endpoints = admin_endpoints(group, pods.values());
     let mut answers: BTreeMap<_, _> = members.statuses(admin_endpoints).await.into_iter().collect();
     for name in names.into_iter().take(group.replicas_usize()) {
         answers.entry(name).or_insert(None);
@@ -296,12 +296,15 @@ pub(crate) async fn observe(
 }
 
 /// Addresses of the admin ports of all members whose pods have an IP address.
-pub(crate) fn admin_endpoints<'a>(pods: impl Iterator<Item = &'a Pod>) -> Vec<AdminEndpoint> {
+pub(crate) fn admin_endpoints<'a>(
+    group: &Validated,
+    pods: impl Iterator<Item = &'a Pod>,
+) -> Vec<AdminEndpoint> {
     pods.filter_map(|pod| {
         let address: std::net::IpAddr = pod.addresses.first()?.parse().ok()?;
         Some(AdminEndpoint {
             name: pod.name.clone(),
-            address: std::net::SocketAddr::new(address, ADMIN_PORT).to_string(),
+            address: std::net::SocketAddr::new(address, group.names.admin_port()).to_string(),
         })
     })
     .collect()
@@ -448,7 +451,12 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
                 .filter(|scheduled| scheduled.status == "False")
                 .map(|scheduled| {
                     let why = scheduled.message.as_deref().unwrap_or("no node fits");
-                    format!("it is not scheduled: {}", shortened(why))
+                    let advice = if why.contains(PORTS_TAKEN) {
+                        PORTS_TAKEN_ADVICE
+                    } else {
+                        ""
+                    };
+                    format!("it is not scheduled: {}{advice}", shortened(why))
                 })
         }),
     }
@@ -498,6 +506,12 @@ const TROUBLES: [&str; 8] = [
     "CreateContainerError",
     "RunContainerError",
 ];
+
+/// Fragment of the scheduler's message for a node on which another pod has a host port that this pod needs.
+const PORTS_TAKEN: &str = "didn't have free ports";
+
+const PORTS_TAKEN_ADVICE: &str = " With `service.hostNetwork`, each member needs its own node, and groups that share \
+    nodes need different values of `service.portOffset`";
 
 /// Maximum number of events read per object. Kubernetes aggregates duplicates, so there are few.
 const EVENTS_MAX: u32 = 50;

@@ -27,8 +27,7 @@ use sha2::{Digest, Sha256};
 use crate::ip_family::IpFamily;
 use crate::kinds::{ClientPort, Group, Invalid, Mount, archive, restore_file};
 use crate::names::{
-    ADMIN_PORT, DATA_DIR, Names, PAUSE_ANNOTATION, PEER_PORT, PEER_TLS_DIR, SERVICE_ACCOUNT_DIR, TOKEN_DIR,
-    TOKEN_KEY,
+    DATA_DIR, Names, PAUSE_ANNOTATION, PEER_TLS_DIR, SERVICE_ACCOUNT_DIR, TOKEN_DIR, TOKEN_KEY,
 };
 
 pub(crate) use network_policy::Ingress;
@@ -189,6 +188,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         kind: K::SERVICE,
         cluster_domain: settings.cluster_domain.clone(),
         cache: None,
+        port_offset: spec.service.port_offset.unwrap_or_default(),
     };
     let pod = pod::pod_shape(spec, settings)?;
     let storage = storage(spec)?;
@@ -287,8 +287,8 @@ fn agent_config<K: Group>(
     Ok(AgentConfig {
         name: "$(POD_NAME)".to_owned(),
         data_dir: Path::new(DATA_DIR).join("data"),
-        peer: endpoint(PEER_PORT, names.peer_address("$(POD_NAME)")),
-        admin: endpoint(ADMIN_PORT, names.admin_address("$(POD_NAME)")),
+        peer: endpoint(names.peer_port(), names.peer_address("$(POD_NAME)")),
+        admin: endpoint(names.admin_port(), names.admin_address("$(POD_NAME)")),
         timing: spec.timing,
         durability: spec.durability,
         peer_tls: None,

@@ -32,6 +32,10 @@ use serde::{Deserialize, Serialize};
         .message("`service.interface` may only be set with `service.addresses`"),
     validation = Rule::new("!has(self.virtualMac) || !self.virtualMac || has(self.addresses)")
         .message("`service.virtualMac` may only be set with `service.addresses`"),
+    // The Raft log records each member's peer and admin address.
+    validation = Rule::new("(has(self.portOffset) ? self.portOffset : 0) == \
+            (has(oldSelf.portOffset) ? oldSelf.portOffset : 0)")
+        .message("`service.portOffset` may not be changed"),
     validation = Rule::new("!has(self.ipFamilies) || !has(oldSelf.ipFamilies) || \
             self.ipFamilies[0] == oldSelf.ipFamilies[0]")
         .message("the first of `ipFamilies` may not be changed")
@@ -91,6 +95,14 @@ pub struct ServiceSpec {
     /// host networking. Default: false.
     #[serde(default)]
     pub host_network: bool,
+    /// A number that is added to the ports on which the pods listen, so that groups with `hostNetwork` can share nodes:
+    /// with 10, the peer port is 7410 and the admin port 9410. The client ports of Services and virtual IPs stay the
+    /// same. A multiple of 10, from 0 to 500. Immutable. Default: 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 500))]
+    // The default ports of different purposes never differ by such a number, so two offsets cannot collide.
+    #[x_kube(validation = Rule::new("self % 10 == 0").message("`service.portOffset` must be a multiple of 10"))]
+    pub port_offset: Option<u16>,
     /// Virtual IPs (VIPs) for clients outside the cluster, in CIDR notation such as `10.0.0.100/24`; IPv4 or IPv6, at
     /// most 8. They are assigned to the leader's node and move on failover. Requires `hostNetwork`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

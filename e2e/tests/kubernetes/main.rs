@@ -7,6 +7,7 @@ mod chart;
 mod dashboards;
 mod disaster_recovery;
 mod hibernation;
+mod host_network;
 mod kv;
 mod kv_access;
 mod lab_adc;

@@ -120,13 +120,26 @@ impl Transport for PortForward {
 impl PortForward {
     async fn forward(&self, request: Request<RequestBody>) -> anyhow::Result<Response<Incoming>> {
         let pod = request.uri().host().context("the request names no pod")?;
-        let mut ports = self.0.portforward(pod, &[ADMIN_PORT]).await.context(
+        let port = self.admin_port(pod).await;
+        let mut ports = self.0.portforward(pod, &[port]).await.context(
             "port forwarding to the pod failed (it needs the permission `create` on `pods/portforward`)",
         )?;
         let stream = ports
-            .take_stream(ADMIN_PORT)
+            .take_stream(port)
             .context("the port forward has no stream")?;
         send_over(stream, ports, request).await
+    }
+
+    /// The number of the pod's port `admin`, or the default if the user may not read the pod.
+    async fn admin_port(&self, pod: &str) -> u16 {
+        let spec = self.0.get(pod).await.ok().and_then(|pod| pod.spec);
+        let containers = spec.into_iter().flat_map(|spec| spec.containers);
+        let agents = containers.filter(|container| container.name == "agent");
+        let mut ports = agents.flat_map(|container| container.ports.unwrap_or_default());
+        let admin = ports.find(|port| port.name.as_deref() == Some("admin"));
+        admin
+            .and_then(|port| port.container_port.try_into().ok())
+            .unwrap_or(ADMIN_PORT)
     }
 }
 
@@ -176,7 +189,7 @@ pub(crate) async fn token(client: &Client, namespace: &str, group: &str) -> anyh
         .with_context(|| format!("the token in the secret {name} is not valid UTF-8"))
 }
 
-/// Port of a member's admin API, the same in every pod.
+/// Port of a member's admin API in a group without `service.portOffset`.
 const ADMIN_PORT: u16 = 9400;
 
 /// Timeout for connecting to the API server; enough for a distant cluster.

@@ -18,8 +18,8 @@ use super::add;
 use super::stateful_set::environment;
 use crate::kinds::archive;
 use crate::names::{
-    ADMIN_PORT, BACKUP_CONTAINER, CONFIG_ANNOTATION, GENERATION_ANNOTATION, SCHEDULED_LABEL, SECRET_MODE,
-    TOKEN_DIR, TRIAL_CONTAINER,
+    BACKUP_CONTAINER, CONFIG_ANNOTATION, GENERATION_ANNOTATION, SCHEDULED_LABEL, SECRET_MODE, TOKEN_DIR,
+    TRIAL_CONTAINER,
 };
 use crate::plan::backups::is_scheduled;
 use crate::validate::{Validated, hash, resources};
@@ -179,7 +179,11 @@ fn backup_arguments(
     let mut arguments = vec![
         "backup".to_owned(),
         format!("--service={}", group.names.kind),
-        format!("--admin={}:{ADMIN_PORT}", group.names.server_name()),
+        format!(
+            "--admin={}:{}",
+            group.names.server_name(),
+            group.names.admin_port()
+        ),
         format!("--token-file={TOKEN_DIR}/token"),
         "--report=/dev/termination-log".to_owned(),
     ];

@@ -12,7 +12,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::metadata;
-use crate::names::{ADMIN_PORT, PEER_PORT};
 use crate::validate::{Ingress, Validated};
 
 /// Builds the NetworkPolicy; `None` if the resource disables it.
@@ -39,10 +38,16 @@ pub(super) fn network_policy(group: &Validated) -> Option<NetworkPolicy> {
             pod_selector: Some(select(group.names.selector())),
             policy_types: Some(vec!["Ingress".to_owned()]),
             ingress: Some(vec![
-                rule(admin_from, vec![port(ADMIN_PORT, "TCP")]),
+                rule(admin_from, vec![port(group.names.admin_port(), "TCP")]),
                 rule(clients_from, clients.collect()),
                 // Raft uses TCP, and gossip uses UDP.
-                rule(Some(own), vec![port(PEER_PORT, "TCP"), port(PEER_PORT, "UDP")]),
+                rule(
+                    Some(own),
+                    vec![
+                        port(group.names.peer_port(), "TCP"),
+                        port(group.names.peer_port(), "UDP"),
+                    ],
+                ),
             ]),
             ..NetworkPolicySpec::default()
         }),

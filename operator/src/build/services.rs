@@ -4,7 +4,6 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{add, metadata};
-use crate::names::{ADMIN_PORT, PEER_PORT};
 use crate::validate::Validated;
 
 /// Headless Service that gives each pod a name, also before it is ready: members must find each other to
@@ -16,7 +15,10 @@ pub(super) fn pods(group: &Validated) -> Service {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
             selector: Some(group.names.selector()),
-            ports: Some(vec![tcp("peer", PEER_PORT), tcp("admin", ADMIN_PORT)]),
+            ports: Some(vec![
+                tcp("peer", group.names.peer_port()),
+                tcp("admin", group.names.admin_port()),
+            ]),
             ..families(group)
         }),
         ..Service::default()
@@ -91,7 +93,7 @@ fn client_ports(group: &Validated) -> impl Iterator<Item = ServicePort> {
 
 /// The Service of all ready members, for requests that any member can serve.
 pub(super) fn every_member(group: &Validated) -> Service {
-    let mut ports = vec![tcp("admin", ADMIN_PORT)];
+    let mut ports = vec![tcp("admin", group.names.admin_port())];
     let open = group.ports.iter();
     let open = open.filter_map(|port| Some((port, port.member_port?)));
     ports.extend(open.map(|(port, member_port)| ServicePort {

@@ -24,9 +24,9 @@ use operator_api::resources::WhenUnsatisfiable;
 
 use super::{BuildInputs, metadata};
 use crate::names::{
-    ADMIN_PORT, CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
-    GENERATION_ANNOTATION, PEER_PORT, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION,
-    SECRET_MODE, SERVICE_ACCOUNT_DIR, TOKEN_DIR,
+    CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
+    GENERATION_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION, SECRET_MODE,
+    SERVICE_ACCOUNT_DIR, TOKEN_DIR,
 };
 use crate::validate::{Storage, Validated};
 
@@ -224,7 +224,10 @@ fn container(group: &Validated) -> Container {
         env: Some(environment(group)),
         ports: Some(
             clients
-                .chain([port("peer", PEER_PORT, "TCP"), port("admin", ADMIN_PORT, "TCP")])
+                .chain([
+                    port("peer", group.names.peer_port(), "TCP"),
+                    port("admin", group.names.admin_port(), "TCP"),
+                ])
                 .collect(),
         ),
         resources: Some(shape.resources.clone()),

@@ -7,7 +7,9 @@ use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, KvConfig, ServiceConfig};
 use operator_api::resources::{GroupSpec, GroupStatus, KvCluster, RestoreFrom};
 
-use super::{Caches, ClientPort, Group, Invalid, Mount, client_tls_mount, restore, secret_mount, server_tls};
+use super::{
+    Caches, ClientPort, Group, Invalid, Mount, client_tls_mount, restore, secret_mount, server_tls, shifted,
+};
 
 impl Group for KvCluster {
     const SERVICE: ServiceKind = ServiceKind::Kv;
@@ -22,6 +24,7 @@ impl Group for KvCluster {
 
     fn service_config(&self, listen: IpAddr) -> Result<ServiceConfig, Invalid> {
         let at = |port| SocketAddr::new(listen, port);
+        let member_port = shifted(&self.spec.group.service, MEMBER_PORT);
         let client_tls = self.spec.client_tls.as_ref();
         let config = KvConfig {
             limits: self.spec.limits.clone(),
@@ -35,14 +38,14 @@ impl Group for KvCluster {
             client_ca_file: client_tls
                 .and_then(|tls| tls.client_ca_secret_ref.as_ref())
                 .map(|_| Path::new(CLIENT_CA_DIR).join(CLIENT_CA_KEY)),
-            ..KvConfig::at(at(ClientPort::of(self)?.pod_port), at(MEMBER_PORT))
+            ..KvConfig::at(at(ClientPort::of(self)?.pod_port), at(member_port))
         };
         config.validate().map_err(Invalid::Service)?;
         Ok(ServiceConfig::Kv(config))
     }
 
     fn member_port(&self) -> Option<u16> {
-        Some(MEMBER_PORT)
+        Some(shifted(&self.spec.group.service, MEMBER_PORT))
     }
 
     fn mounts(&self) -> Vec<Mount> {

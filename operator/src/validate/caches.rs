@@ -93,17 +93,18 @@ fn agent(
     let wrong = |why| Invalid::Service(format!("`caches`: {}: {why}", wanted.name));
     cache.validate().map_err(wrong)?;
     let mut service = of_members.service.clone();
+    let client_port = ports.first().map_or(0, |port| port.pod_port);
     match &mut service {
         ServiceConfig::Tftp(tftp) => {
             // A cache gets its files only from the group.
             tftp.sources = Vec::new();
             tftp.uploads = Vec::new();
-            tftp.listen.set_port(names.kind.client_port());
+            tftp.listen.set_port(client_port);
             if let Some((http, port)) = tftp.http.as_mut().zip(ports.last()) {
                 http.listen.set_port(port.pod_port);
             }
         }
-        ServiceConfig::Kv(kv) => kv.listen.set_port(names.kind.client_port()),
+        ServiceConfig::Kv(kv) => kv.listen.set_port(client_port),
         ServiceConfig::Adc(_) => {}
     }
     Ok(AgentConfig {
