@@ -21,7 +21,7 @@ use kube::api::{ApiResource, DynamicObject};
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 
-use crate::validate::Validated;
+use crate::validate::{ClaimMetadata, Validated};
 
 pub(crate) use backup_job::{backup_job, scheduled_backup};
 pub(crate) use endpoint_slice::{LeaderEndpoint, leader_slice, routed_pod, slice_state};
@@ -64,7 +64,7 @@ impl Child {
 }
 
 /// Observed state that the objects depend on, in addition to the resource itself.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct BuildInputs {
     /// Number of pods to run now. While members are leaving the group, this exceeds the resource's `replicas`: see
     /// `plan.rs`. For edge caches it always equals `replicas`. Zero while the group hibernates.
@@ -74,6 +74,8 @@ pub(crate) struct BuildInputs {
     /// Size in the StatefulSet's volume claim template, which is immutable: see `plan/volumes.rs`. `None` uses the
     /// resource's size.
     pub volume_size: Option<Quantity>,
+    /// Labels and annotations in the same template, which are immutable too. `None` uses the resource's.
+    pub claim_metadata: Option<ClaimMetadata>,
     /// Current value of [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION) on the
     /// StatefulSet. It is carried over unchanged, so that the pods do not restart.
     pub pods_certificates: Option<String>,

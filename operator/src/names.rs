@@ -32,6 +32,12 @@ pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 /// holds another group's data.
 pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 
+/// Annotation of a volume claim: the comma-separated keys that came from `storage.labels`.
+pub(crate) const LABEL_KEYS_ANNOTATION: &str = "quorate.dev/label-keys";
+
+/// Annotation of a volume claim: the comma-separated keys that came from `storage.annotations`.
+pub(crate) const ANNOTATION_KEYS_ANNOTATION: &str = "quorate.dev/annotation-keys";
+
 /// Annotation of the StatefulSet: the generation of the custom resource that it was built from. The operator waits for
 /// the current generation before it decides which pods to replace. The annotation is not on the pod template, so
 /// changing it restarts no pod.

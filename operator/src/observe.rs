@@ -23,7 +23,7 @@ use crate::names::{
 };
 use crate::plan::old_volumes::OldVolume;
 use crate::plan::{CacheSet, Observed, Pod, StatefulSet};
-use crate::validate::{Storage, Validated};
+use crate::validate::{ClaimMetadata, Storage, Validated};
 
 /// Watched objects that belong to one kind of resource, in one namespace or in all.
 #[derive(Debug, Clone)]
@@ -374,12 +374,12 @@ fn read(found: &apps::StatefulSet) -> StatefulSet {
     let is_seen =
         status.observed_generation.is_some() && status.observed_generation == found.metadata.generation;
     let spec = found.spec.as_ref();
-    let claims = spec.and_then(|spec| spec.volume_claim_templates.as_ref());
+    let claim = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
     StatefulSet {
         uid: found.metadata.uid.clone().unwrap_or_default(),
         is_terminating: found.metadata.deletion_timestamp.is_some(),
-        volume_size: claims
-            .and_then(|claims| claims.first())
+        claim_metadata: claim.map(|claim| ClaimMetadata::found_on(&claim.metadata)),
+        volume_size: claim
             .and_then(|claim| {
                 claim
                     .spec

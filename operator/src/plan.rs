@@ -22,7 +22,7 @@ use operator_api::MemberStatus;
 use operator_api::membership::{self, Initialization, Offer, Step};
 use operator_api::resources::Quantity;
 
-use crate::validate::Validated;
+use crate::validate::{ClaimMetadata, Validated};
 
 /// The fields of a member's pod that the planner needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub(crate) struct StatefulSet {
     pub replicas: i32,
     /// The size of the volumes that new pods get; none without volumes.
     pub volume_size: Option<Quantity>,
+    /// Labels and annotations of the volume claim template; none without volumes.
+    pub claim_metadata: Option<ClaimMetadata>,
     /// Whether the StatefulSet is being deleted. It is then recreated and adopts the running pods.
     pub is_terminating: bool,
     /// Generation of the custom resource for which it was last applied.

@@ -4,6 +4,7 @@
 //! defaults that only the operator knows.
 
 mod caches;
+mod claim_metadata;
 mod config_text;
 mod network_policy;
 mod pod;
@@ -30,6 +31,7 @@ use crate::names::{
     DATA_DIR, Names, PAUSE_ANNOTATION, PEER_TLS_DIR, SERVICE_ACCOUNT_DIR, TOKEN_DIR, TOKEN_KEY,
 };
 
+pub(crate) use claim_metadata::ClaimMetadata;
 pub(crate) use network_policy::Ingress;
 pub(crate) use operator_api::resources::{UpgradeSpec, UpgradeType};
 pub(crate) use pod::{PodShape, resources};
@@ -73,6 +75,7 @@ pub(crate) struct Validated {
     pub max_unavailable: i32,
     pub pod_monitor: PodMonitorSpec,
     pub storage: Storage,
+    pub claim_metadata: ClaimMetadata,
     /// The clients' Service.
     pub service: ServiceShape,
     /// The ports that clients use.
@@ -219,6 +222,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         max_unavailable: spec.pod_disruption_budget.max_unavailable,
         pod_monitor: pod_monitor(&spec.pod_monitor, &settings.pod_monitor),
         storage,
+        claim_metadata: ClaimMetadata::of(&spec.storage),
         service,
         ports,
         mounts: mounts(resource),

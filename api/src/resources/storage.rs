@@ -1,5 +1,7 @@
 //! Where members keep their log, snapshots and files.
 
+use std::collections::BTreeMap;
+
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -42,6 +44,20 @@ pub struct StorageSpec {
     /// because it must not vote again. Default: `Retain`.
     #[serde(default)]
     pub when_deleted: WhenDeleted,
+    /// Labels of the volume claims, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved. A
+    /// change also applies to existing claims, and restarts no pod.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
+    #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
+        .message("keys of `storage.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters"))]
+    pub labels: BTreeMap<String, String>,
+    /// Annotations of the volume claims, at most 64, for backup and GitOps tools. The prefix `quorate.dev/` is
+    /// reserved. A change also applies to existing claims, and restarts no pod.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
+    #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
+        .message("keys of `storage.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters"))]
+    pub annotations: BTreeMap<String, String>,
 }
 
 impl Default for StorageSpec {
@@ -51,6 +67,8 @@ impl Default for StorageSpec {
             size: default_size(),
             storage_class_name: None,
             when_deleted: WhenDeleted::default(),
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
         }
     }
 }

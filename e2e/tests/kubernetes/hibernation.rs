@@ -16,7 +16,7 @@ metadata: {name: settings}
 spec:
   timing: Edge
   scheduling: {spread: Preferred}
-  storage: {size: 256Mi}
+  storage: {size: 256Mi, labels: {example.com/backup: daily}, annotations: {example.com/owner: racks}}
   tls: {mode: SelfIssued}
   caches: [{name: harbour, storage: {size: 256Mi}, budget: 16Mi}]
 "#;
@@ -36,6 +36,7 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
     colour(Some("red"));
 
     labels_of_a_service_replace_no_pod(&settings);
+    metadata_of_volumes_follows_the_resource(&settings);
     pods_change_one_by_one(&settings);
     assert_eq!(colour(None), "red");
 
@@ -106,6 +107,31 @@ fn labels_of_a_service_replace_no_pod(settings: &KvCluster<'_>) {
     assert_eq!(labels["example.com/tool"], "scanner", "{labels}");
     assert_eq!(labels["app.kubernetes.io/instance"], "settings", "{labels}");
     assert_eq!(template(), before);
+}
+
+/// A claim gains and loses the resource's keys, and keeps those of other tools.
+fn metadata_of_volumes_follows_the_resource(settings: &KvCluster<'_>) {
+    let (space, claim) = (settings.space(), "data-settings-2");
+    let first = &space.get("pvc", claim).unwrap()["metadata"];
+    assert_eq!(first["labels"]["example.com/backup"], "daily", "{first}");
+    assert_eq!(first["annotations"]["example.com/owner"], "racks", "{first}");
+    space
+        .kubectl(&["label", "pvc", claim, "example.com/tool=scanner"])
+        .unwrap();
+    let storage = json!({"labels": {"example.com/backup": "hourly"}, "annotations": null});
+    settings.change(&json!({"storage": storage})).unwrap();
+    let is_changed = |claim: &Value| {
+        let metadata = &claim["metadata"];
+        ensure!(metadata["labels"]["example.com/backup"] == "hourly", "{metadata}");
+        ensure!(metadata["labels"]["example.com/tool"] == "scanner", "{metadata}");
+        ensure!(
+            metadata["annotations"]["example.com/owner"].is_null(),
+            "{metadata}"
+        );
+        Ok(())
+    };
+    space.await_object("pvc", claim, DEADLINE, is_changed).unwrap();
+    settings.await_ready().unwrap();
 }
 
 /// The new user ID must be able to read and write what the previous one left on the volumes.

@@ -1,4 +1,5 @@
-//! Sets the owners of volume claims, and deletes those of members that have left the group. Does I/O.
+//! Sets the owners, labels and annotations of volume claims, and deletes those of members that have left the
+//! group. Does I/O.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Client;
@@ -29,7 +30,7 @@ pub(crate) async fn reconcile(
     // one.
     for (ordinal, claim) in found.iter().rev() {
         let name = set.names.volume_claim(*ordinal);
-        execute(&api, &name, claim, wanted.change(set, *ordinal, claim)).await?;
+        execute(&api, set, &name, claim, wanted.change(set, *ordinal, claim)).await?;
     }
     let exists = |wanted: i32| found.iter().any(|(ordinal, _)| *ordinal == wanted);
     // Skip later checks only once every pod has its claim. Kubernetes may create a claim and then fail to create the
@@ -65,6 +66,7 @@ async fn read(
 /// Updates or deletes a volume claim. Fails with a conflict if the claim has changed since it was read.
 async fn execute(
     api: &Api<PersistentVolumeClaim>,
+    set: &Validated,
     name: &str,
     claim: &ObjectMeta,
     change: Change,
@@ -81,17 +83,20 @@ async fn execute(
             })
         }
         Change::Update { owners, group_id } => {
+            let (labels, mut annotations) = set.claim_metadata.patches(claim);
+            annotations.insert(GROUP_ANNOTATION.to_owned(), group_id);
             let patch = json!({"metadata": {
                 "resourceVersion": claim.resource_version,
                 "ownerReferences": owners,
-                "annotations": {GROUP_ANNOTATION: group_id},
+                "labels": labels,
+                "annotations": annotations,
             }});
             let params = PatchParams {
                 field_manager: Some(MANAGER.to_owned()),
                 ..PatchParams::default()
             };
             is_gone(api.patch(name, &params, &Patch::Merge(&patch)).await, || {
-                format!("setting the owners of the volume claim {name}")
+                format!("updating the volume claim {name}")
             })
         }
     }

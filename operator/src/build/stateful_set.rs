@@ -22,7 +22,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use operator_api::config::VARIABLES;
 use operator_api::resources::WhenUnsatisfiable;
 
-use super::{BuildInputs, metadata};
+use super::{BuildInputs, add, metadata};
 use crate::names::{
     CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
     GENERATION_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION, SECRET_MODE,
@@ -109,10 +109,14 @@ fn claims(
         return (None, None);
     };
     let size = inputs.volume_size.as_ref().unwrap_or(size);
+    let given = inputs.claim_metadata.as_ref().unwrap_or(&group.claim_metadata);
+    let mut labels = group.names.selector();
+    add(&mut labels, &given.labels);
     let claim = PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(DATA_CLAIM.to_owned()),
-            labels: Some(group.names.selector()),
+            labels: Some(labels),
+            annotations: (!given.annotations.is_empty()).then(|| given.annotations.clone()),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeClaimSpec {

@@ -29,10 +29,7 @@ fn service(spec: serde_json::Value) -> Validated {
 fn inputs(pods: i32) -> BuildInputs {
     BuildInputs {
         pods,
-        has_pod_monitors: false,
-        volume_size: None,
-        pods_certificates: None,
-        is_between_stateful_sets: false,
+        ..BuildInputs::default()
     }
 }
 

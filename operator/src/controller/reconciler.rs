@@ -195,6 +195,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             volume_size: standing
                 .and_then(|standing| standing.volume_size.as_ref())
                 .map(|size| Quantity(size.0.clone())),
+            claim_metadata: standing.and_then(|standing| standing.claim_metadata.clone()),
             pods_certificates: standing.and_then(|standing| standing.pods_certificates.clone()),
             is_between_stateful_sets: standing.is_some_and(|standing| standing.is_terminating),
         }

@@ -91,10 +91,7 @@ mod tests {
         let service = validate(&resource, &settings).unwrap();
         let inputs = BuildInputs {
             pods: 3,
-            has_pod_monitors: false,
-            volume_size: None,
-            pods_certificates: None,
-            is_between_stateful_sets: false,
+            ..BuildInputs::default()
         };
         let children = build::children(&service, &inputs);
         let pods = children.iter().find(|child| child.api.kind == "StatefulSet");

@@ -9,7 +9,7 @@ use operator_api::membership::Initialization;
 
 use super::{Observed, Plan};
 use crate::names::GROUP_ANNOTATION;
-use crate::validate::{Storage, Validated};
+use crate::validate::{ClaimMetadata, Storage, Validated};
 
 /// The inputs for reconciling one StatefulSet's volume claims. Claims are not watched, so the operator rereads them
 /// whenever these inputs change.
@@ -18,6 +18,7 @@ pub(crate) struct ClaimInputs {
     /// Number of pods that the StatefulSet has now. Each must have a claim.
     pub pods: i32,
     is_kept: bool,
+    metadata: ClaimMetadata,
     /// A fingerprint of the current pods. It changes when a pod is replaced, because the new pod may have a new volume
     /// claim.
     pod_marks: Vec<String>,
@@ -39,7 +40,7 @@ struct Membership {
 pub(crate) enum Change {
     Nothing,
     Delete,
-    /// Write these owners, and this value of [`GROUP_ANNOTATION`].
+    /// Write these owners, this value of [`GROUP_ANNOTATION`], and the resource's labels and annotations.
     Update {
         owners: Vec<OwnerReference>,
         group_id: Option<String>,
@@ -91,6 +92,7 @@ impl ClaimInputs {
         matches!(set.storage, Storage::Persistent { .. }).then(|| Self {
             pods,
             is_kept: set.storage.is_kept(),
+            metadata: set.claim_metadata.clone(),
             pod_marks,
             membership,
         })
@@ -100,6 +102,7 @@ impl ClaimInputs {
     /// in an election, does not count as a change.
     pub(crate) fn covers(&self, next: &Self) -> bool {
         (self.pods, self.is_kept, &self.pod_marks) == (next.pods, next.is_kept, &next.pod_marks)
+            && self.metadata == next.metadata
             && (next.membership.is_none() || self.membership == next.membership)
     }
 
@@ -125,7 +128,8 @@ impl ClaimInputs {
         let found = claim.owner_references.as_deref().unwrap_or_default();
         let owners = owners(set, found, !self.is_kept && (is_used || is_of_group));
         let group_id = member_of.map(|membership| &membership.group_id).or(marked);
-        if owners == found && group_id == marked {
+        let (labels, annotations) = self.metadata.patches(claim);
+        if owners == found && group_id == marked && labels.is_empty() && annotations.is_empty() {
             return Change::Nothing;
         }
         Change::Update {

@@ -8,7 +8,7 @@ use operator_api::config::{AgentConfig, CacheConfig, Durability, Endpoint, Servi
 use operator_api::resources::{GroupSpec, ServiceSpec};
 
 use super::pod::pod_shape;
-use super::{Settings, Validated, config_text, hash, storage};
+use super::{ClaimMetadata, Settings, Validated, config_text, hash, storage};
 use crate::kinds::{Caches, ClientPort, Group, Invalid, Mount};
 use crate::names::Names;
 
@@ -59,6 +59,7 @@ fn at_one_site(
         replicas: wanted.replicas,
         pod,
         storage: storage(&spec)?,
+        claim_metadata: ClaimMetadata::of(&spec.storage),
         ports,
         mounts,
         agent,

@@ -360,6 +360,26 @@ spec:
                         whenDeleted: Retain
                       description: 'The disk of each cache, with the same fields as `spec.storage`. Removing an entry always deletes its volumes. Default: a volume of 2Gi.'
                       properties:
+                        annotations:
+                          additionalProperties:
+                            maxLength: 4096
+                            type: string
+                          description: Annotations of the volume claims, at most 64, for backup and GitOps tools. The prefix `quorate.dev/` is reserved. A change also applies to existing claims, and restarts no pod.
+                          maxProperties: 64
+                          type: object
+                          x-kubernetes-validations:
+                          - message: keys of `storage.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
+                            rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
+                        labels:
+                          additionalProperties:
+                            maxLength: 63
+                            type: string
+                          description: Labels of the volume claims, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved. A change also applies to existing claims, and restarts no pod.
+                          maxProperties: 32
+                          type: object
+                          x-kubernetes-validations:
+                          - message: keys of `storage.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
+                            rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                         size:
                           default: 2Gi
                           description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
@@ -1175,6 +1195,26 @@ spec:
                   whenDeleted: Retain
                 description: Where members keep their log, snapshots and files.
                 properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 4096
+                      type: string
+                    description: Annotations of the volume claims, at most 64, for backup and GitOps tools. The prefix `quorate.dev/` is reserved. A change also applies to existing claims, and restarts no pod.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: keys of `storage.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters
+                      rule: self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: Labels of the volume claims, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved. A change also applies to existing claims, and restarts no pod.
+                    maxProperties: 32
+                    type: object
+                    x-kubernetes-validations:
+                    - message: keys of `storage.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters
+                      rule: self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))
                   size:
                     default: 2Gi
                     description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
