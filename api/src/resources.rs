@@ -33,7 +33,7 @@ pub use crate::services::tftp::resource::{
 pub(crate) use backup::archive_is_named;
 pub use backup::{
     ArchiveType, BackupArchive, BackupKeep, BackupOf, BackupSpec, BackupState, BackupStatus, BackupTrial,
-    GroupKind, QuorateBackup, QuorateBackupSpec, S3Archive, VolumeArchive,
+    GroupKind, QuorateBackup, QuorateBackupSpec, S3Archive, VolumeArchive, WebIdentity,
 };
 pub(crate) use caches::{budget_fits, cache_names, caches_have_certificates, one};
 pub use group::{GroupSpec, ImagePullPolicy, LocalName, Resources};

@@ -193,7 +193,10 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         cache: None,
         port_offset: spec.service.port_offset.unwrap_or_default(),
     };
-    let pod = pod::pod_shape(spec, settings)?;
+    let mut pod = pod::pod_shape(spec, settings)?;
+    if let Some((backup, _)) = archived(resource) {
+        archive::add_identity(backup, &mut pod.env);
+    }
     let storage = storage(spec)?;
     let service = service_shape(spec, settings.ip_family);
     let ports = std::iter::once(ClientPort::of(resource)?).chain(resource.web_port()?);

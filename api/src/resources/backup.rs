@@ -106,8 +106,32 @@ pub struct S3Archive {
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[-A-Za-z0-9]+$"))]
     pub region: Option<String>,
     /// A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional entries:
-    /// `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server's certificate.
+    /// `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server's certificate. Omit the Secret, or only its keys, to
+    /// use `webIdentity` or an identity that the cloud provider injects into the pod.
+    #[serde(default, skip_serializing_if = "LocalName::is_unset")]
     pub secret_ref: LocalName,
+    /// Assume an IAM role with a token of the group's ServiceAccount, instead of using stored keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub web_identity: Option<WebIdentity>,
+}
+
+/// An IAM role that pods assume with `AssumeRoleWithWebIdentity`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct WebIdentity {
+    /// The role's ARN, such as `arn:aws:iam::123456789012:role/backups`. The role must trust the subject
+    /// `system:serviceaccount:NAMESPACE:NAME`, where NAME is the resource's name.
+    #[schemars(length(min = 1, max = 2048), regex(pattern = r"^[!-#%-~]+$"))]
+    pub role_arn: String,
+    /// The audience of the token. Default: `sts.amazonaws.com`.
+    #[serde(default = "sts_audience")]
+    #[schemars(length(min = 1, max = 253))]
+    pub audience: String,
+    /// URL of the Security Token Service (STS), for servers such as MinIO or Ceph. Default: Amazon's STS in the bucket's
+    /// region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 8, max = 500), regex(pattern = r"^https?://[!-#%-~]+$"))]
+    pub sts_endpoint: Option<String>,
 }
 
 /// A folder of a volume.
@@ -262,6 +286,10 @@ impl Default for BackupKeep {
 
 const fn kept() -> i32 {
     30
+}
+
+fn sts_audience() -> String {
+    "sts.amazonaws.com".to_owned()
 }
 
 const fn trial_interval_days() -> i32 {

@@ -125,12 +125,20 @@ pub enum ImagePullPolicy {
 }
 
 /// The name of an object in the same namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LocalName {
     /// The object's name.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
+}
+
+impl LocalName {
+    /// Whether the name is empty, which stands for an omitted reference.
+    #[must_use]
+    pub const fn is_unset(&self) -> bool {
+        self.name.is_empty()
+    }
 }
 
 /// Resource requests and limits of each pod.

@@ -224,6 +224,8 @@ fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<St
         read_only: is_read_only.then_some(true),
         ..VolumeMount::default()
     };
+    let mut env = environment(group);
+    archive::add_identity(&spec.archive, &mut env);
     let archive = archive::mounts(&spec.archive, true);
     let archive = archive
         .iter()
@@ -237,7 +239,7 @@ fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<St
         image: Some(group.pod.image.clone()),
         image_pull_policy: group.pod.image_pull_policy.map(str::to_owned),
         args: Some(arguments),
-        env: Some(environment(group)),
+        env: Some(env),
         resources: own_resources.or_else(|| Some(group.pod.resources.clone())),
         security_context: Some(SecurityContext {
             allow_privilege_escalation: Some(false),

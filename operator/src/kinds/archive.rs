@@ -2,9 +2,12 @@
 
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, SecretVolumeSource, Volume};
+use k8s_openapi::api::core::v1::{
+    EnvVar, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource, SecretVolumeSource,
+    ServiceAccountTokenProjection, Volume, VolumeProjection,
+};
 use operator_api::config::{ArchiveConfig, ArchivedBackup};
-use operator_api::resources::{BackupArchive, KINDS, LocalName, RestoreFrom};
+use operator_api::resources::{BackupArchive, KINDS, LocalName, RestoreFrom, WebIdentity};
 
 use super::Mount;
 use crate::names::{Names, SECRET_MODE};
@@ -22,7 +25,7 @@ pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
             place: format!("s3://{}/{}{folder}", s3.bucket, top.collect::<String>()),
             endpoint: s3.endpoint.clone(),
             region: s3.region.clone(),
-            credentials_dir: Some(CREDENTIALS_DIR.into()),
+            credentials_dir: (!s3.secret_ref.is_unset()).then(|| CREDENTIALS_DIR.into()),
             key_file,
         };
     }
@@ -73,7 +76,7 @@ pub(crate) fn mounts(archive: &BackupArchive, is_written: bool) -> Vec<Mount> {
         },
         path: path.to_owned(),
     };
-    let s3 = archive.s3.as_ref();
+    let s3 = archive.s3.as_ref().filter(|s3| !s3.secret_ref.is_unset());
     let s3 = s3.map(|s3| secret("archive-credentials", &s3.secret_ref, CREDENTIALS_DIR));
     let key = archive.encryption_secret_ref.as_ref();
     let key = key.map(|key| secret("archive-key", key, KEY_DIR));
@@ -89,8 +92,65 @@ pub(crate) fn mounts(archive: &BackupArchive, is_written: bool) -> Vec<Mount> {
         },
         path: VOLUME_DIR.to_owned(),
     });
-    s3.into_iter().chain(key).chain(volume).collect()
+    let identity = web_identity(archive).map(token_mount);
+    [s3, identity, key, volume].into_iter().flatten().collect()
 }
+
+/// Adds the variables with which the agent assumes the archive's IAM role. Variables that `env` already has are kept.
+pub(crate) fn add_identity(archive: &BackupArchive, env: &mut Vec<EnvVar>) {
+    let Some(identity) = web_identity(archive) else {
+        return;
+    };
+    for (name, value) in [
+        ("AWS_ROLE_ARN", Some(identity.role_arn.clone())),
+        (
+            "AWS_WEB_IDENTITY_TOKEN_FILE",
+            Some(format!("{IDENTITY_DIR}/{IDENTITY_TOKEN}")),
+        ),
+        ("AWS_ENDPOINT_URL_STS", identity.sts_endpoint.clone()),
+    ] {
+        if value.is_some() && env.iter().all(|given| given.name != name) {
+            env.push(EnvVar {
+                name: name.to_owned(),
+                value,
+                value_from: None,
+            });
+        }
+    }
+}
+
+fn web_identity(archive: &BackupArchive) -> Option<&WebIdentity> {
+    archive.s3.as_ref()?.web_identity.as_ref()
+}
+
+/// A ServiceAccount token for the Security Token Service. It is valid for an hour, and the kubelet renews it.
+fn token_mount(identity: &WebIdentity) -> Mount {
+    let token = VolumeProjection {
+        service_account_token: Some(ServiceAccountTokenProjection {
+            audience: Some(identity.audience.clone()),
+            path: IDENTITY_TOKEN.to_owned(),
+            expiration_seconds: None,
+        }),
+        ..VolumeProjection::default()
+    };
+    Mount {
+        volume: Volume {
+            name: "archive-identity".to_owned(),
+            projected: Some(ProjectedVolumeSource {
+                default_mode: Some(SECRET_MODE),
+                sources: Some(vec![token]),
+            }),
+            ..Volume::default()
+        },
+        path: IDENTITY_DIR.to_owned(),
+    }
+}
+
+/// Where the web identity token is mounted.
+const IDENTITY_DIR: &str = "/etc/quorate/archive-identity";
+
+/// File name of the web identity token.
+const IDENTITY_TOKEN: &str = "token";
 
 /// Where the volume with the archive is mounted.
 const VOLUME_DIR: &str = "/var/backups/quorate";

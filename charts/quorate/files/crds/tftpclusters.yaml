@@ -112,7 +112,7 @@ spec:
                             pattern: ^[-A-Za-z0-9]+$
                             type: string
                           secretRef:
-                            description: 'A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional entries: `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server''s certificate.'
+                            description: 'A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional entries: `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server''s certificate. Omit the Secret, or only its keys, to use `webIdentity` or an identity that the cloud provider injects into the pod.'
                             properties:
                               name:
                                 description: The object's name.
@@ -122,9 +122,32 @@ spec:
                             required:
                             - name
                             type: object
+                          webIdentity:
+                            description: Assume an IAM role with a token of the group's ServiceAccount, instead of using stored keys.
+                            properties:
+                              audience:
+                                default: sts.amazonaws.com
+                                description: 'The audience of the token. Default: `sts.amazonaws.com`.'
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              roleArn:
+                                description: The role's ARN, such as `arn:aws:iam::123456789012:role/backups`. The role must trust the subject `system:serviceaccount:NAMESPACE:NAME`, where NAME is the resource's name.
+                                maxLength: 2048
+                                minLength: 1
+                                pattern: ^[!-#%-~]+$
+                                type: string
+                              stsEndpoint:
+                                description: 'URL of the Security Token Service (STS), for servers such as MinIO or Ceph. Default: Amazon''s STS in the bucket''s region.'
+                                maxLength: 500
+                                minLength: 8
+                                pattern: ^https?://[!-#%-~]+$
+                                type: string
+                            required:
+                            - roleArn
+                            type: object
                         required:
                         - bucket
-                        - secretRef
                         type: object
                       type:
                         description: '`S3`: a bucket of Amazon S3 or an S3-compatible server. `PersistentVolumeClaim`: a volume.'
