@@ -1,6 +1,7 @@
 //! Writes to the cluster: applies a group's child objects (server-side apply), and executes the planned action. Does
 //! I/O.
 
+mod adoption;
 pub(crate) mod caches;
 pub(crate) mod certificates;
 pub(crate) mod claims;
@@ -14,7 +15,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{
-    Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
+    Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
 };
 use kube::{Client, Resource, ResourceExt};
 use operator_api::membership::{Initialization, Step};
@@ -29,7 +30,8 @@ use crate::kinds::Group;
 use crate::members::{Members, StepError};
 use crate::memory::{Applied, ResourceState, version};
 use crate::names::{DATA_CLAIM, INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER};
-use crate::observe::{self, GroupSecret, NotOurs, ReadSecret, is_owned};
+use crate::observe::{self, GroupSecret, UnusableSecret};
+use crate::ownership::{NotOurs, is_of_group, is_orphan_of};
 use crate::plan::failures::Failure;
 use crate::plan::slices::SliceState;
 use crate::plan::{Action, Observed};
@@ -51,7 +53,10 @@ pub(crate) enum Apply {
     NotOurs(#[from] NotOurs),
     /// The group's secret cannot be used.
     #[error(transparent)]
-    Secret(#[from] ReadSecret),
+    Secret(#[from] UnusableSecret),
+    /// The resource was deleted during the reconcile.
+    #[error("the resource is being deleted")]
+    OwnerDeleted,
     /// A membership request to a member failed.
     #[error("changing the group's membership failed")]
     Member(#[from] StepError),
@@ -84,9 +89,9 @@ impl Apply {
                 source: kube::Error::Api(status),
                 ..
             } if status.code == 409 => Failure::Conflict,
-            Self::Member(StepError::Busy { .. }) => Failure::Conflict,
-            Self::Api { .. } | Self::Secret(ReadSecret::Api { .. }) => Failure::ApiServer,
-            Self::NotOurs(_) | Self::Secret(ReadSecret::NotOurs(_)) => Failure::NameTaken,
+            Self::Member(StepError::Busy { .. }) | Self::OwnerDeleted => Failure::Conflict,
+            Self::Api { .. } => Failure::ApiServer,
+            Self::NotOurs(_) => Failure::NameTaken,
             _ => Failure::Other,
         }
     }
@@ -126,7 +131,7 @@ async fn apply_child(client: &Client, group: &Validated, child: &Child) -> Resul
         .await
         .map_err(failed("reading"))?;
     if let Some(found) = found {
-        NotOurs::check_kind(&found, &child.api.kind, group)?;
+        adoption::claim(client, group, &child.api, &found).await?;
     }
     let applied = api
         .patch(
@@ -149,7 +154,8 @@ pub(crate) async fn secret(
     let reported = status
         .and_then(|status| status.initialization.as_ref())
         .map_or(Initialization::Never, |reported| reported.to_mark());
-    if let Some(found) = observe::group_secret(client.clone(), group).await? {
+    if let Some(found) = adoption::own_secret(client, group, &group.names.token_secret()).await? {
+        let found = observe::group_secret(found)?;
         if found.initialization == Initialization::Never && reported != Initialization::Never {
             return record(client, group, &found, reported).await;
         }
@@ -226,7 +232,7 @@ pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> 
     let current = group.config_maps();
     for found in api.list_metadata(&ours).await.map_err(failed)? {
         let name = found.name_any();
-        if !current.contains(&name) && is_owned(&found, &group.owner.uid) {
+        if !current.contains(&name) && is_of_group(&found, group) {
             let deleted = api.delete(&name, &DeleteParams::default()).await;
             is_gone(deleted, || format!("deleting the old ConfigMap {name}"))?;
         }
@@ -261,7 +267,7 @@ where
     let what = || format!("deleting the {} {name}", K::kind(&()));
     let found = api.get_metadata_opt(name).await;
     let found = found.map_err(|source| Apply::Api { what: what(), source })?;
-    let Some(own) = found.filter(|found| is_owned(found, &group.owner.uid)) else {
+    let Some(own) = found.filter(|found| is_of_group(found, group)) else {
         return Ok(());
     };
     let params = DeleteParams::default().preconditions(Preconditions {
@@ -321,6 +327,18 @@ pub(crate) async fn create_slice(
         }
         _ => Ok(()),
     }
+}
+
+/// Adopts the EndpointSlice if it is an orphan.
+pub(crate) async fn adopt_slice(
+    client: &Client,
+    group: &Validated,
+    found: &EndpointSlice,
+) -> Result<(), Apply> {
+    if is_orphan_of(found, group) {
+        adoption::claim(client, group, &ApiResource::erase::<EndpointSlice>(&()), found).await?;
+    }
+    Ok(())
 }
 
 /// Points the EndpointSlice at the leader when the leader has not done so itself. Fails with a conflict if the leader

@@ -15,6 +15,7 @@ mod memory;
 mod metrics;
 mod names;
 mod observe;
+mod ownership;
 mod plan;
 mod run;
 mod status;

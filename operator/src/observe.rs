@@ -21,6 +21,7 @@ use crate::names::{
     CONFIG_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
     PODS_CERTIFICATES_ANNOTATION, TOKEN_KEY,
 };
+use crate::ownership::{is_of_group, is_orphan_of, is_owned};
 use crate::plan::old_volumes::OldVolume;
 use crate::plan::{CacheSet, Observed, Pod, StatefulSet};
 use crate::validate::{ClaimMetadata, Storage, Validated};
@@ -58,45 +59,21 @@ pub(crate) struct GroupSecret {
     pub resource_version: String,
 }
 
-/// Why a group's secret could not be used.
+/// A group's Secret does not hold what this operator writes.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadSecret {
-    /// The API server was unreachable or rejected the request.
-    #[error("the secret {name} cannot be read")]
-    Api {
-        name: String,
-        #[source]
-        source: kube::Error,
-    },
-    /// The Secret has another owner.
-    #[error(transparent)]
-    NotOurs(#[from] NotOurs),
-    /// The secret does not hold what this operator writes.
-    #[error("the secret {name} {why}")]
-    Unusable {
-        name: String,
-        /// What is wrong, and how to fix it.
-        why: &'static str,
-    },
+#[error("the secret {name} {why}")]
+pub(crate) struct UnusableSecret {
+    name: String,
+    /// What is wrong, and how to fix it.
+    why: &'static str,
 }
 
-/// Reads the group's Secret; `None` if it does not exist yet.
-pub(crate) async fn group_secret(
-    client: Client,
-    group: &Validated,
-) -> Result<Option<GroupSecret>, ReadSecret> {
-    let name = group.names.token_secret();
-    let api: Api<Secret> = Api::namespaced(client, &group.names.namespace);
-    let secret = api.get_opt(&name).await.map_err(|source| ReadSecret::Api {
-        name: name.clone(),
-        source,
-    })?;
-    let Some(secret) = secret else { return Ok(None) };
-    let unusable = |why| ReadSecret::Unusable {
-        name: name.clone(),
+/// Parses the group's Secret.
+pub(crate) fn group_secret(secret: Secret) -> Result<GroupSecret, UnusableSecret> {
+    let unusable = |why| UnusableSecret {
+        name: secret.name_any(),
         why,
     };
-    NotOurs::check(&secret, group)?;
     let token = secret
         .data
         .as_ref()
@@ -114,11 +91,11 @@ pub(crate) async fn group_secret(
             unusable("has an unreadable annotation quorate.dev/initialization: delete the annotation, and the operator restores it")
         })?,
     };
-    Ok(Some(GroupSecret {
+    Ok(GroupSecret {
         token,
         initialization,
         resource_version: secret.metadata.resource_version.unwrap_or_default(),
-    }))
+    })
 }
 
 /// Finds member volumes that are older than the resource, left by a deleted resource of the same name. Manually created
@@ -194,61 +171,6 @@ fn last_refusal(events: &[core::Event], missing: &[String]) -> Option<String> {
         .split_once("failed error: ")
         .map_or(message, |(_, why)| why);
     Some(shortened(why))
-}
-
-/// A name conflict: an object with a name that the group needs exists, but has another owner. The operator leaves that
-/// object alone.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the {kind} {name} {whose}")]
-pub(crate) struct NotOurs {
-    pub kind: String,
-    pub name: String,
-    /// Who owns the object, and how to resolve the conflict.
-    pub whose: String,
-}
-
-impl NotOurs {
-    /// Fails if the resource does not control this object. The error never advises deleting an object that another
-    /// resource owns.
-    pub(crate) fn check<K: Resource<DynamicType = ()>>(object: &K, group: &Validated) -> Result<(), Self> {
-        Self::check_kind(object, &K::kind(&()), group)
-    }
-
-    /// Like `check`, for an object whose Rust type does not determine its kind.
-    pub(crate) fn check_kind<K: Resource>(object: &K, kind: &str, group: &Validated) -> Result<(), Self> {
-        if is_owned(object, &group.owner.uid) {
-            return Ok(());
-        }
-        let owners = object.meta().owner_references.iter().flatten();
-        let ours = &group.owner;
-        let whose = match owners.into_iter().find(|owner| owner.controller == Some(true)) {
-            Some(owner) if (&owner.kind, &owner.name) == (&ours.kind, &ours.name) => format!(
-                "belongs to a former {} {}, which is being deleted: waiting for the deletion to finish",
-                owner.kind, owner.name
-            ),
-            Some(owner) => format!(
-                "belongs to the {} {}: resources of one namespace share the names of their objects, so this one needs another name",
-                owner.kind, owner.name
-            ),
-            None => "exists and belongs to no resource: rename this resource, or delete the existing object"
-                .to_owned(),
-        };
-        Err(Self {
-            kind: kind.to_owned(),
-            name: object.meta().name.clone().unwrap_or_default(),
-            whose,
-        })
-    }
-}
-
-/// Whether a resource controls an object.
-pub(crate) fn is_owned<K: Resource>(object: &K, owner_uid: &str) -> bool {
-    object
-        .meta()
-        .owner_references
-        .iter()
-        .flatten()
-        .any(|owner| owner.uid == owner_uid && owner.controller == Some(true))
 }
 
 /// Reads the group's objects from the watch caches, and requests every member's status.
@@ -343,14 +265,22 @@ where
 
 fn stateful_set(group: &Validated, stores: &Stores) -> Option<StatefulSet> {
     let found = find(&stores.stateful_sets, group, &group.names.stateful_set())?;
-    is_owned(&*found, &group.owner.uid).then(|| read(&found))
+    is_of_group(&*found, group).then(|| read(&found))
 }
 
 fn caches(group: &Validated, stores: &Stores) -> BTreeMap<String, CacheSet> {
     let prefix = group.names.caches_prefix();
     let is_of_caches = |found: &apps::StatefulSet| {
         let name = found.metadata.name.as_deref();
-        name.is_some_and(|name| name.starts_with(&prefix)) && is_owned(found, &group.owner.uid)
+        // An orphaned site that the resource does not list is ignored. Otherwise it would be deleted with its volumes,
+        // which may hold offline writes.
+        let is_listed = || {
+            let mut listed = group.caches.iter().map(|caches| caches.names.stateful_set());
+            listed.any(|listed| Some(listed.as_str()) == name)
+                && found.namespace().as_ref() == Some(&group.names.namespace)
+        };
+        name.is_some_and(|name| name.starts_with(&prefix))
+            && (is_owned(found, &group.owner.uid) || (is_listed() && is_orphan_of(found, group)))
     };
     let found = stores.stateful_sets.state_filter(is_of_caches);
     let sets = found.into_iter().map(|found| {
@@ -525,11 +455,9 @@ const PODS_MAX: i32 = 16;
 
 #[cfg(test)]
 mod tests {
-    use operator_api::resources::KvCluster;
     use serde_json::json;
 
     use super::*;
-    use crate::validate::{Settings, validate};
 
     fn event(second: u8, message: &str) -> core::Event {
         serde_json::from_value(json!({
@@ -561,38 +489,5 @@ mod tests {
             Some("pods \"chat-0\" is forbidden: failed quota")
         );
         assert_eq!(last_refusal(&events, &["chat-10".to_owned()]), None);
-    }
-
-    /// The error for a Secret with these owners; empty if there is none.
-    fn said(owners: serde_json::Value) -> String {
-        let resource: KvCluster = serde_json::from_value(json!({
-            "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
-            "metadata": {"name": "chat", "namespace": "racks", "uid": "2"}, "spec": {},
-        }))
-        .unwrap();
-        let settings = Settings {
-            agent_image: Some("agent:1".to_owned()),
-            ..Settings::default()
-        };
-        let service = validate(&resource, &settings).unwrap();
-        let secret = json!({"metadata": {"name": "chat-token", "ownerReferences": owners}});
-        let secret: Secret = serde_json::from_value(secret).unwrap();
-        let checked = NotOurs::check(&secret, &service);
-        checked.err().map_or_else(String::new, |error| error.to_string())
-    }
-
-    #[test]
-    fn error_never_advises_deleting_another_resources_object() {
-        let owner = |kind: &str, uid: &str| json!([{"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "name": "chat", "uid": uid, "controller": true}]);
-        assert_eq!(said(owner("KvCluster", "2")), "");
-        let hub = said(owner("AdcHub", "1"));
-        assert!(
-            hub.starts_with("the Secret chat-token belongs to the AdcHub chat"),
-            "{hub}"
-        );
-        assert!(!hub.contains("delete"), "{hub}");
-        let former = said(owner("KvCluster", "1"));
-        assert!(former.contains("a former KvCluster chat"), "{former}");
-        assert!(said(json!([])).contains("belongs to no resource"));
     }
 }

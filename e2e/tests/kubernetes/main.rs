@@ -1,5 +1,6 @@
 //! Groups on a real Kubernetes. `e2e/run kubernetes` brings one up.
 
+mod adoption;
 mod backup;
 mod caches;
 mod certificates;

@@ -37,11 +37,12 @@ const PURE_IN_KV: &[&str] = &[
 ];
 
 /// The operator's pure files and folders. Each uses only those before it.
-const PURE_IN_OPERATOR: [&str; 7] = [
+const PURE_IN_OPERATOR: [&str; 8] = [
     "ip_family",
     "names",
     "kinds",
     "validate",
+    "ownership",
     "plan",
     "build",
     "status",

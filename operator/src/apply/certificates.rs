@@ -7,12 +7,12 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
+use super::adoption::own_secret;
 use super::{Apply, create};
 use crate::build::{self, Ca, PREVIOUS_KEY, PeerCertificates};
 use crate::certificates;
 use crate::certificates::rotation::{self, RotationStep};
 use crate::names::MANAGER;
-use crate::observe::NotOurs;
 use crate::validate::Validated;
 
 /// The contents of both Secrets, as read.
@@ -28,8 +28,8 @@ pub(crate) struct StoredCertificates {
 
 /// Reads both Secrets. A missing entry reads as an empty string.
 pub(crate) async fn read(client: &Client, group: &Validated) -> Result<StoredCertificates, Apply> {
-    let ca = read_one(client, group, group.names.ca_secret()).await?;
-    let members = read_one(client, group, group.names.peer_tls_secret()).await?;
+    let ca = own_secret(client, group, &group.names.ca_secret()).await?;
+    let members = own_secret(client, group, &group.names.peer_tls_secret()).await?;
     let version = |secret: &Option<Secret>| secret.as_ref().and_then(ResourceExt::resource_version);
     let text = |secret: &Secret, key: &str| {
         let value = secret.data.as_ref().and_then(|data| data.get(key));
@@ -51,18 +51,6 @@ pub(crate) async fn read(client: &Client, group: &Validated) -> Result<StoredCer
             key: text(&secret, "tls.key"),
         }),
     })
-}
-
-async fn read_one(client: &Client, group: &Validated, name: String) -> Result<Option<Secret>, Apply> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), &group.names.namespace);
-    let found = api.get_opt(&name).await.map_err(|source| Apply::Api {
-        what: format!("reading the secret {name}"),
-        source,
-    })?;
-    if let Some(found) = &found {
-        NotOurs::check(found, group)?;
-    }
-    Ok(found)
 }
 
 /// Executes one rotation step. `now` is a Unix time in seconds.

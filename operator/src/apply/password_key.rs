@@ -12,7 +12,7 @@ use super::{Apply, create};
 use crate::build;
 use crate::certificates::token;
 use crate::names::{MANAGER, PASSWORD_KEY};
-use crate::observe::NotOurs;
+use crate::ownership::NotOurs;
 use crate::validate::Validated;
 
 /// The password key for a new hub: the retained key of a deleted hub of the same name, or else a new one.

@@ -20,7 +20,8 @@ use crate::apply::post;
 use crate::build::backup_job;
 use crate::kinds::Group;
 use crate::names::{CONFIG_ANNOTATION, MANAGER};
-use crate::observe::{self, is_owned};
+use crate::observe;
+use crate::ownership::is_owned;
 use crate::plan::backups::job::{self, Activity};
 use crate::plan::backups::{self as plan, Reason};
 use crate::status::events;
@@ -66,6 +67,14 @@ struct BackupReconciler<'a> {
 impl BackupReconciler<'_> {
     async fn advance<K: Group>(&self) -> kube::Result<Action> {
         let name = self.backup.name_any();
+        if plan::is_restored_record(self.backup) {
+            gone(
+                self.api::<QuorateBackup>()
+                    .delete(&name, &DeleteParams::background())
+                    .await,
+            )?;
+            return Ok(Action::await_change());
+        }
         let Some(job) = self.api::<Job>().get_opt(&name).await? else {
             return self.start::<K>().await;
         };

@@ -212,6 +212,7 @@ impl<K: Group> GroupReconciler<'_, K> {
                 apply::create_slice(client, self.group, family, leader.as_ref()).await?;
                 continue;
             };
+            apply::adopt_slice(client, self.group, &found).await?;
             let Some(leader) = &leader else {
                 memory.slices.remove(&family);
                 if self.plan.is_hibernation() && self.observed.pods.is_empty() {

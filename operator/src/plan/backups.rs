@@ -224,6 +224,17 @@ pub(crate) fn is_of_predecessor(group: &Validated, backup: &QuorateBackup) -> bo
     state(backup).is_final() && completed(backup) < seconds(group.created.as_ref())
 }
 
+/// Whether this is the record of an earlier scheduled backup, which a tool such as Velero has restored without its owner
+/// and status. Running all such records again would make retention remove every older backup from the archive.
+pub(crate) fn is_restored_record(backup: &QuorateBackup) -> bool {
+    let owners = backup.metadata.owner_references.as_ref();
+    let annotations = backup.metadata.annotations.as_ref();
+    is_scheduled(backup)
+        && annotations.is_some_and(|annotations| annotations.contains_key(GENERATION_ANNOTATION))
+        && owners.is_none_or(Vec::is_empty)
+        && state(backup) == BackupState::Waiting
+}
+
 /// Whether the operator created this backup on schedule.
 pub(crate) fn is_scheduled(backup: &QuorateBackup) -> bool {
     let labels = backup.metadata.labels.as_ref();

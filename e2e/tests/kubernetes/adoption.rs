@@ -1,0 +1,117 @@
+//! A resource takes back objects that have lost their owner.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use anyhow::ensure;
+use e2e::eventually;
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use serde_json::{Value, json};
+
+const GOOD: &str = r#"
+apiVersion: quorate.dev/v1alpha1
+kind: KvCluster
+metadata: {name: good}
+spec:
+  replicas: 1
+  drainSeconds: 0
+  storage: {size: 256Mi}
+  tls: {mode: SelfIssued}
+  caches: [{name: harbour, storage: {size: 256Mi}, budget: 16Mi}]
+"#;
+
+const KINDS: &str = "secrets,configmaps,serviceaccounts,roles,rolebindings,services,statefulsets,networkpolicies,\
+    poddisruptionbudgets";
+
+const OURS: &str = "app.kubernetes.io/managed-by=quorate-operator";
+
+/// The objects that the operator has created for the group.
+fn objects(space: &Namespace<'_>) -> anyhow::Result<Vec<Value>> {
+    let mut objects = space.list(KINDS, OURS)?;
+    objects.push(space.get("endpointslice", "good-leader-ipv4")?);
+    Ok(objects)
+}
+
+/// Waits until the resource owns `count` objects, and no object is left without an owner.
+fn await_adopted(good: &KvCluster<'_>, count: usize) {
+    let uid = &good.get().unwrap()["metadata"]["uid"];
+    eventually("the resource owns all its objects", DEADLINE, || {
+        let objects = objects(good.space())?;
+        for object in &objects {
+            let metadata = &object["metadata"];
+            ensure!(
+                metadata["ownerReferences"][0]["uid"] == *uid,
+                "{} {}",
+                object["kind"],
+                metadata["name"]
+            );
+        }
+        ensure!(objects.len() == count, "{} of {count} objects", objects.len());
+        Ok(())
+    })
+    .unwrap();
+}
+
+/// An object as a backup tool restores it: without status, owners and the fields that the API server assigns. It has a
+/// label that the resource no longer asks for.
+fn restored(mut object: Value) -> Value {
+    let metadata = &object["metadata"];
+    object["metadata"] = json!({"name": metadata["name"], "labels": metadata["labels"], "annotations": metadata["annotations"]});
+    object["metadata"]["labels"]["example.com/outdated"] = "true".into();
+    object.as_object_mut().unwrap().remove("status");
+    if object["kind"] == "Service" && object["spec"]["clusterIP"] != "None" {
+        let spec = object["spec"].as_object_mut().unwrap();
+        spec.retain(|field, _| !field.starts_with("clusterIP"));
+    }
+    object
+}
+
+#[test]
+fn orphaned_and_restored_objects_are_adopted() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "adoption").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let good = KvCluster::apply(&space, "good", GOOD).unwrap();
+    let client = ClientPod::start(&space, "client", None).unwrap();
+    client.key("good", "colour", Some("red")).unwrap();
+    space
+        .await_condition("pod", "good-cache-harbour-0", "Ready", DEADLINE)
+        .unwrap();
+    let saved = objects(&space).unwrap();
+    let (pod, token) = (good.uid("good-0").unwrap(), good.token().unwrap());
+
+    space
+        .kubectl(&["delete", "kvcluster", "good", "--cascade=orphan"])
+        .unwrap();
+    let good = KvCluster::apply(&space, "good", GOOD).unwrap();
+    await_adopted(&good, saved.len());
+    assert_eq!(good.uid("good-0").unwrap(), pod);
+
+    // The adopted objects are deleted with the resource. The volumes stay.
+    space.kubectl(&["delete", "kvcluster", "good"]).unwrap();
+    eventually("the group's objects are gone", DEADLINE, || {
+        let left = space.list(&format!("{KINDS},endpointslices,pods"), OURS)?;
+        ensure!(left.is_empty(), "{} are left", left.len());
+        Ok(())
+    })
+    .unwrap();
+    let record = json!({
+        "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup",
+        "metadata": {
+            "name": "good-202601010000",
+            "labels": {"quorate.dev/scheduled": "true"}, "annotations": {"quorate.dev/generation": "1"},
+        },
+        "spec": {"of": {"kind": "KvCluster", "name": "good"}},
+    });
+    let items: Vec<_> = saved.iter().cloned().map(restored).chain([record]).collect();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+    space.apply(&list.to_string()).unwrap();
+    let good = KvCluster::apply(&space, "good", GOOD).unwrap();
+    await_adopted(&good, saved.len());
+    assert_eq!(good.token().unwrap(), token);
+    let labels = &space.get("statefulset", "good").unwrap()["metadata"]["labels"];
+    assert!(labels["example.com/outdated"].is_null(), "{labels}");
+    assert_eq!(client.key("good", "colour", None).unwrap(), "red");
+    space
+        .await_gone("quoratebackup", "good-202601010000", DEADLINE)
+        .unwrap();
+}
