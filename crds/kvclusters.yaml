@@ -1375,6 +1375,8 @@ spec:
             - message: '`caches` require mTLS to authenticate to the members: `tls.mode` must be ''SelfIssued'' or ''Secret'''
               rule: '!has(self.caches) || self.caches.size() == 0 || self.tls.mode != ''Disabled'''
           status:
+            default:
+              observedGeneration: -1
             description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
             properties:
               addresses:
@@ -1417,7 +1419,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               conditions:
-                description: The group's conditions. `Ready` summarizes the others.
+                description: The group's conditions. `Ready` summarizes the others. `Reconciling` and `Stalled` follow kstatus.
                 items:
                   description: One aspect of the resource's state, as of an observed generation.
                   properties:
@@ -1585,12 +1587,16 @@ spec:
                 maxLength: 16
                 type: string
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: Generation of the spec that this status describes; -1 until the operator has seen the resource.
                 format: int64
                 type: integer
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32
+                type: integer
+              reconciledGeneration:
+                description: The newest generation of the spec that has reached every member and edge cache.
+                format: int64
                 type: integer
               replicas:
                 description: Number of pods that exist.

@@ -1658,6 +1658,8 @@ spec:
             - message: the `directory.path` of each source must be in one of `pod.volumeMounts`
               rule: '!has(self.sources) || self.sources.all(source, !has(source.directory) || has(self.pod.volumeMounts) && self.pod.volumeMounts.exists(mount, (source.directory.path + ''/'').startsWith(mount.mountPath + ''/'')))'
           status:
+            default:
+              observedGeneration: -1
             description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
             properties:
               addresses:
@@ -1700,7 +1702,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               conditions:
-                description: The group's conditions. `Ready` summarizes the others.
+                description: The group's conditions. `Ready` summarizes the others. `Reconciling` and `Stalled` follow kstatus.
                 items:
                   description: One aspect of the resource's state, as of an observed generation.
                   properties:
@@ -1868,12 +1870,16 @@ spec:
                 maxLength: 16
                 type: string
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: Generation of the spec that this status describes; -1 until the operator has seen the resource.
                 format: int64
                 type: integer
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32
+                type: integer
+              reconciledGeneration:
+                description: The newest generation of the spec that has reached every member and edge cache.
+                format: int64
                 type: integer
               replicas:
                 description: Number of pods that exist.

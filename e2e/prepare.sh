@@ -84,6 +84,8 @@ install_programs() {
     command -v eiskaltdcpp-daemon >/dev/null || missing+=(eiskaltdcpp-daemon)
     command -v tmux >/dev/null || missing+=(tmux)
     command -v uhub >/dev/null || missing+=(uhub)
+    # Runs the health check for Argo CD.
+    command -v lua5.1 >/dev/null || missing+=(lua5.1)
     # Archives of what releases stored.
     command -v xz >/dev/null || missing+=(xz-utils)
     # What the unpacked Patroni and PostgreSQL need: libraries, none of which runs by itself.

@@ -91,6 +91,7 @@ impl Apply {
             } if status.code == 409 => Failure::Conflict,
             Self::Member(StepError::Busy { .. }) | Self::OwnerDeleted => Failure::Conflict,
             Self::Api { .. } => Failure::ApiServer,
+            Self::NotOurs(taken) if taken.is_of_predecessor => Failure::NameNotFreeYet,
             Self::NotOurs(_) => Failure::NameTaken,
             _ => Failure::Other,
         }

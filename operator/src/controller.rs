@@ -25,6 +25,7 @@ use crate::observe::Stores;
 use crate::status::events;
 use crate::validate::Settings;
 
+pub(crate) use reconciler::now;
 pub(crate) use recorders::Recorders;
 
 /// Clients and settings shared by all controllers.

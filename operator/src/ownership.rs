@@ -13,6 +13,8 @@ pub(crate) struct NotOurs {
     pub name: String,
     /// Who owns the object, and how to resolve the conflict.
     pub whose: String,
+    /// Whether the owner is a deleted resource of the same kind and name.
+    pub is_of_predecessor: bool,
 }
 
 impl NotOurs {
@@ -48,6 +50,7 @@ impl NotOurs {
             kind: kind.to_owned(),
             name: object.meta().name.clone().unwrap_or_default(),
             whose,
+            is_of_predecessor,
         })
     }
 }

@@ -176,9 +176,35 @@ pub(crate) enum Progress {
     Complete,
     /// A change is in progress or waiting. Holds the condition's reason and message.
     Moving(&'static str, String),
+    /// The members are fine, and a change waits for something that may take long, such as a remote site. Holds the
+    /// condition's reason and message.
+    Deferred(&'static str, String),
     /// An administrator must intervene. Holds the condition's reason and message.
     Halted(&'static str, String),
 }
+
+impl Progress {
+    /// The condition's reason and message; `None` if the group matches its spec.
+    pub(crate) fn pending(&self) -> Option<(&'static str, &str)> {
+        match self {
+            Self::Complete => None,
+            Self::Moving(reason, why) | Self::Deferred(reason, why) | Self::Halted(reason, why) => {
+                Some((reason, why))
+            }
+        }
+    }
+
+    /// The progress of a group that only waits for its StatefulSet to get the current pod template.
+    fn updating_template() -> Self {
+        Self::Moving(UPGRADING, "the pod template is being updated".to_owned())
+    }
+}
+
+/// Reason of [`Progress::Moving`] while the operator rolls a change out to the members' pods.
+pub(crate) const UPGRADING: &str = "Upgrading";
+
+/// Reason of [`Progress::Halted`] if a replaced pod does not start.
+pub(crate) const UPGRADE_FAILED: &str = "UpgradeFailed";
 
 /// The next action for a group, and its progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -195,6 +221,22 @@ impl Plan {
     /// Whether the group hibernates and so should have no pods.
     pub(crate) const fn is_hibernation(&self) -> bool {
         self.pods == 0
+    }
+
+    /// Changes the progress from complete to deferred until a change has reached the edge caches too. `reconciled` is the
+    /// newest generation that has reached every pod before.
+    pub(crate) fn wait_for_caches(
+        &mut self,
+        group: &Validated,
+        observed: &Observed,
+        reconciled: Option<i64>,
+    ) {
+        if self.progress == Progress::Complete
+            && !self.is_hibernation()
+            && let Some(why) = caches::pending(group, observed, reconciled)
+        {
+            self.progress = Progress::Deferred(caches::UPDATING, why);
+        }
     }
 
     /// Changes the progress from complete to progressing while a certificate rotation waits for members. Does not apply
@@ -246,9 +288,7 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     let progress = match progress {
         // Outdated pods can be identified only once the pod template is current and the StatefulSet controller has
         // observed it.
-        Progress::Complete if !is_current => {
-            Progress::Moving("Upgrading", "the pod template is being updated".to_owned())
-        }
+        Progress::Complete if !is_current => Progress::updating_template(),
         progress => progress,
     };
     Plan {

@@ -4,6 +4,7 @@
 
 mod caches;
 pub(crate) mod events;
+pub(crate) mod kstatus;
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use operator_api::resources::{
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
 use crate::plan::backups::{BackupHealth, BackupSummary};
-use crate::plan::{Observed, Plan, Progress, recovery};
+use crate::plan::caches::UPDATING as UPDATING_CACHES;
+use crate::plan::{Observed, Plan, Progress, UPGRADING, recovery};
 use crate::validate::Validated;
 
 /// The inputs from which a status is computed.
@@ -34,6 +36,8 @@ pub(crate) struct Report<'a> {
     pub backups: Option<&'a BackupSummary>,
     /// The error of this reconcile, if any.
     pub problem: Option<&'a str>,
+    /// How many reconciles in a row have failed before this one.
+    pub failures: u32,
     /// For how many seconds the group's progress has been the same.
     pub unchanged_seconds: u64,
 }
@@ -55,6 +59,10 @@ pub(crate) fn status(report: &Report<'_>, former: Option<&GroupStatus>, now: &Ti
         .count();
     GroupStatus {
         observed_generation: group.generation,
+        reconciled_generation: match (&report.plan.progress, report.problem) {
+            (Progress::Complete, None) => group.generation,
+            _ => former.and_then(|former| former.reconciled_generation),
+        },
         conditions: conditions(report, ready, former, now),
         replicas: i32::try_from(observed.pods.len()).unwrap_or(i32::MAX),
         ready_replicas: i32::try_from(ready).unwrap_or(i32::MAX),
@@ -79,12 +87,27 @@ pub(crate) fn status(report: &Report<'_>, former: Option<&GroupStatus>, now: &Ti
     }
 }
 
-/// The status of a resource that the operator cannot reconcile. `reason` and `why` become the conditions' reason and
-/// message. Information about a running group is carried over from the previous status, `former`.
+/// Why the operator cannot reconcile a resource.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Obstacle<'a> {
+    /// The conditions' reason.
+    pub reason: &'static str,
+    /// The conditions' message.
+    pub why: &'a str,
+    /// Whether it lasts until an administrator acts.
+    pub is_permanent: bool,
+}
+
+/// The status of a resource that the operator cannot reconcile. Information about a running group is carried over from
+/// the previous status, `former`.
 pub(crate) fn blocked(
     former: Option<&GroupStatus>,
     generation: Option<i64>,
-    (reason, why): (&'static str, &str),
+    Obstacle {
+        reason,
+        why,
+        is_permanent,
+    }: Obstacle<'_>,
     now: &Time,
 ) -> GroupStatus {
     let mut status = former.cloned().unwrap_or_default();
@@ -94,6 +117,7 @@ pub(crate) fn blocked(
         ConditionValue::new("Progressing", false, reason, why.to_owned()),
         ConditionValue::new("Degraded", true, reason, why.to_owned()),
     ];
+    verdicts.extend(kstatus::unfinished(reason, why, is_permanent));
     if status.conditions.is_empty() {
         verdicts.push(ConditionValue::new("Available", false, reason, why.to_owned()));
     }
@@ -105,7 +129,7 @@ pub(crate) fn blocked(
         .collect::<Vec<_>>();
     let mut conditions: Vec<_> = verdicts
         .into_iter()
-        .map(|verdict| verdict.condition(former, generation, now))
+        .map(|verdict| verdict.condition(&status.conditions, generation, now))
         .collect();
     conditions.extend(others);
     status.conditions = conditions;
@@ -144,11 +168,10 @@ impl ConditionValue {
         }
     }
 
-    fn condition(self, former: Option<&GroupStatus>, generation: Option<i64>, now: &Time) -> Condition {
+    fn condition(self, former: &[Condition], generation: Option<i64>, now: &Time) -> Condition {
         let status = if self.is_true { "True" } else { "False" };
         let same = former
             .iter()
-            .flat_map(|former| &former.conditions)
             .find(|condition| condition.type_ == self.type_ && condition.status == status);
         Condition {
             type_: self.type_.to_owned(),
@@ -162,20 +185,27 @@ impl ConditionValue {
 }
 
 fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, now: &Time) -> Vec<Condition> {
+    let degraded = degraded(report);
+    let [reconciling, stalled] = kstatus::of_group(report, &degraded);
+    // kstatus reads a false `Ready` as "in progress", so a group that has finished hibernating has no such condition.
+    let is_hibernated = report.plan.is_hibernation() && report.plan.progress == Progress::Complete;
     let verdicts = [
-        Some(ready_verdict(report, ready)),
+        (!is_hibernated).then(|| ready_verdict(report, ready)),
         Some(available(report)),
         Some(leader_elected(report)),
         Some(progressing(report)),
-        Some(degraded(report)),
+        Some(degraded),
         clients_must_repeat(report),
         hibernated(report),
         report
             .backups
             .and_then(|backups| backups.standing.as_ref())
             .map(backed_up),
+        Some(reconciling),
+        Some(stalled),
         Some(paused(report)),
     ];
+    let former = former.map_or(&[][..], |former| &former.conditions);
     let generation = report.group.generation;
     verdicts
         .into_iter()
@@ -184,7 +214,8 @@ fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, n
         .collect()
 }
 
-/// The `Ready` condition: the leader serves clients, the Service routes to it, and every member is ready.
+/// The `Ready` condition: the leader serves clients, the Service routes to it, every member is ready, and no rolling
+/// update is under way.
 fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
     let wanted = report.group.replicas_usize();
     let verdict = |is_true, reason, message| ConditionValue::new("Ready", is_true, reason, message);
@@ -218,6 +249,9 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
             "MembershipChanging",
             format!("{voters} members vote, {wanted} are wanted: {}", standing(report)),
         );
+    }
+    if let Progress::Moving(UPGRADING, why) = &report.plan.progress {
+        return verdict(false, UPGRADING, why.clone());
     }
     verdict(
         true,
@@ -309,10 +343,8 @@ fn no_leader(report: &Report<'_>) -> String {
 }
 
 fn standing(report: &Report<'_>) -> String {
-    match &report.plan.progress {
-        Progress::Complete => "every step is done".to_owned(),
-        Progress::Moving(_, why) | Progress::Halted(_, why) => why.clone(),
-    }
+    let pending = report.plan.progress.pending();
+    pending.map_or("every step is done", |(_, why)| why).to_owned()
 }
 
 fn progressing(report: &Report<'_>) -> ConditionValue {
@@ -323,7 +355,9 @@ fn progressing(report: &Report<'_>) -> ConditionValue {
             events::COMPLETE,
             "the group matches its spec".to_owned(),
         ),
-        Progress::Moving(reason, why) => ConditionValue::new("Progressing", true, reason, why.clone()),
+        Progress::Moving(reason, why) | Progress::Deferred(reason, why) => {
+            ConditionValue::new("Progressing", true, reason, why.clone())
+        }
         Progress::Halted(reason, why) => ConditionValue::new("Progressing", false, reason, why.clone()),
     }
 }
@@ -347,7 +381,7 @@ fn degraded(report: &Report<'_>) -> ConditionValue {
     let refusal = report.observed.stateful_set.as_ref();
     if let Some(refusal) = refusal.and_then(|stateful_set| stateful_set.refusal.as_ref()) {
         return verdict(
-            "PodsRefused",
+            PODS_REFUSED,
             format!(
                 "the API server refuses the pods: {refusal}; change the resource, or the rule that refuses them"
             ),
@@ -369,19 +403,25 @@ fn degraded(report: &Report<'_>) -> ConditionValue {
     if let Some((reason, why)) = unheard(report.group, report.observed) {
         return verdict(reason, why);
     }
-    let deadline = u64::try_from(report.group.upgrade.progress_deadline_seconds).unwrap_or(u64::MAX);
-    if let Progress::Moving(_, why) = &report.plan.progress
-        && report.unchanged_seconds > deadline
-    {
-        return verdict(
-            "ProgressDeadlineExceeded",
-            format!(
-                "nothing has changed for {deadline} s: {why}; `kubectl quorate doctor {}` looks for the cause",
-                report.group.names.resource
-            ),
-        );
+    if let Some((reason, why)) = overdue(report) {
+        return verdict(reason, why);
     }
     ConditionValue::new("Degraded", false, "AsWanted", "no known problems".to_owned())
+}
+
+/// Reason and message if a change has made no progress for `upgrade.progressDeadlineSeconds`.
+fn overdue(report: &Report<'_>) -> Option<(&'static str, String)> {
+    let (Progress::Moving(_, why) | Progress::Deferred(UPDATING_CACHES, why)) = &report.plan.progress else {
+        return None;
+    };
+    let deadline = u64::try_from(report.group.upgrade.progress_deadline_seconds).unwrap_or(u64::MAX);
+    (report.unchanged_seconds > deadline).then(|| {
+        let why = format!(
+            "nothing has changed for {deadline} s: {why}; `kubectl quorate doctor {}` looks for the cause",
+            report.group.names.resource
+        );
+        ("ProgressDeadlineExceeded", why)
+    })
 }
 
 /// Reason and message for `Degraded` if the leader cannot reach some members, or members cannot reach each other.
@@ -449,19 +489,17 @@ fn hibernated(report: &Report<'_>) -> Option<ConditionValue> {
 }
 
 fn hibernates(report: &Report<'_>) -> String {
-    match &report.plan.progress {
-        Progress::Complete => {
-            "the group has no pods and keeps every volume; `hibernate: false` wakes it".to_owned()
-        }
-        Progress::Moving(_, why) | Progress::Halted(_, why) => format!("the group is to hibernate: {why}"),
+    match report.plan.progress.pending() {
+        None => "the group has no pods and keeps every volume; `hibernate: false` wakes it".to_owned(),
+        Some((_, why)) => format!("the group is to hibernate: {why}"),
     }
 }
 
 fn paused(report: &Report<'_>) -> ConditionValue {
     if report.group.is_paused {
-        let pending = match &report.plan.progress {
-            Progress::Complete => "nothing is pending".to_owned(),
-            Progress::Moving(_, why) | Progress::Halted(_, why) => format!("pending: {why}"),
+        let pending = match report.plan.progress.pending() {
+            None => "nothing is pending".to_owned(),
+            Some((_, why)) => format!("pending: {why}"),
         };
         return ConditionValue::new(
             "Paused",
@@ -553,6 +591,9 @@ fn is_wanted(group: &Validated, name: &str) -> bool {
 fn bounded(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
+
+/// Reason of `Degraded` and `Stalled` if the API server rejects the pods.
+const PODS_REFUSED: &str = "PodsRefused";
 
 /// How long the watch may take to deliver a status that the operator wrote.
 const WATCHED_WITHIN: Duration = Duration::from_secs(5);

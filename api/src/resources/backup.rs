@@ -1,6 +1,6 @@
 //! Backups taken by the operator: the archive, the schedule, and on-demand backups.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::core::Rule;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -210,9 +210,17 @@ pub enum GroupKind {
 }
 
 /// Progress and result of a backup.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupStatus {
+    /// Generation of the spec that this status describes; -1 until the operator has seen the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// `state` as the kstatus conditions `Ready`, `Reconciling` and `Stalled`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
+    pub conditions: Vec<Condition>,
     /// `Waiting`: queued behind another backup of the group. `Running`. `Done`. `Failed`: `message` says why.
     #[serde(default)]
     pub state: BackupState,
@@ -239,6 +247,9 @@ pub struct BackupStatus {
     #[schemars(length(max = 1024))]
     pub message: Option<String>,
 }
+
+// `Condition` holds no floating-point number, but does not derive `Eq`.
+impl Eq for BackupStatus {}
 
 /// The test restore of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

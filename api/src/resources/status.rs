@@ -14,10 +14,13 @@ use crate::membership::Initialization;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupStatus {
-    /// Generation of the spec that this status describes.
+    /// Generation of the spec that this status describes; -1 until the operator has seen the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The group's conditions. `Ready` summarizes the others.
+    /// The newest generation of the spec that has reached every member and edge cache.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reconciled_generation: Option<i64>,
+    /// The group's conditions. `Ready` summarizes the others. `Reconciling` and `Stalled` follow kstatus.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

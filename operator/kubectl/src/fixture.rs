@@ -79,10 +79,7 @@ pub(crate) fn group() -> Group {
 /// `boot` while it hibernates.
 pub(crate) fn hibernating() -> Group {
     let sleeps = "the group has no pods and keeps every volume";
-    let conditions = [
-        condition("Ready", "False", "Hibernated", sleeps),
-        condition("Hibernated", "True", "NoPods", sleeps),
-    ];
+    let conditions = [condition("Hibernated", "True", "NoPods", sleeps)];
     let awake = group();
     Group {
         status: serde_json::from_value(json!({"observedGeneration": 2, "conditions": conditions})).unwrap(),

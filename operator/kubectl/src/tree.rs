@@ -55,6 +55,10 @@ pub(crate) fn tree(group: &Group) -> String {
 }
 
 fn standing(group: &Group) -> String {
+    // A hibernated group has no `Ready` condition.
+    if let (None, Some(hibernated)) = (group.condition("Ready"), group.condition("Hibernated")) {
+        return format!("not Ready (Hibernated): {}", hibernated.message);
+    }
     match group.condition("Ready") {
         Some(ready) if ready.status == "True" => "Ready".to_owned(),
         Some(ready) => format!("not Ready ({}): {}", ready.reason, ready.message),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use base::error_chain;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::runtime::controller::Action;
@@ -18,13 +17,14 @@ use operator_api::resources::{BackupState, BackupStatus, InitializationState, Qu
 use super::{Context, RETRY_AFTER};
 use crate::apply::post;
 use crate::build::backup_job;
+use crate::controller::now;
 use crate::kinds::Group;
 use crate::names::{CONFIG_ANNOTATION, MANAGER};
 use crate::observe;
 use crate::ownership::is_owned;
 use crate::plan::backups::job::{self, Activity};
 use crate::plan::backups::{self as plan, Reason};
-use crate::status::events;
+use crate::status::{events, kstatus};
 use crate::validate::validate;
 
 /// Advances a backup of a group of kind `K` by one step.
@@ -238,7 +238,7 @@ impl BackupReconciler<'_> {
             let api = self.api::<QuorateBackup>();
             gone(api.delete(&name, &DeleteParams::background()).await)?;
         }
-        status.completed_at = Some(Time(Timestamp::now()));
+        status.completed_at = Some(now());
         self.report(&status).await?;
         Ok(Action::await_change())
     }
@@ -267,7 +267,8 @@ impl BackupReconciler<'_> {
 
     /// Writes the status if it is new, and publishes an event if it has a reason.
     async fn report(&self, status: &BackupStatus) -> kube::Result<()> {
-        if self.backup.status.as_ref() == Some(status) {
+        let status = kstatus::of_backup(self.backup, status, &now());
+        if self.backup.status.as_ref() == Some(&status) {
             return Ok(());
         }
         let patch = serde_json::json!({

@@ -37,7 +37,7 @@ pub(super) async fn reconcile<K: Group>(
     let mut group = match validate(resource, &context.shared.settings) {
         Ok(group) => group,
         Err(why) => {
-            preflight::block(resource, context, memory, ("InvalidSpec", &why.to_string())).await?;
+            preflight::block(resource, context, memory, ("InvalidSpec", &why.to_string()), true).await?;
             return Ok(None);
         }
     };
@@ -53,11 +53,24 @@ pub(super) async fn reconcile<K: Group>(
         memory.offer.clone(),
     )
     .await;
+    let former = former(resource, memory);
+    if former
+        .as_ref()
+        .is_some_and(|former| former.observed_generation != group.generation)
+    {
+        // A changed spec gets its own deadlines.
+        (memory.progress, memory.are_pods_missing, memory.failures) = (None, None, 0);
+    }
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
     if plan::certificates::are_optional(&group, &observed) {
         group = group.with_optional_certificates();
     }
     let mut plan = plan::plan(&group, &observed);
+    plan.wait_for_caches(
+        &group,
+        &observed,
+        former.as_ref().and_then(|former| former.reconciled_generation),
+    );
     let outcome = if group.is_paused {
         // Forget the cached state of the volume claims, because users may change them by hand while the resource is
         // paused.
@@ -86,7 +99,6 @@ pub(super) async fn reconcile<K: Group>(
         .err()
         .filter(|error| !error.is_conflict())
         .map(|error| error_chain(error));
-    let former = former(resource, memory);
     let (shared, recorded) = (&context.shared, former.as_ref());
     let backups = shared
         .backups
@@ -100,6 +112,7 @@ pub(super) async fn reconcile<K: Group>(
         route: route(&group, context),
         backups: backups.as_ref().ok().and_then(Option::as_ref),
         problem: problem.as_deref(),
+        failures: memory.failures,
         unchanged_seconds: stands.as_secs(),
     };
     let status = status::status(&facts, recorded, &now());
@@ -273,7 +286,11 @@ fn route(group: &Validated, context: &Context) -> Option<String> {
 fn former<K: Group>(resource: &K, memory: &ResourceState) -> Option<GroupStatus> {
     match &memory.status {
         Some((written, _)) => Some(written.clone()),
-        None => resource.status().cloned(),
+        // A status without conditions is the CRD's default, which the operator has not written.
+        None => resource
+            .status()
+            .filter(|status| !status.conditions.is_empty())
+            .cloned(),
     }
 }
 
@@ -301,7 +318,7 @@ async fn report<K: Group>(
 
 /// The time in whole seconds, as the API server stores it. With fractions, the status read back would differ
 /// from the written one.
-fn now() -> Time {
+pub(crate) fn now() -> Time {
     let now = Timestamp::now();
     Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
 }

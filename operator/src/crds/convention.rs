@@ -13,10 +13,14 @@ pub(super) fn apply(crd: &mut Value) {
         return;
     };
     if let Some(status) = schema.pointer_mut("/properties/status") {
-        // The status needs no defaults: only the operator writes it, and the operator sets every field.
+        // The fields of the status need no defaults: only the operator writes it, and the operator sets every field.
         without_defaults(status);
     }
     walk(schema, "");
+    if let Some(status) = schema.pointer_mut("/properties/status") {
+        // Helm and Flux consider a resource without a status ready. With this default, they wait for the operator.
+        status["default"] = json!({"observedGeneration": -1});
+    }
     if let Some(conditions) = schema.pointer_mut("/properties/status/properties/conditions/items") {
         *conditions = condition();
     }

@@ -20,6 +20,29 @@ pub(crate) fn are_current(group: &Validated, observed: &Observed) -> bool {
     })
 }
 
+/// Why the latest change has not reached all edge caches; `None` if it has.
+///
+/// Caches must have been ready once for each generation of the spec. After that, an unready cache does not count,
+/// because it is normal for a remote site to be disconnected.
+pub(super) fn pending(group: &Validated, observed: &Observed, reconciled: Option<i64>) -> Option<String> {
+    let must_be_ready = reconciled != group.generation;
+    group.caches.iter().find_map(|caches| {
+        let name = caches.names.stateful_set();
+        let found = observed.caches.get(&name);
+        match found.filter(|found| found.is_rolled_out && found.stateful_set.is_current(caches)) {
+            None => Some(format!("waiting for the edge caches {name} to be updated")),
+            Some(found) if must_be_ready && found.ready < caches.replicas => Some(format!(
+                "{} of the {} edge caches {name} are ready",
+                found.ready, caches.replicas
+            )),
+            Some(_) => None,
+        }
+    })
+}
+
+/// Reason of [`Progress::Deferred`] while a change has not reached all edge caches.
+pub(crate) const UPDATING: &str = "UpdatingCaches";
+
 /// The StatefulSets of sites that were removed from the resource.
 pub(crate) fn left_over(group: &Validated, observed: &Observed) -> Vec<LeftOver> {
     let prefix = group.names.caches_prefix();
@@ -50,9 +73,9 @@ pub(super) fn volumes(group: &Validated, observed: &Observed) -> Option<(Action,
         let (action, progress) = disks::next(caches, Some(&found.stateful_set))?;
         let told = |why| format!("the caches {name}: {why}");
         let progress = match progress {
-            Progress::Complete => Progress::Complete,
             Progress::Moving(reason, why) => Progress::Moving(reason, told(why)),
             Progress::Halted(reason, why) => Progress::Halted(reason, told(why)),
+            other => other,
         };
         Some((action, progress))
     })

@@ -13,7 +13,16 @@ pub(crate) enum Failure {
     ApiServer,
     /// An object of another owner has a name that this group needs.
     NameTaken,
+    /// An object of a deleted resource has a name that this group needs, until Kubernetes has deleted it too.
+    NameNotFreeYet,
     Other,
+}
+
+impl Failure {
+    /// Whether the failure will probably last until an administrator acts.
+    pub(crate) const fn is_permanent(self) -> bool {
+        matches!(self, Self::NameTaken | Self::Other)
+    }
 }
 
 /// How to react when a group's Secret could not be read or created.
@@ -33,7 +42,7 @@ pub(crate) const fn without_secret(failure: Failure, has_status: bool) -> Reacti
         Failure::Conflict => (None, None),
         Failure::ApiServer if has_status => (None, None),
         Failure::ApiServer => (Some("ReconcileFailed"), None),
-        Failure::NameTaken => (Some("NameTaken"), Some(requeue::COMPLETE)),
+        Failure::NameTaken | Failure::NameNotFreeYet => (Some("NameTaken"), Some(requeue::COMPLETE)),
         Failure::Other => (Some("ReconcileFailed"), Some(requeue::COMPLETE)),
     };
     Reaction { reason, again_after }

@@ -7,7 +7,7 @@ use super::Progress;
 /// The requeue delay for a group whose progress has been unchanged for `lasting`.
 pub(crate) fn delay(progress: &Progress, lasting: Duration) -> Duration {
     match progress {
-        Progress::Complete => COMPLETE,
+        Progress::Complete | Progress::Deferred(..) => COMPLETE,
         _ if is_stalled(progress, lasting) => STALLED,
         _ => MOVING,
     }
@@ -15,7 +15,7 @@ pub(crate) fn delay(progress: &Progress, lasting: Duration) -> Duration {
 
 /// Whether a group has made no progress for so long that it should be polled less often.
 pub(crate) fn is_stalled(progress: &Progress, lasting: Duration) -> bool {
-    *progress != Progress::Complete && lasting >= STALLED_AFTER
+    matches!(progress, Progress::Moving(..) | Progress::Halted(..)) && lasting >= STALLED_AFTER
 }
 
 /// Interval for polling the members of a group that matches its spec. A change to the group's Kubernetes objects still

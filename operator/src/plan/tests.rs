@@ -183,6 +183,7 @@ impl World {
         let (how, reason) = match &plan.progress {
             Progress::Complete => ("complete", ""),
             Progress::Moving(reason, _) => ("moving", *reason),
+            Progress::Deferred(reason, _) => ("deferred", *reason),
             Progress::Halted(reason, _) => ("halted", *reason),
         };
         write!(row, ", {} pods, {how} {reason}", plan.pods).unwrap();

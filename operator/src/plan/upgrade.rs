@@ -6,7 +6,7 @@
 use operator_api::GroupMember;
 use operator_api::membership::Step;
 
-use super::{Action, Observed, Pod, Progress};
+use super::{Action, Observed, Pod, Progress, UPGRADE_FAILED, UPGRADING};
 use crate::validate::{UpgradeType, Validated};
 
 /// The current step of a rolling update.
@@ -78,10 +78,7 @@ impl<'a> Rollout<'a> {
         if self.observed.pods.len() < self.group.replicas_usize() {
             return Upgrade {
                 action: Action::Nothing,
-                progress: Progress::Moving(
-                    "Upgrading",
-                    "waiting for a replaced pod to be created".to_owned(),
-                ),
+                progress: Progress::Moving(UPGRADING, "waiting for a replaced pod to be created".to_owned()),
                 pod: None,
             };
         }
@@ -111,7 +108,7 @@ impl<'a> Rollout<'a> {
             return Upgrade {
                 action: Action::Nothing,
                 progress: Progress::Moving(
-                    "Upgrading",
+                    UPGRADING,
                     "waiting for every member to be in the group".to_owned(),
                 ),
                 pod: None,
@@ -125,7 +122,7 @@ impl<'a> Rollout<'a> {
         let Some(leader) = self.observed.leader() else {
             return Upgrade {
                 action: Action::Nothing,
-                progress: Progress::Moving("Upgrading", "waiting for a leader".to_owned()),
+                progress: Progress::Moving(UPGRADING, "waiting for a leader".to_owned()),
                 pod: None,
             };
         };
@@ -155,7 +152,7 @@ impl<'a> Rollout<'a> {
                     to,
                 }),
                 progress: Progress::Moving(
-                    "Upgrading",
+                    UPGRADING,
                     format!("{} transfers leadership before it is replaced", leader.name),
                 ),
                 pod: Some((last.name.clone(), "it is the former leader".to_owned())),
@@ -183,7 +180,7 @@ impl<'a> Rollout<'a> {
         Some(Upgrade {
             action: Action::Nothing,
             progress: Progress::Halted(
-                "UpgradeFailed",
+                UPGRADE_FAILED,
                 format!(
                     "the new version does not run on {}: {why}. The other pods keep the former version; \
                      correct the resource, or roll the change back",
@@ -210,7 +207,7 @@ impl<'a> Rollout<'a> {
                 uid: pod.uid.clone(),
                 why: why.to_owned(),
             },
-            progress: Progress::Moving("Upgrading", format!("{} is replaced: {why}", pod.name)),
+            progress: Progress::Moving(UPGRADING, format!("{} is replaced: {why}", pod.name)),
             pod: Some((pod.name.clone(), why.to_owned())),
         }
     }
@@ -272,7 +269,7 @@ impl<'a> Rollout<'a> {
 fn wait(pod: &str, why: String) -> Upgrade {
     Upgrade {
         action: Action::Nothing,
-        progress: Progress::Moving("Upgrading", why.clone()),
+        progress: Progress::Moving(UPGRADING, why.clone()),
         pod: Some((pod.to_owned(), why)),
     }
 }

@@ -1,3 +1,5 @@
+mod kstatus;
+
 use std::collections::BTreeMap;
 
 use expect_test::expect;
@@ -78,6 +80,7 @@ fn report(service: &Validated, observed: &Observed, plan: &Plan, route: Option<&
         route: route.map(str::to_owned),
         backups: None,
         problem: None,
+        failures: 0,
         unchanged_seconds: 0,
     };
     status(&report, None, &at(0))
@@ -108,6 +111,8 @@ fn group_that_is_well_is_ready() {
         Progressing False Complete: the group matches its spec
         Degraded False AsWanted: no known problems
         ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
+        Reconciling False Complete: the group matches its spec
+        Stalled False Complete: the group matches its spec
         Paused False NotPaused: the operator reconciles this resource
     "#]]
     .assert_eq(&lines(&status));
@@ -285,6 +290,8 @@ fn unreachable_group_names_its_unreachable_members() {
         Progressing True Waiting: waiting for boot-0 to start
         Degraded False AsWanted: no known problems
         ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
+        Reconciling True Waiting: waiting for boot-0 to start
+        Stalled False Waiting: waiting for boot-0 to start
         Paused False NotPaused: the operator reconciles this resource
     "#]]
     .assert_eq(&lines(&status));
@@ -315,13 +322,14 @@ fn hibernating_group_reports_no_missing_members() {
     observed.answers.insert("boot-0".to_owned(), None);
     let status = of(&observed, Progress::Complete);
     expect![[r#"
-        Ready False Hibernated: the group has no pods and keeps every volume; `hibernate: false` wakes it
         Available False Hibernated: the group has no pods and keeps every volume; `hibernate: false` wakes it
         LeaderElected False Hibernated: the group has no pods and keeps every volume; `hibernate: false` wakes it
         Progressing False Complete: the group matches its spec
         Degraded False AsWanted: no known problems
         ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
         Hibernated True NoPods: the group has no pods and keeps every volume; `hibernate: false` wakes it
+        Reconciling False Complete: the group matches its spec
+        Stalled False Complete: the group matches its spec
         Paused False NotPaused: the operator reconciles this resource
     "#]].assert_eq(&lines(&status));
     assert_eq!(status.members_ready.as_deref(), Some("0/0"));
@@ -361,6 +369,7 @@ fn conditions_keep_their_time_until_they_flip() {
             route: route.map(str::to_owned),
             backups: None,
             problem: None,
+            failures: 0,
             unchanged_seconds: 0,
         };
         status(&report, Some(&former), &at(60))
@@ -413,7 +422,11 @@ fn invalid_resource_keeps_what_runs_and_says_what_is_wrong() {
     let status = blocked(
         Some(&former),
         Some(3),
-        ("InvalidSpec", "`image` is not set"),
+        Obstacle {
+            reason: "InvalidSpec",
+            why: "`image` is not set",
+            is_permanent: true,
+        },
         &at(60),
     );
     let text = lines(&status);
@@ -422,6 +435,7 @@ fn invalid_resource_keeps_what_runs_and_says_what_is_wrong() {
         "{text}"
     );
     assert!(text.contains("Available True Serving"), "{text}");
+    assert!(text.contains("Stalled True InvalidSpec"), "{text}");
     assert_eq!(status.leader, former.leader);
 }
 

@@ -73,6 +73,8 @@ spec:
             - message: 'a QuorateBackup is immutable: create a new one'
               rule: self == oldSelf
           status:
+            default:
+              observedGeneration: -1
             description: Progress and result of a backup.
             properties:
               backup:
@@ -87,6 +89,54 @@ spec:
                 description: When the backup completed or failed.
                 format: date-time
                 type: string
+              conditions:
+                description: '`state` as the kstatus conditions `Ready`, `Reconciling` and `Stalled`.'
+                items:
+                  description: One aspect of the resource's state, as of an observed generation.
+                  properties:
+                    lastTransitionTime:
+                      description: When `status` last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      description: Human-readable details, and what to do.
+                      maxLength: 32768
+                      type: string
+                    observedGeneration:
+                      description: The generation of the spec that the condition refers to.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    reason:
+                      description: Machine-readable cause of the last transition.
+                      maxLength: 1024
+                      minLength: 1
+                      pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
+                      type: string
+                    status:
+                      description: Whether the condition holds.
+                      enum:
+                      - 'True'
+                      - 'False'
+                      - Unknown
+                      type: string
+                    type:
+                      description: Name of the condition, such as `Ready`.
+                      maxLength: 316
+                      pattern: ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])$
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                maxItems: 8
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
               logIndex:
                 description: Last Raft log index included in the backup.
                 format: int64
@@ -95,6 +145,10 @@ spec:
                 description: What went wrong, or what the backup is waiting for.
                 maxLength: 1024
                 type: string
+              observedGeneration:
+                description: Generation of the spec that this status describes; -1 until the operator has seen the backup.
+                format: int64
+                type: integer
               reason:
                 description: 'Machine-readable cause of a delay or failure: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive` or `TrialFailed`. Unset while nothing is wrong.'
                 maxLength: 64

@@ -48,7 +48,8 @@ fn operator(group: &Group, notes: &mut Findings) {
         );
     }
     match group.status.observed_generation {
-        None => notes.problem(
+        // The CRD's default is -1.
+        None | Some(-1) => notes.problem(
             "operator",
             "no operator has reconciled this resource",
             "see whether an operator runs and watches this namespace (its option `--namespaces`)",

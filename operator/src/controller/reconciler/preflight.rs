@@ -14,7 +14,7 @@ use crate::kinds::Group;
 use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret};
 use crate::plan::{Observed, failures, old_volumes, requeue};
-use crate::status;
+use crate::status::{self, Obstacle};
 use crate::validate::Validated;
 
 /// The result of a reconcile's preflight checks.
@@ -39,7 +39,14 @@ pub(super) async fn run<K: Group>(
             let has_status = former(resource, memory).is_some();
             let response = failures::without_secret(error.failure(), has_status);
             if let Some(reason) = response.reason {
-                block(resource, context, memory, (reason, &error_chain(&error))).await?;
+                block(
+                    resource,
+                    context,
+                    memory,
+                    (reason, &error_chain(&error)),
+                    error.failure().is_permanent(),
+                )
+                .await?;
             }
             return response.again_after.map(Preflight::Blocked).ok_or(error);
         }
@@ -51,7 +58,7 @@ pub(super) async fn run<K: Group>(
             source,
         })?;
         if let Some(why) = old_volumes::refusal(group, &old) {
-            block(resource, context, memory, ("OldVolumes", &why)).await?;
+            block(resource, context, memory, ("OldVolumes", &why), true).await?;
             return Ok(Preflight::Blocked(requeue::STALLED));
         }
     }
@@ -75,15 +82,21 @@ async fn secret<K: Group>(
     apply::secret(&context.shared.client, group, resource.status()).await
 }
 
-/// Reports in the resource's status why the reconcile is blocked.
+/// Reports in the resource's status why the reconcile is blocked, and whether an administrator must act.
 pub(super) async fn block<K: Group>(
     resource: &K,
     context: &Context,
     memory: &mut ResourceState,
-    why: (&'static str, &str),
+    (reason, why): (&'static str, &str),
+    is_permanent: bool,
 ) -> Result<(), Apply> {
     let former = former(resource, memory);
-    let status = status::blocked(former.as_ref(), resource.meta().generation, why, &now());
+    let obstacle = Obstacle {
+        reason,
+        why,
+        is_permanent,
+    };
+    let status = status::blocked(former.as_ref(), resource.meta().generation, obstacle, &now());
     report(resource, context, memory, status).await
 }
 
