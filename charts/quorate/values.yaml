@@ -15,6 +15,9 @@ operator:
     pullPolicy: IfNotPresent
   # One replica is active and the others stand by (leader election with a Lease).
   replicas: 2
+  # How many groups may roll at a time when a chart upgrade changes their pods. No further group starts while one has
+  # failed.
+  maxConcurrentUpgrades: 1
   # Listen address for metrics and probes. `[::]` covers both IP families.
   listen: "[::]:8080"
   # Log filter (`info`, `info,kube=debug`) and log format (json or text).

@@ -21,6 +21,7 @@ use kube::api::{ApiResource, DynamicObject};
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 
+use crate::plan::fleet::Mark;
 use crate::validate::{ClaimMetadata, Validated};
 
 pub(crate) use backup_job::{backup_job, scheduled_backup};
@@ -29,6 +30,7 @@ pub(crate) use pod_monitor::resource as pod_monitor_resource;
 pub(crate) use secrets::{
     Ca, PREVIOUS_KEY, PeerCertificates, ca_secret, password_key_secret, peer_tls_secret, token_secret,
 };
+pub(crate) use stateful_set::templates_hash;
 
 /// An object to apply.
 #[derive(Debug, Clone, PartialEq)]
@@ -79,8 +81,11 @@ pub(crate) struct BuildInputs {
     /// Current value of [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION) on the
     /// StatefulSet. It is carried over unchanged, so that the pods do not restart.
     pub pods_certificates: Option<String>,
-    /// Whether the StatefulSet is being deleted, to be created again.
-    pub is_between_stateful_sets: bool,
+    /// The fleet upgrade annotations; empty for edge caches.
+    pub fleet: Mark,
+    /// Whether the StatefulSet must not be applied now, because it is being deleted to be created again, or because the
+    /// group is queued for a fleet upgrade.
+    pub skips_stateful_set: bool,
 }
 
 /// Builds the objects that the operator applies in full, with dependencies first. Excludes the Secrets and the leader's
@@ -100,7 +105,7 @@ pub(crate) fn children(group: &Validated, inputs: &BuildInputs) -> Vec<Child> {
     if group.serves_everywhere {
         children.push(Child::of(&services::leader(group)));
     }
-    if !inputs.is_between_stateful_sets {
+    if !inputs.skips_stateful_set {
         children.push(Child::of(&stateful_set::stateful_set(group, inputs)));
     }
     if inputs.has_pod_monitors {
@@ -122,7 +127,7 @@ pub(crate) fn caches(caches: &Validated, inputs: &BuildInputs) -> Vec<Child> {
         Child::of(&services::caches(caches)),
     ];
     children.extend(network_policy::network_policy(caches).as_ref().map(Child::of));
-    if !inputs.is_between_stateful_sets {
+    if !inputs.skips_stateful_set {
         children.push(Child::of(&stateful_set::stateful_set(caches, inputs)));
     }
     inherit(caches, &mut children);

@@ -1,6 +1,7 @@
 //! Runs one controller per kind of resource and scope (one namespace, or all). `controller/reconciler.rs` orders the
 //! steps of a reconcile.
 
+mod fleet;
 mod reconciler;
 mod recorders;
 mod watches;
@@ -25,6 +26,7 @@ use crate::observe::Stores;
 use crate::status::events;
 use crate::validate::Settings;
 
+pub(crate) use fleet::Fleet;
 pub(crate) use reconciler::now;
 pub(crate) use recorders::Recorders;
 
@@ -42,6 +44,8 @@ pub(crate) struct Shared {
     pub metrics: Metrics,
     /// The backups of all groups.
     pub backups: Backups,
+    /// Limits how many groups roll at a time after an upgrade of the operator.
+    pub fleet: Arc<Fleet>,
     /// Settings from the operator's command line.
     pub settings: Settings,
     /// Whether the `PodMonitor` CRD is installed.
@@ -75,11 +79,12 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
     );
     let (filled, is_filled) = watch::channel(false);
     let first_look = {
-        let stores = stores.clone();
+        let (stores, fleet) = (stores.clone(), Arc::clone(&shared.fleet));
         async move {
             // Only this task waits for the stores: if several wait for one at the same time, kube 5.0 does
             // not wake them all.
             stores.filled().await;
+            fleet.register(stores.stateful_sets.clone());
             filled.send_replace(true);
             std::future::pending::<()>().await;
         }

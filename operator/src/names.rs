@@ -52,6 +52,13 @@ pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 /// On a backup's Job, the annotation holds a hash of the Job's spec.
 pub(crate) const CONFIG_ANNOTATION: &str = "quorate.dev/configuration";
 
+/// Annotation of the members' StatefulSet: a hash of the pod templates of the members and of all edge caches. If it
+/// changes while the resource does not, the operator has been upgraded or reconfigured: see `plan/fleet.rs`.
+pub(crate) const TEMPLATES_ANNOTATION: &str = "quorate.dev/templates";
+
+/// Annotation of the members' StatefulSet while the group takes part in a fleet upgrade: `running` or `failed`.
+pub(crate) const FLEET_ANNOTATION: &str = "quorate.dev/fleet-upgrade";
+
 /// Legacy pod annotation with a hash of the certificates, which earlier operators changed to restart a hub's pods. An
 /// existing one is preserved, because removing it would restart the pods again.
 pub(crate) const CERTIFICATES_ANNOTATION: &str = "quorate.dev/certificates";

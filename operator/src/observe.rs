@@ -18,10 +18,11 @@ use crate::build::LeaderEndpoint;
 use crate::ip_family::IpFamily;
 use crate::members::{AdminEndpoint, Members};
 use crate::names::{
-    CONFIG_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
-    PODS_CERTIFICATES_ANNOTATION, TOKEN_KEY,
+    CONFIG_ANNOTATION, FLEET_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
+    PODS_CERTIFICATES_ANNOTATION, TEMPLATES_ANNOTATION, TOKEN_KEY,
 };
 use crate::ownership::{is_of_group, is_orphan_of, is_owned};
+use crate::plan::fleet::{Mark, Slot};
 use crate::plan::old_volumes::OldVolume;
 use crate::plan::{CacheSet, Observed, Pod, StatefulSet};
 use crate::validate::{ClaimMetadata, Storage, Validated};
@@ -327,10 +328,19 @@ fn read(found: &apps::StatefulSet) -> StatefulSet {
             .get(GENERATION_ANNOTATION)
             .and_then(|generation| generation.parse().ok()),
         config_hash: found.annotations().get(CONFIG_ANNOTATION).cloned(),
+        fleet: Mark {
+            templates: found.annotations().get(TEMPLATES_ANNOTATION).cloned(),
+            slot: slot(found),
+        },
         pods_certificates: found.annotations().get(PODS_CERTIFICATES_ANNOTATION).cloned(),
         update_revision: status.update_revision.filter(|_| is_seen),
         refusal: None,
     }
+}
+
+/// The slot that a StatefulSet's group occupies in a fleet upgrade.
+pub(crate) fn slot(found: &apps::StatefulSet) -> Option<Slot> {
+    Slot::parse(found.annotations().get(FLEET_ANNOTATION)?)
 }
 
 fn is_pod_of(pod: &core::Pod, group: &Validated) -> bool {

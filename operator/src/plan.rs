@@ -8,6 +8,7 @@ pub(crate) mod caches;
 pub(crate) mod certificates;
 pub(crate) mod claims;
 pub(crate) mod failures;
+pub(crate) mod fleet;
 mod hibernation;
 pub(crate) mod old_volumes;
 pub(crate) mod recovery;
@@ -61,6 +62,8 @@ pub(crate) struct StatefulSet {
     pub of_generation: Option<i64>,
     /// Hash of the configuration that new pods get.
     pub config_hash: Option<String>,
+    /// The group's part in fleet upgrades; empty for edge caches.
+    pub fleet: fleet::Mark,
     /// Value of the annotation [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION).
     pub pods_certificates: Option<String>,
     /// Revision of new pods; `None` until the StatefulSet controller has seen the newest change.

@@ -21,7 +21,7 @@ use tracing_subscriber::{fmt, registry};
 use crate::api_server::{connect, connect_for_watches};
 use crate::backups::{self, Backups};
 use crate::build::pod_monitor_resource;
-use crate::controller::{self, Recorders, Shared};
+use crate::controller::{self, Fleet, Recorders, Shared};
 use crate::election::Candidate;
 use crate::ip_family::IpFamily;
 use crate::kinds::{self, Group};
@@ -46,6 +46,11 @@ pub(crate) struct Args {
     /// The default image for members, used by resources that set no `image`.
     #[arg(long, env = "AGENT_IMAGE", value_name = "IMAGE")]
     agent_image: Option<String>,
+    /// How many groups may roll at a time when a new operator version or default image changes their pods, 1 to 1000.
+    ///
+    /// No further group starts while one has failed. Changes to a resource itself never wait.
+    #[arg(long, env = "MAX_CONCURRENT_UPGRADES", default_value_t = 1, value_name = "GROUPS", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    max_concurrent_upgrades: u16,
     /// The DNS domain of the cluster.
     #[arg(
         long,
@@ -207,6 +212,10 @@ async fn stand_by(args: &Args, metrics: Metrics) -> anyhow::Result<(Shared, Cand
         watching: connect_for_watches(&metrics, work).await?,
         recorders: Arc::new(Recorders::new(client.clone(), reporter)),
         backups: Backups::default(),
+        fleet: Arc::new(Fleet::new(
+            args.max_concurrent_upgrades.into(),
+            KINDS.len() * scopes(&args.namespaces).len(),
+        )),
         members: Members::new(),
         has_pod_monitors: has_pod_monitors(&client).await,
         settings: Settings {

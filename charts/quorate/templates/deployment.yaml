@@ -54,6 +54,10 @@ spec:
               value: {{ include "quorate.fullname" . }}
             - name: AGENT_IMAGE
               value: {{ include "quorate.image" (dict "root" . "image" .Values.agent.image) }}
+            {{- with .Values.operator.maxConcurrentUpgrades }}
+            - name: MAX_CONCURRENT_UPGRADES
+              value: {{ . | quote }}
+            {{- end }}
             - name: CLUSTER_DOMAIN
               value: {{ .Values.clusterDomain }}
             {{- with .Values.watchNamespaces }}

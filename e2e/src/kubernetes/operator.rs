@@ -44,11 +44,22 @@ impl Operator {
 
     /// Starts an operator that uses this file of credentials.
     pub fn start_as(space: &Namespace<'_>, credentials: Option<&Path>) -> anyhow::Result<Self> {
+        Self::launch(space, credentials, &["--agent-image", &image("agent")?])
+    }
+
+    /// Starts an operator with these options, which must include `--agent-image`. It takes over the Lease of a killed
+    /// predecessor at once.
+    pub fn start_with(space: &Namespace<'_>, options: &[&str]) -> anyhow::Result<Self> {
+        space.kubectl(&["delete", "lease", "quorate-operator", "--ignore-not-found"])?;
+        Self::launch(space, None, options)
+    }
+
+    fn launch(space: &Namespace<'_>, credentials: Option<&Path>, options: &[&str]) -> anyhow::Result<Self> {
         let port = ports::free_run(1)?;
         let output = NamedTempFile::new().context("creating a file for the operator's output")?;
         let mut command = Command::new(release_program("quorate-operator", "QUORATE_OPERATOR")?);
         command.args(["run", "--namespaces", space.name(), "--namespace", space.name()]);
-        command.args(["--agent-image", &image("agent")?]);
+        command.args(options);
         command.args(["--listen", &format!("127.0.0.1:{port}")]);
         command.args(["--log-format", "text"]);
         if let Some(credentials) = credentials {

@@ -7,6 +7,7 @@ mod certificates;
 mod chart;
 mod dashboards;
 mod disaster_recovery;
+mod fleet;
 mod gitops;
 mod hibernation;
 mod host_network;

@@ -25,10 +25,10 @@ use operator_api::resources::WhenUnsatisfiable;
 use super::{BuildInputs, add, metadata};
 use crate::names::{
     CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
-    GENERATION_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION, SECRET_MODE,
-    SERVICE_ACCOUNT_DIR, TOKEN_DIR,
+    FLEET_ANNOTATION, GENERATION_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION,
+    SECRET_MODE, SERVICE_ACCOUNT_DIR, TEMPLATES_ANNOTATION, TOKEN_DIR,
 };
-use crate::validate::{Storage, Validated};
+use crate::validate::{Storage, Validated, hash};
 
 pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulSet {
     let (claims, retention) = claims(group, inputs);
@@ -39,6 +39,11 @@ pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulS
             annotations: annotations([
                 (GENERATION_ANNOTATION, generation),
                 (CONFIG_ANNOTATION, Some(group.config_hash.clone())),
+                (TEMPLATES_ANNOTATION, inputs.fleet.templates.clone()),
+                (
+                    FLEET_ANNOTATION,
+                    inputs.fleet.slot.map(|slot| slot.name().to_owned()),
+                ),
                 (PODS_CERTIFICATES_ANNOTATION, inputs.pods_certificates.clone()),
             ]),
             ..metadata(group, group.names.stateful_set())
@@ -60,17 +65,27 @@ pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulS
             persistent_volume_claim_retention_policy: retention,
             // The running revision and the one before it: all that a roll-back needs.
             revision_history_limit: Some(2),
-            template: PodTemplateSpec {
-                metadata: Some(ObjectMeta {
-                    labels: Some(pod_labels(group)),
-                    annotations: pod_annotations(group, inputs.pods_certificates.clone()),
-                    ..ObjectMeta::default()
-                }),
-                spec: Some(pod(group)),
-            },
+            template: template(group, inputs.pods_certificates.clone()),
             ..StatefulSetSpec::default()
         }),
         ..StatefulSet::default()
+    }
+}
+
+/// A hash of the pod templates of a group's members and edge caches.
+pub(crate) fn templates_hash(group: &Validated) -> String {
+    let templates: Vec<_> = group.sets().map(|set| template(set, None)).collect();
+    hash(&serde_json::to_string(&templates).expect("Kubernetes objects are JSON"))
+}
+
+fn template(group: &Validated, certificates: Option<String>) -> PodTemplateSpec {
+    PodTemplateSpec {
+        metadata: Some(ObjectMeta {
+            labels: Some(pod_labels(group)),
+            annotations: pod_annotations(group, certificates),
+            ..ObjectMeta::default()
+        }),
+        spec: Some(pod(group)),
     }
 }
 

@@ -600,7 +600,7 @@ fn stateful_set_keeps_its_volume_size_until_it_is_recreated() {
     };
     assert_eq!(size_of(&standing), "2Gi");
     let between = BuildInputs {
-        is_between_stateful_sets: true,
+        skips_stateful_set: true,
         ..inputs(3)
     };
     assert!(

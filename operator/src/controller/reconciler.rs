@@ -16,15 +16,17 @@ mod certificates;
 mod preflight;
 
 use super::Context;
+use super::fleet::Turn;
 use crate::apply::{self, ActionExecutor, Apply};
 use crate::build::{self, BuildInputs};
 use crate::kinds::Group;
 use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret};
 use crate::plan::claims::ClaimInputs;
+use crate::plan::fleet::Mark;
 use crate::plan::slices::Repair;
 use crate::plan::{self, Observed, Plan, Progress, StatefulSet, requeue};
-use crate::status::{self, Report, events};
+use crate::status::{self, Report, events, kstatus};
 use crate::validate::{Validated, validate};
 use preflight::Preflight;
 
@@ -34,7 +36,7 @@ pub(super) async fn reconcile<K: Group>(
     context: &Context,
     memory: &mut ResourceState,
 ) -> Result<Option<Duration>, Apply> {
-    let mut group = match validate(resource, &context.shared.settings) {
+    let group = match validate(resource, &context.shared.settings) {
         Ok(group) => group,
         Err(why) => {
             preflight::block(resource, context, memory, ("InvalidSpec", &why.to_string()), true).await?;
@@ -45,14 +47,6 @@ pub(super) async fn reconcile<K: Group>(
         Preflight::Passed(secret) => secret,
         Preflight::Blocked(again_after) => return Ok(Some(again_after)),
     };
-    let mut observed = observe::observe(
-        &group,
-        &context.stores,
-        &context.shared.members,
-        secret.initialization.clone(),
-        memory.offer.clone(),
-    )
-    .await;
     let former = former(resource, memory);
     if former
         .as_ref()
@@ -61,16 +55,17 @@ pub(super) async fn reconcile<K: Group>(
         // A changed spec gets its own deadlines.
         (memory.progress, memory.are_pods_missing, memory.failures) = (None, None, 0);
     }
-    preflight::notice_refusal(context, memory, &group, &mut observed).await;
-    if plan::certificates::are_optional(&group, &observed) {
-        group = group.with_optional_certificates();
-    }
-    let mut plan = plan::plan(&group, &observed);
-    plan.wait_for_caches(
+    let (members, initialization) = (&context.shared.members, secret.initialization.clone());
+    let mut observed = observe::observe(
         &group,
-        &observed,
-        former.as_ref().and_then(|former| former.reconciled_generation),
-    );
+        &context.stores,
+        members,
+        initialization,
+        memory.offer.clone(),
+    )
+    .await;
+    preflight::notice_refusal(context, memory, &group, &mut observed).await;
+    let (group, mut plan, turn) = decide(context, group, &observed, former.as_ref());
     let outcome = if group.is_paused {
         // Forget the cached state of the volume claims, because users may change them by hand while the resource is
         // paused.
@@ -83,6 +78,7 @@ pub(super) async fn reconcile<K: Group>(
             group: &group,
             observed: &observed,
             plan: &plan,
+            turn,
         };
         work.apply(memory, &mut secret).await
     };
@@ -94,11 +90,8 @@ pub(super) async fn reconcile<K: Group>(
         (memory.secret, memory.renewal) = (None, None);
     }
     // A write conflict is not reported as a problem; the reconcile is simply retried.
-    let problem = outcome
-        .as_ref()
-        .err()
-        .filter(|error| !error.is_conflict())
-        .map(|error| error_chain(error));
+    let problem = outcome.as_ref().err().filter(|error| !error.is_conflict());
+    let problem = problem.map(|error| error_chain(error));
     let (shared, recorded) = (&context.shared, former.as_ref());
     let backups = shared
         .backups
@@ -121,6 +114,26 @@ pub(super) async fn reconcile<K: Group>(
     outcome.map(|soonest| Some(soonest.min(requeue::delay(&plan.progress, stands))))
 }
 
+/// Plans the reconcile. Returns the group as it is to be applied now, the plan, and whether the StatefulSets must wait.
+fn decide(
+    context: &Context,
+    mut group: Validated,
+    observed: &Observed,
+    former: Option<&GroupStatus>,
+) -> (Validated, Plan, Turn) {
+    // Hash the templates first, so that the second step of enabling mTLS does not look like a fleet upgrade.
+    let templates = build::templates_hash(&group);
+    if plan::certificates::are_optional(&group, observed) {
+        group = group.with_optional_certificates();
+    }
+    let mut plan = plan::plan(&group, observed);
+    let reconciled = former.and_then(|former| former.reconciled_generation);
+    plan.wait_for_caches(&group, observed, reconciled);
+    let (fleet, is_stalled) = (&context.shared.fleet, former.is_some_and(kstatus::is_stalled));
+    let turn = fleet.turn(&group, observed, &mut plan, templates, is_stalled);
+    (group, plan, turn)
+}
+
 /// The part of a reconcile that writes to the cluster.
 struct GroupReconciler<'a, K> {
     resource: &'a K,
@@ -128,6 +141,7 @@ struct GroupReconciler<'a, K> {
     group: &'a Validated,
     observed: &'a Observed,
     plan: &'a Plan,
+    turn: Turn,
 }
 
 impl<K: Group> GroupReconciler<'_, K> {
@@ -141,7 +155,10 @@ impl<K: Group> GroupReconciler<'_, K> {
         if self.group.issues_certificates {
             self.renew_certificates(memory).await?;
         }
-        let inputs = self.inputs(self.plan.pods, self.observed.stateful_set.as_ref());
+        let mut inputs = self.inputs(self.plan.pods, self.observed.stateful_set.as_ref());
+        if let Turn::Apply(mark) = &self.turn {
+            inputs.fleet = mark.clone();
+        }
         let children = build::children(self.group, &inputs);
         apply::children(client, self.group, &children, memory).await?;
         apply::prune_network_policies(client, self.group, memory).await?;
@@ -210,7 +227,9 @@ impl<K: Group> GroupReconciler<'_, K> {
                 .map(|size| Quantity(size.0.clone())),
             claim_metadata: standing.and_then(|standing| standing.claim_metadata.clone()),
             pods_certificates: standing.and_then(|standing| standing.pods_certificates.clone()),
-            is_between_stateful_sets: standing.is_some_and(|standing| standing.is_terminating),
+            fleet: Mark::default(),
+            skips_stateful_set: standing
+                .is_some_and(|standing| standing.is_terminating || matches!(self.turn, Turn::Wait)),
         }
     }
 

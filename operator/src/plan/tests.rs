@@ -1,6 +1,7 @@
 mod caches;
 mod certificates;
 mod claims;
+mod fleet;
 mod generation;
 mod hibernation;
 mod volumes;

@@ -126,7 +126,7 @@ fn condition<'a>(status: &'a GroupStatus, type_: &str) -> Option<&'a Condition> 
 }
 
 /// The condition of this type, if its status is `True`.
-fn is(status: &GroupStatus, type_: &str) -> Option<Condition> {
+pub(super) fn is(status: &GroupStatus, type_: &str) -> Option<Condition> {
     condition(status, type_)
         .filter(|condition| condition.status == "True")
         .cloned()

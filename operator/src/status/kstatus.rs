@@ -4,9 +4,9 @@
 //! as it sees `Stalled`, so trouble that often passes by itself gets a grace period.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use operator_api::resources::{BackupState, BackupStatus, QuorateBackup};
+use operator_api::resources::{BackupState, BackupStatus, GroupStatus, QuorateBackup};
 
-use super::events::COMPLETE;
+use super::events::{self, COMPLETE};
 use super::{ConditionValue, PODS_REFUSED, Report, overdue};
 use crate::plan::{Pod, Progress, UPGRADE_FAILED};
 
@@ -25,6 +25,11 @@ pub(super) fn of_group(report: &Report<'_>, degraded: &ConditionValue) -> [Condi
         Some((reason, why)) => unfinished(reason, &why, true),
         None => unfinished(reason, why, false),
     }
+}
+
+/// Whether the condition `Stalled` is true.
+pub(crate) fn is_stalled(status: &GroupStatus) -> bool {
+    events::is(status, "Stalled").is_some()
 }
 
 /// Why a pending change cannot finish without an administrator; `None` if it still may.
