@@ -145,6 +145,11 @@ impl ResourceStates {
 }
 
 impl ResourceState {
+    /// Forgets for how long the group has been in trouble, so that a changed spec gets its own deadlines.
+    pub(crate) fn restart_deadlines(&mut self) {
+        (self.progress, self.are_pods_missing, self.failures) = (None, None, 0);
+    }
+
     /// Drops the apply fingerprints of child objects that were changed or deleted since their last apply, so that they
     /// are applied again.
     pub(crate) fn notice(&mut self, seen: ChildEvents) {

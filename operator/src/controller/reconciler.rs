@@ -48,12 +48,8 @@ pub(super) async fn reconcile<K: Group>(
         Preflight::Blocked(again_after) => return Ok(Some(again_after)),
     };
     let former = former(resource, memory);
-    if former
-        .as_ref()
-        .is_some_and(|former| former.observed_generation != group.generation)
-    {
-        // A changed spec gets its own deadlines.
-        (memory.progress, memory.are_pods_missing, memory.failures) = (None, None, 0);
+    if former.as_ref().and_then(|former| former.observed_generation) != group.generation {
+        memory.restart_deadlines();
     }
     let (members, initialization) = (&context.shared.members, secret.initialization.clone());
     let mut observed = observe::observe(
