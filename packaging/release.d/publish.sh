@@ -12,6 +12,8 @@ cosign_with_key() {
 # sign_file FILE: writes FILE.sigstore.json.
 sign_file() {
     cosign_with_key sign-blob --bundle "$1.sigstore.json" "$1"
+    # cosign lets only the owner read it.
+    chmod 644 "$1.sigstore.json"
 }
 
 # sign_pushed REPOSITORY@DIGEST: in the format that cosign 2 reads too, and with it older admission controllers.
