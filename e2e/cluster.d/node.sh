@@ -3,7 +3,9 @@
 containerd_start() {
     local node=$1 at=$run/$1 number
     number=$(node_number "$node")
-    mkdir -p "$at/cni"
+    mkdir -p "$at/cni" "$at/registries/$lab_address:5000"
+    # The test of a release runs a registry at this address, without TLS.
+    printf 'server = "http://%s:5000"\n' "$lab_address" >"$at/registries/$lab_address:5000/hosts.toml"
     cat >"$at/containerd.toml" <<END
 version = 2
 root = "$at/containerd"
@@ -16,6 +18,8 @@ restrict_oom_score_adj = true
 disable_apparmor = true
 netns_mounts_under_state_dir = true
 stream_server_address = "127.0.0.1"
+[plugins."io.containerd.grpc.v1.cri".registry]
+config_path = "$at/registries"
 [plugins."io.containerd.grpc.v1.cri".cni]
 bin_dir = "/run/programs/debian/usr/lib/cni"
 conf_dir = "$at/cni"

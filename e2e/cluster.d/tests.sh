@@ -32,11 +32,10 @@ kubernetes_tests() {
         fi
     done
     cargo test --locked --workspace --no-run --test kubernetes
-    cargo build --locked --workspace --bin kubectl-quorate
-    export QUORATE_KUBECTL=$CARGO_TARGET_DIR/debug/kubectl-quorate
     if [[ ${KUBECONFIG:-} ]]; then
         echo "the cluster of $KUBECONFIG must have these images: ${image_files[*]}"
     else
+        install_release_tools
         section "Kubernetes: up"
         use_cluster "$cluster_store"
         beside=(e2e/cluster shell)

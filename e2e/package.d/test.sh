@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Promise: the Debian package runs groups under systemd, and neither an upgrade nor its removal loses their data. Usage:
 #
-#   e2e/package.d/test.sh AGENT
+#   e2e/package.d/test.sh PACKAGE [EARLIER]     EARLIER is the package of an earlier commit, from which it then upgrades
+#   e2e/package.d/test.sh AGENT                 packages this binary first
 #
 # A bare Debian boots with systemd, in namespaces that no packet leaves and with all its files in memory: nothing of it
 # touches this machine or stays. Needs root. What that Debian is made of is kept under ${XDG_CACHE_HOME:-~/.cache}/quorate.
 set -euo pipefail
-agent=$(readlink -f "$1")
+package=$(readlink -f "$1") earlier=${2:+$(readlink -f "$2")}
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 source e2e/prepare.sh
 
@@ -15,13 +16,20 @@ main() {
     make_debian
     place=$(mktemp -d)
     trap end EXIT
-    package=$(CARGO_TARGET_DIR=$place packaging/deb "$agent" 2>"$place/log") || { cat "$place/log" >&2; exit 1; }
+    if [[ $package != *.deb ]]; then
+        package=$(CARGO_TARGET_DIR=$place packaging/deb "$package" 2>"$place/log") || { cat "$place/log" >&2; exit 1; }
+    fi
+    dpkg-deb --raw-extract "$package" "$place/newer"
+    agent=$place/newer/usr/bin/quorate-agent
     boot
     installing_starts_nothing
     completions_and_manual_follow_the_program
     examples_run
     upgrade_keeps_data
     removal_keeps_data
+    if [[ $earlier ]]; then
+        upgrade_from_earlier_keeps_data
+    fi
 }
 
 installing_starts_nothing() {
@@ -70,7 +78,6 @@ examples_run() {
 upgrade_keeps_data() {
     local before
     before=$(processes)
-    dpkg-deb --raw-extract "$package" "$place/newer"
     sed -i 's/^Version: .*/&+1/' "$place/newer/DEBIAN/control"
     dpkg-deb -Znone --build "$place/newer" "$place/newer.deb" >/dev/null
     install_package "$place/newer.deb"
@@ -91,6 +98,30 @@ removal_keeps_data() {
     inside tee /etc/quorate/tftp.json <"$place/tftp.json" >/dev/null
     inside systemctl start quorate@tftp
     wait_for "the file after removal and installation" is_served
+}
+
+upgrade_from_earlier_keeps_data() {
+    local secret before
+    quietly inside dpkg --purge quorate-agent
+    inside rm -r /etc/quorate /var/lib/quorate
+    install_package "$earlier"
+    examples_run
+    inside quorate-agent kv --dir /var/lib/quorate/kv set colour blue --blocking >/dev/null
+    secret=$(inside cat /etc/quorate/secret) before=$(processes)
+    # Otherwise apt would not take it for an upgrade.
+    dpkg --compare-versions "$(dpkg-deb --field "$package" Version)" gt "$(dpkg-deb --field "$earlier" Version)"
+    install_package "$package"
+    grep '^Unpacking .* over ' "$place/log"
+    [[ -z $(comm -12 <(echo "$before") <(processes)) ]]
+    [[ $(inside cat /etc/quorate/secret) == "$secret" ]]
+    local service build
+    build=$("$agent" --version)
+    for service in tftp kv adc; do
+        wait_for "a leader of $service after the upgrade" leads $service
+        [[ $(inside quorate-agent status --dir /var/lib/quorate/$service) == *"version ${build#* }"* ]]
+    done
+    wait_for "the file after the upgrade" is_served
+    [[ $(inside quorate-agent kv --dir /var/lib/quorate/kv get colour) == blue ]]
 }
 
 install_package() {

@@ -17,6 +17,8 @@ const RELEASE: &str = "q";
 pub struct Version {
     /// The folder with its sources.
     sources: PathBuf,
+    /// Helm's arguments that name its chart.
+    chart: Vec<String>,
     /// The chart's values for its images.
     images: Vec<String>,
 }
@@ -33,6 +35,19 @@ impl Version {
         Self::with(sources.into(), ["oldest_operator", "oldest_agent"])
     }
 
+    /// The version under test, as `packaging/release` has pushed it to a registry without TLS. Its chart names the
+    /// images.
+    #[must_use]
+    pub fn published(chart: &str, version: &str) -> Self {
+        Self {
+            sources: source_root().to_owned(),
+            chart: [chart, "--version", version, "--plain-http"]
+                .map(str::to_owned)
+                .into(),
+            images: Vec::new(),
+        }
+    }
+
     fn with(sources: PathBuf, [operator, agent]: [&str; 2]) -> anyhow::Result<Self> {
         let mut images = vec!["image.registry=docker.io".to_owned()];
         for (name, value) in [(operator, "operator"), (agent, "agent"), ("clients", "tests")] {
@@ -44,7 +59,12 @@ impl Version {
             images.push(format!("{value}.image.repository={repository}"));
             images.push(format!("{value}.image.tag={tag}"));
         }
-        Ok(Self { sources, images })
+        let chart = vec![sources.join("charts/quorate").to_string_lossy().into_owned()];
+        Ok(Self {
+            sources,
+            chart,
+            images,
+        })
     }
 
     fn path(&self, of: &str) -> String {
@@ -96,10 +116,10 @@ impl<'a> Release<'a> {
     }
 
     fn apply(&self, command: &[&str], more: &[&str]) -> anyhow::Result<()> {
-        let chart = self.version.path("charts/quorate");
+        let chart: Vec<_> = self.version.chart.iter().map(String::as_str).collect();
         // An upgrade also adopts the CRDs of kinds that the previous version lacked.
         let flags = ["--take-ownership", "--wait", "--timeout", "180s"];
-        let mut arguments = [command, &[RELEASE, &chart], &flags].concat();
+        let mut arguments = [command, &[RELEASE], &chart, &flags].concat();
         let values = self.version.images.iter().chain(&self.values);
         for value in values.map(String::as_str).chain(more.iter().copied()) {
             // A tag may consist of digits alone, and `--set` makes a number of it.

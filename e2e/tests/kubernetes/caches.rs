@@ -12,7 +12,7 @@ const FILES: &str = include_str!("../../../crds/samples/tftpcluster-caches.yaml"
 const KEYS: &str = include_str!("../../../crds/samples/kvcluster-caches.yaml");
 
 /// Adapts a sample to a cluster with a single site, placing its edge cache on the first node.
-fn at_one_place(sample: &str, cluster: &Cluster) -> String {
+pub(crate) fn at_one_place(sample: &str, cluster: &Cluster) -> String {
     let harbour = format!("kubernetes.io/hostname: {}", cluster.nodes().unwrap()[0]);
     sample
         .replace("site: main", "kubernetes.io/os: linux")

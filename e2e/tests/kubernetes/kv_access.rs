@@ -106,7 +106,7 @@ fn tokens_come_from_a_secret_and_own_their_idempotent_requests() {
 }
 
 /// Applies a Secret.
-fn keep(space: &Namespace<'_>, name: &str, data: &Value) {
+pub(crate) fn keep(space: &Namespace<'_>, name: &str, data: &Value) {
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data});
     space.apply(&secret.to_string()).unwrap();
@@ -121,7 +121,7 @@ fn bring(pod: &ClientPod<'_>, name: &str, text: &str) -> String {
 }
 
 /// Issues a certificate and its key in PEM. `name` is also the host name.
-fn signed(ca: &Ca, name: &str) -> (String, String) {
+pub(crate) fn signed(ca: &Ca, name: &str) -> (String, String) {
     let mut owner = CertificateParams::new(vec![name.to_owned()]).unwrap();
     // Otherwise the subject equals the CA's, and clients treat the certificate as self-signed.
     owner.distinguished_name.push(DnType::CommonName, name);

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster-backup.yaml");
 
 /// versitygw, with a bucket on the pod's own disk.
-fn start_s3(space: &Namespace<'_>) -> anyhow::Result<()> {
+pub(crate) fn start_s3(space: &Namespace<'_>) -> anyhow::Result<()> {
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "s3", "labels": {"e2e": "s3"}},

@@ -22,6 +22,7 @@ mod lab_leader_loss;
 mod lab_moves;
 mod lab_partition;
 mod lab_quiet;
+mod lab_release;
 mod lab_web_identity;
 mod leader_slice;
 mod network_policy;

@@ -1,0 +1,287 @@
+//! A release as users get it: signed, from a registry, and installed with Helm or from `install.yaml`.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use e2e::clock::DEADLINE as SOON;
+use e2e::eventually;
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, Namespace, Release, Version, run};
+use e2e::process::Process;
+use e2e::program::{agent, source_root, stock};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::caches::at_one_place;
+use super::certificates::ca;
+use super::kv_access::{keep, signed};
+use super::lab_archive::start_s3;
+
+/// The nodes pull from this address without TLS; see `e2e/cluster.d/node.sh`.
+const REGISTRY: &str = "10.99.0.1:5000";
+
+/// A release in a running registry. The cluster's network has no way out, so no tool can reach a transparency log.
+struct Published {
+    _server: Process,
+    dir: TempDir,
+    /// The registry with a path of this test, from which no node has pulled yet.
+    registry: String,
+    version: String,
+}
+
+impl Published {
+    fn new(path: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut published = Self {
+            _server: start_registry(dir.path()),
+            dir,
+            registry: format!("{REGISTRY}/{path}"),
+            version: String::new(),
+        };
+        for key in ["release", "other"] {
+            let generate = format!("generate-key-pair --output-key-prefix {key}");
+            published.run("cosign", &generate).unwrap();
+        }
+        let mut release = published.command(source_root().join("packaging/release"));
+        let binaries = format!("amd64={}", agent().unwrap().parent().unwrap().display());
+        release.args(["--key", "release.key", "--out", "files", "--arch", "amd64"]);
+        release.args([
+            "--binaries",
+            &binaries,
+            "--allow-dirty",
+            "--plain-http",
+            &published.registry,
+        ]);
+        run(release, None).unwrap();
+        let sums = fs::read_to_string(published.file("SHA256SUMS")).unwrap();
+        let chart = sums.lines().find_map(|line| line.strip_suffix(".tgz")).unwrap();
+        chart
+            .split_once("quorate-")
+            .unwrap()
+            .1
+            .clone_into(&mut published.version);
+        published
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join("files").join(name)
+    }
+
+    fn command(&self, program: impl Into<PathBuf>) -> Command {
+        let mut command = Command::new(program.into());
+        command
+            .current_dir(self.dir.path())
+            .env("COSIGN_PASSWORD", "test");
+        command
+    }
+
+    fn run(&self, program: &str, arguments: &str) -> anyhow::Result<String> {
+        let mut command = self.command(program);
+        command.args(arguments.split(' '));
+        run(command, None)
+    }
+
+    fn verify_pushed(&self, key: &str, repository: &str) -> anyhow::Result<String> {
+        let pushed = format!("{}/{repository}:{}", self.registry, self.version);
+        let flags = "--insecure-ignore-tlog --allow-http-registry";
+        self.run("cosign", &format!("verify --key {key}.pub {flags} {pushed}"))
+    }
+
+    /// Verifies the downloads as the manual says.
+    fn verify_files(&self, key: &str) -> anyhow::Result<String> {
+        let flags = "--insecure-ignore-tlog --bundle files/SHA256SUMS.sigstore.json";
+        let verify = format!("verify-blob --key {key}.pub {flags} files/SHA256SUMS");
+        self.run("cosign", &verify)?;
+        self.run("env", "--chdir=files sha256sum --check SHA256SUMS")
+    }
+}
+
+fn start_registry(dir: &Path) -> Process {
+    let configuration = json!({
+        "version": "0.1",
+        "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
+        "http": {"addr": REGISTRY},
+    });
+    let file = dir.join("registry.json");
+    fs::write(&file, configuration.to_string()).unwrap();
+    let mut command = Command::new(stock("docker-registry", "docker-registry").unwrap());
+    command.arg("serve").arg(file);
+    let server = Process::start("docker-registry", command, dir.join("registry.log")).unwrap();
+    eventually("the registry listens", SOON, || Ok(TcpStream::connect(REGISTRY)?)).unwrap();
+    server
+}
+
+/// Objects of the whole cluster, which are deleted when this is dropped.
+struct Applied<'a>(&'a Cluster, PathBuf);
+
+impl<'a> Applied<'a> {
+    fn new(cluster: &'a Cluster, file: PathBuf) -> Self {
+        let applied = Self(cluster, file);
+        cluster.apply(&fs::read_to_string(&applied.1).unwrap()).unwrap();
+        applied
+    }
+}
+
+impl Drop for Applied<'_> {
+    fn drop(&mut self) {
+        let file = self.1.to_string_lossy();
+        let delete = ["delete", "-f", &file, "--ignore-not-found", "--timeout=120s"];
+        if let Err(error) = self.0.kubectl(&delete) {
+            eprintln!("{error:#}");
+        }
+    }
+}
+
+/// A node that takes no pods. Unless spreading honours its taint, it counts as an empty node, and members that would
+/// make the others fuller stay pending.
+const CONTROL_PLANE: &str = "
+apiVersion: v1
+kind: Node
+metadata:
+  name: control-plane
+  labels: {kubernetes.io/hostname: control-plane, kubernetes.io/os: linux}
+spec:
+  taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]
+";
+
+#[test]
+fn release_verifies_installs_from_a_registry_and_runs_all_samples() {
+    let cluster = Cluster::connect().unwrap();
+    let space = Namespace::new(&cluster, "release").unwrap();
+    let published = Published::new(space.name());
+    only_the_release_key_verifies(&published);
+    {
+        let samples = samples(&space);
+        let node = published.dir.path().join("node.yaml");
+        fs::write(&node, CONTROL_PLANE).unwrap();
+        let _node = Applied::new(&cluster, node);
+        let chart = format!("oci://{}/charts/quorate", published.registry);
+        let _release = Release::install(&space, Version::published(&chart, &published.version), &[]).unwrap();
+        samples_become_ready(&space, &samples);
+        both_images_were_pulled(&space, &published);
+    }
+    {
+        let _installed = Applied::new(&cluster, published.file("install.yaml"));
+        let rollout = "rollout status deployment/quorate --namespace quorate --timeout=120s";
+        cluster.kubectl(&Vec::from_iter(rollout.split(' '))).unwrap();
+    }
+    tampering_is_noticed(&published);
+}
+
+fn only_the_release_key_verifies(published: &Published) {
+    for repository in ["quorate/agent", "quorate/operator", "charts/quorate"] {
+        published.verify_pushed("release", repository).unwrap();
+        fails_with(
+            published.verify_pushed("other", repository),
+            "no matching signatures",
+        );
+    }
+    published.verify_files("release").unwrap();
+    fails_with(published.verify_files("other"), "signature");
+}
+
+fn tampering_is_noticed(published: &Published) {
+    fs::write(published.file("install.yaml"), "changed").unwrap();
+    fails_with(published.verify_files("release"), "did NOT match");
+    let sums = published.run("env", "--chdir=files sha256sum install.yaml");
+    fs::write(published.file("SHA256SUMS"), sums.unwrap()).unwrap();
+    fails_with(published.verify_files("release"), "verify-blob");
+
+    // The operator's image takes the place of the agent's.
+    let image = |name: &str| {
+        format!(
+            "docker://{}/quorate/{name}:{}",
+            published.registry, published.version
+        )
+    };
+    let flags = "--all --src-tls-verify=false --dest-tls-verify=false";
+    let copy = format!(
+        "--insecure-policy copy {flags} {} {}",
+        image("operator"),
+        image("agent")
+    );
+    published.run("skopeo", &copy).unwrap();
+    fails_with(
+        published.verify_pushed("release", "quorate/agent"),
+        "no signatures found",
+    );
+}
+
+#[track_caller]
+fn fails_with(outcome: anyhow::Result<String>, text: &str) {
+    let error = format!("{:#}", outcome.unwrap_err());
+    assert!(error.contains(text), "{error}");
+}
+
+/// All samples, with this cluster's sites and addresses. Also creates what their comments ask the user for.
+fn samples(space: &Namespace<'_>) -> Vec<String> {
+    space.admit_privileged().unwrap();
+    start_s3(space).unwrap();
+    let bucket = json!({"AWS_ACCESS_KEY_ID": "us", "AWS_SECRET_ACCESS_KEY": "secret"});
+    keep(space, "bucket", &bucket);
+    let (certificate, key) = signed(&ca(), "apiserver-store");
+    keep(
+        space,
+        "apiserver-store-server",
+        &json!({"tls.crt": certificate, "tls.key": key}),
+    );
+    keep(space, "apiserver-store-clients", &json!({"ca.crt": ca().pem()}));
+    let files = fs::read_dir(source_root().join("crds/samples")).unwrap();
+    let samples = files.map(|file| {
+        let sample = fs::read_to_string(file.unwrap().path()).unwrap();
+        at_one_place(&sample, space.cluster())
+            .replace("192.0.2.10", "10.99.0.100")
+            .replace(
+                "https://minio.example:9000",
+                &format!("http://s3.{}.svc:7070", space.name()),
+            )
+    });
+    samples.collect()
+}
+
+fn samples_become_ready(space: &Namespace<'_>, samples: &[String]) {
+    space.apply(&samples.join("\n---\n")).unwrap();
+    let groups = space
+        .kubectl(&["get", "tftpclusters,kvclusters,adchubs", "-o", "name"])
+        .unwrap();
+    assert_eq!(groups.lines().count(), samples.len(), "{groups}");
+    for group in groups.lines() {
+        let (kind, name) = group.split_once('/').unwrap();
+        space.await_condition(kind, name, "Ready", DEADLINE * 2).unwrap();
+    }
+    // A group is ready with a quorum, but here no member or edge cache may stay pending.
+    let sets = space.kubectl(&["get", "statefulsets", "-o", "name"]).unwrap();
+    for set in sets.lines() {
+        let (kind, name) = set.split_once('/').unwrap();
+        let all_ready = space.await_object(kind, name, DEADLINE, |set| {
+            let status = &set["status"];
+            anyhow::ensure!(status["readyReplicas"] == set["spec"]["replicas"], "{status}");
+            Ok(())
+        });
+        all_ready.unwrap();
+    }
+    let client = ClientPod::start(space, "client", None).unwrap();
+    let hello = b"Hello from whichever member leads.\n";
+    client.fetch("tftp://served/hello.txt", hello, SOON).unwrap();
+    assert_eq!(client.key("settings", "colour", Some("blue")).unwrap(), "blue");
+}
+
+fn both_images_were_pulled(space: &Namespace<'_>, published: &Published) {
+    let events = [
+        "get",
+        "events",
+        "--field-selector=reason=Pulled",
+        "-o=jsonpath={..message}",
+    ];
+    let events = space.kubectl(&events).unwrap();
+    for name in ["agent", "operator"] {
+        let image = format!(
+            "{}/quorate/{name}:{}@sha256:",
+            published.registry, published.version
+        );
+        let pulled = format!("Successfully pulled image \"{image}");
+        assert!(events.contains(&pulled), "no `{pulled}` in {events}");
+    }
+}
