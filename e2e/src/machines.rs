@@ -49,10 +49,12 @@ pub enum MachineFault {
     Paused,
     /// Its agent is shut down gracefully.
     Drained,
+    /// Its cable to the network of [`Machines::add_client_network`] is pulled.
+    ClientCablePulled,
 }
 
 impl MachineFault {
-    /// All kinds of failure.
+    /// All kinds of failure that need no second network.
     pub const ALL: [Self; 4] = [Self::Killed, Self::CutOff, Self::Paused, Self::Drained];
 }
 
@@ -182,6 +184,22 @@ impl Machines {
         ip(&format!("link set port{number} {state}"))
     }
 
+    /// Connects every machine to a second network, 10.9.0.0/24, by the interface `eth1`. Clients are in both networks.
+    pub fn add_client_network(&self) -> anyhow::Result<()> {
+        ip("link add clients type bridge")?;
+        ip("addr add 10.9.0.254/24 dev clients")?;
+        ip("link set clients up")?;
+        for number in 1..=self.agents.len() {
+            ip(&format!(
+                "link add client{number} type veth peer name eth1 netns m{number}"
+            ))?;
+            ip(&format!("link set client{number} master clients up"))?;
+            ip(&format!("-n m{number} addr add 10.9.0.{number}/24 dev eth1"))?;
+            ip(&format!("-n m{number} link set eth1 up"))?;
+        }
+        Ok(())
+    }
+
     /// The current address of a machine.
     #[must_use]
     pub fn address(&self, number: usize) -> &str {
@@ -283,6 +301,7 @@ impl Machines {
                 Ok(())
             }
             MachineFault::CutOff => self.plug(number, false),
+            MachineFault::ClientCablePulled => ip(&format!("link set client{number} down")),
             MachineFault::Paused => self.agent(number)?.signal(Signal::STOP),
             MachineFault::Drained => self.agent(number)?.signal(Signal::TERM),
         }
@@ -292,6 +311,7 @@ impl Machines {
     pub fn bring_back(&mut self, number: usize, how: MachineFault, line: &[&str]) -> anyhow::Result<()> {
         match how {
             MachineFault::CutOff => self.plug(number, true),
+            MachineFault::ClientCablePulled => ip(&format!("link set client{number} up")),
             MachineFault::Paused => self.agent(number)?.signal(Signal::CONT),
             MachineFault::Killed | MachineFault::Drained => {
                 if let Some(agent) = &mut self.agents[number - 1] {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use listenfd::ListenFd;
 use operator_api::{AgentConfig, ServiceKind};
-use replication::{Node, ServeError, Shutdown};
+use replication::{Candidacy, Node, ServeError, Shutdown};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
@@ -210,6 +210,7 @@ impl Member {
             // Transfer leadership before stopping the service, which must still bring the new leader up to date and
             // then follow it.
             let handed_over = self.node.status().serving && hand_over(&self.node, &config.name).await;
+            self.node.set_candidacy(Candidacy::Leaving);
             let drain_end = Instant::now() + drain;
             // The EndpointSlices may still name this member even if it is a follower, because the operator transfers
             // leadership just before it deletes a pod.

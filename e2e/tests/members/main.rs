@@ -11,6 +11,7 @@ mod admin;
 mod archive;
 mod caches;
 mod disaster_recovery;
+mod eligibility;
 mod failed_disk;
 mod firmware;
 mod full_disk;

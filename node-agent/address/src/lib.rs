@@ -67,6 +67,27 @@ pub fn check(addresses: &Addresses) -> Result<(), Obstacle> {
     Ok(())
 }
 
+/// Checks that clients could reach this machine at the virtual IPs right now: each has an interface, which is up and has a
+/// carrier. Changes nothing, so it is cheap enough to call several times a second. Blocks, usually for under a millisecond.
+///
+/// # Errors
+/// Why the first unusable address would not be reachable, and what to do about it.
+pub fn check_link(addresses: &Addresses) -> Result<(), Obstacle> {
+    let mut kernel = Kernel::open()?;
+    let machine = kernel.machine(addresses.interface())?;
+    for network in addresses.networks() {
+        // Plan without a virtual MAC address, to get the physical interface.
+        let interface = plan::plan(*network, &machine, false)?.interface;
+        if !kernel.has_carrier(interface)? {
+            return Err(Obstacle::NoCarrier {
+                address: network.addr(),
+                interface: interface.name.clone(),
+            });
+        }
+    }
+    Ok(())
+}
+
 /// Holds the virtual IPs on this machine while its member leads, and removes them when it stops leading. Errors are
 /// logged once and retried.
 ///

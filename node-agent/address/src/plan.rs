@@ -95,6 +95,16 @@ pub enum Obstacle {
     /// The named interface does not exist.
     #[error("this machine has no interface {0} for the virtual IP: name one that `ip link` lists")]
     NoInterface(String),
+    /// The interface for the virtual IP is down or has no carrier.
+    #[error(
+        "{interface}, the interface for {address}, is down or has no carrier: check its cable and its switch port"
+    )]
+    NoCarrier {
+        /// The virtual IP.
+        address: IpAddr,
+        /// The interface that would get the address.
+        interface: String,
+    },
     /// The capability `CAP_NET_ADMIN` is missing.
     #[error(
         "changing addresses needs the capability CAP_NET_ADMIN: grant it to the process, or run it as root"

@@ -35,6 +35,7 @@ mod transport;
 
 #[doc(hidden)]
 pub use compat::*;
+pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
 pub use contract::group::{
     Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, PeerOutage, Role, Succession,

@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
 use crate::contract::messages::{PeerMessage, RequestHandler};
@@ -68,6 +69,7 @@ pub(crate) struct Member {
     pub(crate) rebuilding: Mutex<Option<String>>,
     /// Faults that the service reported.
     pub(crate) health: Health,
+    pub(crate) eligibility: Eligibility,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     /// Locked during each change of the identity or the membership, so that they run one at a time.
@@ -99,6 +101,7 @@ impl Member {
         certificates: Option<Certificates>,
     ) -> Self {
         let (inbox, inbox_receiver) = mpsc::channel(INBOX_MAX);
+        let health = Health::default();
         Self {
             data,
             service,
@@ -115,7 +118,8 @@ impl Member {
             failure: watch::channel(None).0,
             alarm: Mutex::new(None),
             rebuilding: Mutex::new(None),
-            health: Health::default(),
+            eligibility: Eligibility::new(health.clone()),
+            health,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             step: Arc::default(),

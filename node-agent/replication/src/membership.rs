@@ -2,6 +2,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod changes;
+pub(crate) mod handover;
 pub(crate) mod initialize;
 pub(crate) mod join;
 pub(crate) mod joint;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::contract::eligibility::Candidacy;
 use crate::contract::errors::{MembershipError, StartError};
 use crate::contract::group::{Identity, LogEnd, NodeId, NodeStatus};
 use crate::contract::health::Health;
@@ -88,6 +89,12 @@ impl Node {
     #[must_use]
     pub fn health(&self) -> Health {
         self.member.health.clone()
+    }
+
+    /// Sets whether this member is willing to lead, and its priority. A leader transfers leadership to a voter that is
+    /// more eligible, by its candidacy and its [`Health`]. A witness stays one until the process ends.
+    pub fn set_candidacy(&self, candidacy: Candidacy) {
+        self.member.eligibility.set_candidacy(candidacy);
     }
 
     /// Returns a receiver that is notified whenever the status may have changed.
@@ -278,7 +285,8 @@ impl Node {
         remove(&self.member, id).await
     }
 
-    /// Transfers leadership to `to`, or to the most up-to-date voter. Stops serving clients first.
+    /// Transfers leadership to `to`, or to the most eligible voter that is up to date. Stops serving clients
+    /// first.
     ///
     /// # Errors
     /// When this member is not the leader, or no other member takes over.

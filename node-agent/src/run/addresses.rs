@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use address::{Addresses, Reports};
+use address::{Addresses, Obstacle, Reports};
 use anyhow::{Context, ensure};
+use base::error_chain;
 use operator_api::AgentConfig;
 use operator_api::config::POD_USER;
-use replication::{Node, Shutdown};
-use tokio::task::JoinSet;
+use replication::{Health, Node, Shutdown};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
 
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
 pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
@@ -47,16 +49,20 @@ impl VirtualIps {
         let mut alarms = reports.alarm.subscribe();
         task.spawn(async move {
             let may_hold = move || lease.is_valid();
+            let link = watch_link(addresses.clone(), &health);
             let follow = address::follow_reporting(addresses, leads, may_hold, reports, stopped.requested());
             let report = async {
                 while alarms.changed().await.is_ok() {
                     match alarms.borrow_and_update().clone() {
-                        Some(alarm) => health.trouble(HEALTH_PART, alarm),
+                        Some(alarm) => health.down(HEALTH_PART, alarm),
                         None => health.well(HEALTH_PART),
                     }
                 }
             };
-            tokio::join!(follow, report);
+            tokio::select! {
+                ((), ()) = async { tokio::join!(follow, report) } => {}
+                () = link => {}
+            }
         });
         Self { task, stop }
     }
@@ -64,13 +70,37 @@ impl VirtualIps {
     /// Releases the virtual IPs. If that takes too long, they expire by themselves.
     pub(super) async fn stop(mut self) {
         self.stop.request();
-        tokio::time::timeout(STOP_TIMEOUT, self.task.join_next())
-            .await
-            .ok();
+        timeout(STOP_TIMEOUT, self.task.join_next()).await.ok();
+    }
+}
+
+/// Makes this member ineligible to lead while clients could not reach its machine at the virtual IPs. Never returns.
+async fn watch_link(addresses: Addresses, health: &Health) {
+    loop {
+        let checked = addresses.clone();
+        match spawn_blocking(move || address::check_link(&checked)).await {
+            Ok(Ok(())) => health.well(LINK_HEALTH_PART),
+            // A failed read says nothing about the link. It happens when many addresses change at once.
+            Ok(Err(Obstacle::Read(_))) | Err(_) => {}
+            Ok(Err(obstacle)) => {
+                let why = format!(
+                    "this machine cannot hold the virtual IP: {}",
+                    error_chain(&obstacle)
+                );
+                health.ineligible(LINK_HEALTH_PART, why);
+            }
+        }
+        sleep(LINK_CHECK_INTERVAL).await;
     }
 }
 
 const HEALTH_PART: &str = "virtual IP";
+
+const LINK_HEALTH_PART: &str = "virtual IP link";
+
+/// How often every member checks the interfaces of the virtual IPs. A pulled cable pauses clients for up to this long,
+/// plus the leadership transfer.
+const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Timeout for releasing the virtual IPs, which usually takes milliseconds.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);

@@ -1,4 +1,5 @@
-//! Creates and removes the macvlan interfaces that carry virtual MAC addresses (ip-link(8)).
+//! Reads the carrier of interfaces, and creates and removes the macvlan interfaces that carry virtual MAC addresses
+//! (ip-link(8)).
 
 use std::fs;
 use std::io;
@@ -29,6 +30,25 @@ const ARP_IGNORE: (&str, u16) = ("arp_ignore", 19);
 const TOO_SMALL_FOR_IPV6: u32 = 1279;
 
 impl Kernel {
+    /// Whether the interface is up and has a carrier.
+    pub(crate) fn has_carrier(&mut self, interface: &Interface) -> Result<bool, Obstacle> {
+        // `IFF_RUNNING` follows the carrier with a delay of up to a second, and `IFF_LOWER_UP` at once.
+        let wanted = libc::IFF_UP | libc::IFF_LOWER_UP;
+        let mut flags = 0;
+        let request = self.ask(
+            libc::RTM_GETLINK,
+            NLM_F_ACK,
+            link_header(interface.index, 0),
+            |link| {
+                let bytes = link.payload().get(8..).and_then(<[u8]>::first_chunk);
+                flags = bytes.map_or(0, |bytes| i32::from_ne_bytes(*bytes));
+                Ok(())
+            },
+        );
+        request.map_err(Obstacle::Read)?;
+        Ok(flags & wanted == wanted)
+    }
+
     /// Creates a macvlan interface on the parent `below`. From then on, the parent responds to ARP only for its own
     /// addresses.
     pub(crate) fn create_macvlan(
@@ -122,15 +142,21 @@ impl Kernel {
         (index, on): (u32, bool),
         attributes: &[DefaultNla],
     ) -> io::Result<()> {
-        // `struct ifinfomsg` (linux/rtnetlink.h): family, padding, type, index, flags, and which of them to change.
-        let up = if on { libc::IFF_UP } else { 0 };
-        let mut body = vec![0; 4];
-        for word in [index.to_ne_bytes(), up.to_ne_bytes(), up.to_ne_bytes()] {
-            body.extend(word);
-        }
+        let mut body = link_header(index, if on { libc::IFF_UP } else { 0 });
         attributes.emit(&mut body).map_err(io::Error::other)?;
         self.ask(kind, NLM_F_ACK | flags, body, |_| Ok(())).map(drop)
     }
+}
+
+/// `struct ifinfomsg` (linux/rtnetlink.h): family, padding, type, index, flags, and which of them to change.
+fn link_header(index: u32, flags: i32) -> Vec<u8> {
+    [
+        [0; 4],
+        index.to_ne_bytes(),
+        flags.to_ne_bytes(),
+        flags.to_ne_bytes(),
+    ]
+    .concat()
 }
 
 fn obstacle(source: io::Error, interface: &str) -> Obstacle {

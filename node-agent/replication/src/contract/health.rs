@@ -13,35 +13,38 @@ pub struct Health(Arc<Mutex<BTreeMap<Cow<'static, str>, Fault>>>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Fault {
     reason: String,
-    is_down: bool,
+    effect: Effect,
+}
+
+/// What a fault prevents, from the mildest to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Nothing,
+    Leading,
+    Serving,
 }
 
 impl Health {
     /// Reports a fault in `part` of the service that keeps this member from serving clients. Until [`Health::well`] is
     /// called for that part, the member counts as neither serving nor ready. Reporting the same reason again does
     /// nothing; a new reason is logged.
+    ///
+    /// A leader with such a fault transfers leadership after a second, if another voter can serve.
     pub fn down(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
-        let reason = reason.into();
-        self.report(
-            part.into(),
-            Fault {
-                reason,
-                is_down: true,
-            },
-        );
+        self.report(part.into(), reason.into(), Effect::Serving);
+    }
+
+    /// Like [`Health::down`], for a fault that matters only while this member leads, such as a missing carrier on the
+    /// interface of the virtual IP. The member stays ready. A leader transfers leadership at once, if another voter can
+    /// serve.
+    pub fn ineligible(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
+        self.report(part.into(), reason.into(), Effect::Leading);
     }
 
     /// Like [`Health::down`], for a fault that needs the administrator but does not keep the member from serving
     /// clients.
     pub fn trouble(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
-        let reason = reason.into();
-        self.report(
-            part.into(),
-            Fault {
-                reason,
-                is_down: false,
-            },
-        );
+        self.report(part.into(), reason.into(), Effect::Nothing);
     }
 
     /// Clears the fault of `part`.
@@ -55,7 +58,24 @@ impl Health {
     /// Whether any fault keeps this member from serving clients.
     #[must_use]
     pub fn is_down(&self) -> bool {
-        self.lock().values().any(|fault| fault.is_down)
+        self.has(Effect::Serving)
+    }
+
+    /// Whether a fault was reported with [`Health::ineligible`].
+    #[must_use]
+    pub fn is_ineligible(&self) -> bool {
+        self.has(Effect::Leading)
+    }
+
+    /// The reason of a fault that keeps this member from serving clients.
+    pub(crate) fn why_down(&self) -> Option<String> {
+        let faults = self.lock();
+        let down = faults.values().find(|fault| fault.effect == Effect::Serving);
+        down.map(|fault| fault.reason.clone())
+    }
+
+    fn has(&self, effect: Effect) -> bool {
+        self.lock().values().any(|fault| fault.effect == effect)
     }
 
     /// The reasons of all faults in one string, starting with those that keep the member from serving clients. `None`
@@ -63,16 +83,14 @@ impl Health {
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
         let faults = self.lock();
-        let (down, others): (Vec<_>, Vec<_>) = faults.values().partition(|fault| fault.is_down);
-        let reasons: Vec<&str> = down
-            .into_iter()
-            .chain(others)
-            .map(|fault| fault.reason.as_str())
-            .collect();
+        let mut faults: Vec<_> = faults.values().collect();
+        faults.sort_by_key(|fault| std::cmp::Reverse(fault.effect));
+        let reasons: Vec<&str> = faults.iter().map(|fault| fault.reason.as_str()).collect();
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    fn report(&self, part: Cow<'static, str>, fault: Fault) {
+    fn report(&self, part: Cow<'static, str>, reason: String, effect: Effect) {
+        let fault = Fault { reason, effect };
         let mut faults = self.lock();
         if faults.get(&part) != Some(&fault) {
             warn!(part = &*part, reason = fault.reason, "fault reported");

@@ -14,6 +14,7 @@ use crate::contract::errors::{StartError, start_error};
 use crate::contract::group::{Identity, NodeId};
 use crate::member::Member;
 use crate::member::quarantine::watch_for_original;
+use crate::membership::handover;
 use crate::membership::joint::finish_changes;
 use crate::raft::capabilities::Capabilities;
 use crate::raft::elections::{self, FailureDetector};
@@ -45,7 +46,11 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         member.stop.clone(),
     );
     let timers = timers(member.options.timing);
-    let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers));
+    let capabilities = Arc::new(Capabilities::new(
+        identity.node_id,
+        &timers,
+        member.eligibility.clone(),
+    ));
     let network = Network::new(peers.clone(), capabilities.clone(), identity.node_id, wal.clone());
     let log_store = LogStore::new(wal.clone());
     let snapshots = SnapshotFile::new(member.data.path());
@@ -121,7 +126,13 @@ async fn refuse_copy(
 
 fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
     let (raft, detector) = (running.raft.clone(), running.detector.clone());
-    let campaign = elections::campaign(raft.clone(), running.promise, detector.clone(), timers);
+    let campaign = elections::campaign(
+        raft.clone(),
+        running.promise,
+        detector.clone(),
+        timers,
+        member.eligibility.clone(),
+    );
     keep(member, campaign);
     keep(
         member,
@@ -174,6 +185,9 @@ fn spawn_watchers(member: &Arc<Member>, running: &Running) {
     let original = watch_for_original(member.clone(), running.clone());
     let original = member.stop.clone().run_until_cancelled_owned(original);
     member.tasks.spawn_on(original, &member.runtime);
+    let hand_over = handover::follow(member.clone(), running.clone());
+    let hand_over = member.stop.clone().run_until_cancelled_owned(hand_over);
+    member.tasks.spawn_on(hand_over, &member.runtime);
     let finish = finish_changes(member.clone(), running.clone());
     let finish = member.stop.clone().run_until_cancelled_owned(finish);
     member.tasks.spawn_on(finish, &member.runtime);

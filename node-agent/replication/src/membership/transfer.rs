@@ -1,6 +1,6 @@
 //! Leadership transfer (Raft dissertation, §3.10).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +9,12 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use crate::contract::eligibility::Rank;
 use crate::contract::errors::MembershipError;
 use crate::contract::group::{Leadership, NodeId};
 use crate::member::Member;
 use crate::membership::step::{Metrics, STEP_TIMEOUT, Step, not_leader, running, take};
+use crate::raft::capabilities::Capabilities;
 use crate::raft::running::Running;
 use crate::storage::codec;
 use crate::storage::types::TypeConfig;
@@ -24,6 +26,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(300);
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a transfer checks whether a quorum still responds.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum lag, in log entries, of a voter that can catch up within [`TRANSFER_TIMEOUT`].
+const LAG_ENTRIES_MAX: u64 = 256;
 
 type MetricsReceiver = openraft::alias::WatchReceiverOf<TypeConfig, Metrics>;
 
@@ -44,7 +48,8 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
         if metrics.state != ServerState::Leader {
             return Err(not_leader(&metrics));
         }
-        let all = candidates(&metrics);
+        let ranked = candidates(&metrics, &running.capabilities);
+        let all: Vec<_> = ranked.into_iter().map(|(id, _)| id).collect();
         match to {
             Some(to) if to == me => return Ok(()),
             Some(to) if all.contains(&to) => vec![to],
@@ -80,20 +85,20 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
     ))
 }
 
-/// The other voters, most up to date first.
-fn candidates(metrics: &Metrics) -> Vec<NodeId> {
-    let Some(replication) = &metrics.replication else {
-        return Vec::new();
-    };
+/// The other voters, best first: by rank, and then the most up to date. A voter that does not respond or lags far behind
+/// has no rank, and comes last.
+pub(crate) fn candidates(metrics: &Metrics, capabilities: &Capabilities) -> Vec<(NodeId, Option<Rank>)> {
     let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
-    let others = replication
-        .iter()
-        .filter(|(id, _)| **id != metrics.id && voters.contains(id));
-    let mut furthest: BTreeMap<(u64, NodeId), NodeId> = BTreeMap::new();
-    for (id, matched) in others {
-        furthest.insert((matched.as_ref().map_or(0, |matched| matched.index), *id), *id);
-    }
-    furthest.into_values().rev().collect()
+    let last = metrics.last_log_index.unwrap_or(0);
+    let replication = metrics.replication.iter().flatten();
+    let others = replication.filter(|(id, _)| **id != metrics.id && voters.contains(id));
+    let ranked = others.map(|(id, matched)| {
+        let matched = matched.as_ref().map(|matched| matched.index);
+        let is_close = matched.is_some_and(|matched| last.saturating_sub(matched) <= LAG_ENTRIES_MAX);
+        (capabilities.rank_of(*id).filter(|_| is_close), matched, *id)
+    });
+    let ranked: BTreeSet<_> = ranked.collect();
+    ranked.into_iter().rev().map(|(rank, _, id)| (id, rank)).collect()
 }
 
 /// Stops serving clients and triggers the transfer to `to`. Returns the term in which this member was the leader.

@@ -1,4 +1,4 @@
-//! The log format and timing that members advertise in the metadata of appends.
+//! The log format, timing and rank that members advertise in the metadata of appends.
 //!
 //! Members of one group differ during a rolling upgrade, and while `timing` is being changed. A follower states its
 //! capabilities in each response to its leader. The leader forwards the log formats with each heartbeat, so that the
@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tracing::warn;
 
+use crate::contract::eligibility::{Eligibility, Rank};
 use crate::contract::group::NodeId;
 use crate::raft::timers::Timers;
 
@@ -23,6 +25,8 @@ pub(crate) const UNSTATED_FORMAT: u32 = 2;
 const FORMAT: &str = "quorate-format";
 /// The gRPC metadata key under which a follower reports for how many milliseconds it promises to elect no other leader.
 const PROMISE: &str = "quorate-promise-ms";
+/// The gRPC metadata key under which a follower reports its [`Rank`].
+const RANK: &str = "quorate-rank";
 /// The gRPC metadata key under which heartbeats list each member's log format, as `NODE=FORMAT,NODE=FORMAT`.
 const FORMATS: &str = "quorate-formats";
 
@@ -31,6 +35,7 @@ const FORMATS: &str = "quorate-formats";
 pub(crate) struct Capabilities {
     own_id: NodeId,
     own_promise: Duration,
+    pub(crate) eligibility: Eligibility,
     peers: Mutex<PeerCapabilities>,
 }
 
@@ -40,13 +45,16 @@ pub(crate) struct Capabilities {
 struct PeerCapabilities {
     formats: BTreeMap<NodeId, u32>,
     promises: BTreeMap<NodeId, Duration>,
+    /// Each follower's rank, and when it last responded.
+    ranks: BTreeMap<NodeId, (Rank, Instant)>,
 }
 
 impl Capabilities {
-    pub(crate) fn new(own_id: NodeId, timers: &Timers) -> Self {
+    pub(crate) fn new(own_id: NodeId, timers: &Timers, eligibility: Eligibility) -> Self {
         Self {
             own_id,
             own_promise: timers.promise(),
+            eligibility,
             peers: Mutex::default(),
         }
     }
@@ -60,6 +68,8 @@ impl Capabilities {
         let promise_ms = u64::try_from(self.own_promise.as_millis()).unwrap_or(u64::MAX);
         metadata.insert(FORMAT, LOG_FORMAT.into());
         metadata.insert(PROMISE, promise_ms.into());
+        let rank = self.eligibility.rank().to_string().parse();
+        metadata.insert(RANK, rank.expect("letters and digits are valid metadata"));
     }
 
     /// Records a follower's capabilities. Call it before Raft counts the response, which renews the lease.
@@ -67,6 +77,8 @@ impl Capabilities {
         let format = text(metadata, FORMAT).parse().unwrap_or(UNSTATED_FORMAT);
         let mut peers = self.peers();
         peers.formats.insert(follower, format);
+        let rank = text(metadata, RANK).parse().unwrap_or_default();
+        peers.ranks.insert(follower, (rank, Instant::now()));
         let Ok(promise) = text(metadata, PROMISE).parse().map(Duration::from_millis) else {
             peers.promises.remove(&follower);
             return;
@@ -120,11 +132,18 @@ impl Capabilities {
             .min(stated.unwrap_or_else(Timers::shortest_promise))
     }
 
+    /// The rank of a follower; `None` if it has not responded within one promise, and so may be down.
+    pub(crate) fn rank_of(&self, follower: NodeId) -> Option<Rank> {
+        let (rank, at) = *self.peers().ranks.get(&follower)?;
+        (at.elapsed() <= self.own_promise).then_some(rank)
+    }
+
     /// Forgets the members that have left.
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
         let mut peers = self.peers();
         peers.formats.retain(|id, _| keep(*id));
         peers.promises.retain(|id, _| keep(*id));
+        peers.ranks.retain(|id, _| keep(*id));
     }
 }
 
@@ -136,11 +155,11 @@ fn text<'a>(metadata: &'a MetadataMap, key: &str) -> &'a str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Timing;
     use crate::raft::timers::timers;
+    use crate::{Candidacy, Health, Timing};
 
     fn member(id: NodeId, timing: Timing) -> Capabilities {
-        Capabilities::new(id, &timers(timing))
+        Capabilities::new(id, &timers(timing), Eligibility::new(Health::default()))
     }
 
     fn response(from: &Capabilities) -> MetadataMap {
@@ -166,6 +185,17 @@ mod tests {
         // Member 3 was rolled back to a build that states nothing.
         leader.read_response(3, &MetadataMap::new());
         assert_eq!(formats(), [2, 2]);
+    }
+
+    #[test]
+    fn a_follower_that_states_no_rank_has_the_default_priority() {
+        let (leader, witness) = (member(1, Timing::Edge), member(2, Timing::Edge));
+        witness.eligibility.set_candidacy(Candidacy::Witness);
+        assert_eq!(response(&witness).get(RANK).unwrap(), "witness");
+        leader.read_response(2, &response(&witness));
+        leader.read_response(3, &MetadataMap::new());
+        let ranks: Vec<_> = leader.peers().ranks.values().map(|(rank, _)| *rank).collect();
+        assert_eq!(ranks, [Rank::Witness, Rank::Able(100)]);
     }
 
     #[test]

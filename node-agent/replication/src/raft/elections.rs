@@ -17,6 +17,7 @@ use openraft::error::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tokio::time::{Instant, sleep};
 
+use crate::contract::eligibility::{Eligibility, Rank};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
@@ -128,6 +129,7 @@ pub(crate) async fn campaign(
     promise: Promise,
     detector: FailureDetector,
     timers: Timers,
+    eligibility: Eligibility,
 ) -> Ended {
     if promise.is_binding() {
         promise.is_over().await;
@@ -145,10 +147,14 @@ pub(crate) async fn campaign(
             }
             continue;
         }
-        let mut left = attempt.left(&raft, &detector, &timers).await?;
+        let mut left = attempt
+            .left(&raft, &detector, &timers, eligibility.rank())
+            .await?;
         if left.is_zero() {
             caught_up().await;
-            left = attempt.left(&raft, &detector, &timers).await?;
+            left = attempt
+                .left(&raft, &detector, &timers, eligibility.rank())
+                .await?;
         }
         if left.is_zero() {
             raft.trigger().elect(true).await?;
@@ -176,7 +182,16 @@ impl CampaignTimer {
         raft: &Core,
         detector: &FailureDetector,
         timers: &Timers,
+        rank: Rank,
     ) -> Result<Duration, Fatal<TypeConfig>> {
+        // A member that cannot serve waits until every member that can has had its turn. It must campaign eventually,
+        // because it may be the only one with all committed entries.
+        let turns = match rank {
+            Rank::Able(_) => 0,
+            Rank::Unable => 1,
+            Rank::Witness => 2,
+        };
+        let delay = Duration::from_millis(timers.election_max) * turns;
         let heard = raft.with_raft_state(|state| {
             let has_leader = state.vote_ref().committed;
             state.vote_last_modified().map(|at| (at.elapsed(), has_leader))
@@ -188,10 +203,10 @@ impl CampaignTimer {
             None => Duration::ZERO,
             // This member has voted in an election. Give the candidate time to become the leader, and more time on a
             // slow system.
-            Some((silence, false)) => self.pause.max(detector.suspicious()).saturating_sub(silence),
-            Some((silence, true)) => detector
-                .election_timeout(self.pause, timers)
-                .saturating_sub(silence),
+            Some((silence, false)) => (self.pause.max(detector.suspicious()) + delay).saturating_sub(silence),
+            Some((silence, true)) => {
+                (detector.election_timeout(self.pause, timers) + delay).saturating_sub(silence)
+            }
         };
         Ok(since_heard.max(since_last))
     }

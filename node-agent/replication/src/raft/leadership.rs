@@ -150,7 +150,9 @@ pub(crate) async fn follow(
             // Check the lease inside this closure. A transfer revokes the lease and then publishes `Follower`, which
             // must not be overwritten here.
             let state = match until {
-                Some(_) if lease.is_valid() => Leadership::Leader { term },
+                Some(_) if lease.is_valid() && !capabilities.eligibility.is_witness() => {
+                    Leadership::Leader { term }
+                }
                 _ => Leadership::Follower { leader },
             };
             std::mem::replace(current, state) != state

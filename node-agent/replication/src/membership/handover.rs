@@ -1,0 +1,178 @@
+//! Automatic leadership transfer: a leader hands over as soon as a voter with a better [`Rank`] is up to date.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{info, warn};
+
+use crate::contract::eligibility::Rank;
+use crate::contract::group::NodeId;
+use crate::member::Member;
+use crate::membership::transfer::{candidates, transfer};
+use crate::raft::running::Running;
+
+/// How often a leader compares its rank with those of the other voters.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a voter with a higher priority must have been up to date before a leader that serves makes way for it. A
+/// machine that keeps failing thus does not cause one transfer after the other.
+const PREEMPT_DELAY: Duration = Duration::from_secs(10);
+/// How long a leader may be unable to open a port. The former leader may still hold it, if both run on one machine.
+const DOWN_GRACE: Duration = Duration::from_secs(1);
+/// How long a member counts as unable to lead after it has failed as the leader. Each further failure doubles the time.
+const HOLD_DOWN_MIN: Duration = Duration::from_secs(30);
+/// The longest hold-down. A member that has not failed for this long starts with [`HOLD_DOWN_MIN`] again.
+const HOLD_DOWN_MAX: Duration = Duration::from_secs(600);
+/// The part of the member's health that reports a hold-down.
+const HEALTH_PART: &str = "leadership";
+
+/// Transfers leadership whenever this member leads and a better voter exists. Returns when Raft shuts down.
+pub(crate) async fn follow(member: Arc<Member>, running: Running) {
+    let mut role = running.raft.server_metrics();
+    let (mut timer, mut hold_down) = (HandoverTimer::default(), HoldDown::default());
+    loop {
+        if hold_down
+            .until
+            .take_if(|until| *until <= Instant::now())
+            .is_some()
+        {
+            member.eligibility.hold_down(false);
+            member.health.well(HEALTH_PART);
+        }
+        if role.borrow_and_update().state != ServerState::Leader {
+            timer = HandoverTimer::default();
+            let next = hold_down.until.unwrap_or_else(|| Instant::now() + HOLD_DOWN_MAX);
+            if let Ok(Err(_)) = timeout_at(next, role.changed()).await {
+                return;
+            }
+            continue;
+        }
+        let own = member.eligibility.rank();
+        let down = member
+            .health
+            .why_down()
+            .filter(|_| !member.health.is_ineligible());
+        let ranked = candidates(&running.raft.metrics().borrow_watched(), &running.capabilities);
+        let best = ranked.first().and_then(|(id, rank)| Some((*id, (*rank)?)));
+        if let Some(to) = timer.due(own, down.is_some(), best, Instant::now()) {
+            if let Some(why) = down {
+                let seconds = hold_down.begin(Instant::now()).as_secs();
+                member.eligibility.hold_down(true);
+                let alarm = format!("this member gave up leadership, and avoids it for {seconds} s: {why}");
+                member.health.trouble(HEALTH_PART, alarm);
+            }
+            info!(to, own_rank = %own, "another voter is more eligible to lead");
+            if let Err(error) = transfer(&member, Some(to)).await {
+                warn!(to, %error, "the transfer to a more eligible voter failed");
+            }
+            timer = HandoverTimer::default();
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Decides when a leader hands over.
+#[derive(Debug, Default)]
+struct HandoverTimer {
+    /// The rank of the best voter, and since when it has been better than the leader's.
+    better: Option<(Rank, Instant)>,
+    /// Since when the leader's service has been down.
+    down_since: Option<Instant>,
+}
+
+impl HandoverTimer {
+    /// The voter to transfer leadership to now, if any. `best` is the best other voter that is up to date.
+    fn due(
+        &mut self,
+        own: Rank,
+        is_down: bool,
+        best: Option<(NodeId, Rank)>,
+        now: Instant,
+    ) -> Option<NodeId> {
+        self.down_since = is_down.then(|| self.down_since.unwrap_or(now));
+        let best = best.filter(|(_, rank)| *rank > own);
+        let known = self.better.take();
+        let (id, rank) = best?;
+        let since = known
+            .filter(|(known, _)| *known == rank)
+            .map_or(now, |(_, since)| since);
+        self.better = Some((rank, since));
+        let due = match self.down_since {
+            _ if own.is_able() => since + PREEMPT_DELAY,
+            Some(down_since) if own == Rank::Unable => down_since + DOWN_GRACE,
+            _ => now,
+        };
+        (due <= now).then_some(id)
+    }
+}
+
+/// Keeps a member from leading again right after it has failed as the leader. Faults such as an occupied client port
+/// disappear when it follows, so it would otherwise get leadership back at once.
+#[derive(Debug, Default)]
+struct HoldDown {
+    until: Option<Instant>,
+    /// The length and the end of the latest hold-down.
+    last: Option<(Duration, Instant)>,
+}
+
+impl HoldDown {
+    /// Starts a hold-down, and returns its length.
+    fn begin(&mut self, now: Instant) -> Duration {
+        let recent = self.last.filter(|(_, end)| now < *end + HOLD_DOWN_MAX);
+        let length = recent.map_or(HOLD_DOWN_MIN, |(length, _)| (length * 2).min(HOLD_DOWN_MAX));
+        (self.until, self.last) = (Some(now + length), Some((length, now + length)));
+        length
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The millisecond at which a leader hands over, if `best` gives the best voter's rank at each time.
+    fn hands_over(own: Rank, is_down: bool, best: impl Fn(u64) -> Option<Rank>) -> Option<u64> {
+        let (start, mut timer) = (Instant::now(), HandoverTimer::default());
+        (0..60_000).step_by(100).find(|ms| {
+            let now = start + Duration::from_millis(*ms);
+            timer
+                .due(own, is_down, best(*ms).map(|rank| (2, rank)), now)
+                .is_some()
+        })
+    }
+
+    #[test]
+    fn leader_hands_over_only_to_a_better_voter_and_the_sooner_the_worse_it_serves() {
+        use Rank::{Able, Unable, Witness};
+        for (own, is_down, best, expected) in [
+            (Able(100), false, Able(100), None),
+            (Able(100), false, Able(101), Some(10_000)),
+            (Unable, false, Able(1), Some(0)),
+            (Unable, true, Able(1), Some(1000)),
+            (Unable, false, Unable, None),
+            (Unable, false, Witness, None),
+            (Witness, false, Unable, Some(0)),
+        ] {
+            assert_eq!(
+                hands_over(own, is_down, |_| Some(best)),
+                expected,
+                "{own} and {best}"
+            );
+        }
+        let flapping = |ms| (ms % 9000 != 0).then_some(Able(200));
+        assert_eq!(hands_over(Able(100), false, flapping), None);
+    }
+
+    #[test]
+    fn hold_down_doubles_up_to_its_limit_and_is_forgotten() {
+        let (mut now, mut hold_down) = (Instant::now(), HoldDown::default());
+        let lengths = [0, 0, 0, 0, 0, 0, 0, 600].map(|pause| {
+            now += Duration::from_secs(pause);
+            let length = hold_down.begin(now);
+            now += length;
+            length.as_secs()
+        });
+        assert_eq!(lengths, [30, 60, 120, 240, 480, 600, 600, 30]);
+    }
+}
