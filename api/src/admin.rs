@@ -121,6 +121,9 @@ pub struct MemberDetail {
     /// report this field; fall back to `serving` if it is `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leading: Option<bool>,
+    /// Whether the member is a witness, which votes and stores the data, but never serves clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     /// Whether the member has joined and has applied every entry that it knows to be committed. Same as `/readyz`.
     pub ready: bool,
     /// First index in the member's log; earlier entries have been compacted.

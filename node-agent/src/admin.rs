@@ -147,6 +147,8 @@ pub(crate) struct Admin {
     pub client_address: String,
     /// Where others reach this admin port.
     pub admin_address: String,
+    /// Whether this member is a witness, which never serves clients.
+    pub is_witness: bool,
     pub control: Arc<dyn Control>,
     pub detail: Detail,
     pub lacks: Lacks,
@@ -276,7 +278,7 @@ impl Admin {
         let (mut status, health) = (self.control.status(), self.control.health());
         let leading = status.serving;
         let not_ready = self.not_ready(&status);
-        status.serving &= !health.is_down() && !health.is_ineligible();
+        status.serving &= !health.is_down() && !health.is_ineligible() && !self.is_witness;
         status.alarm = match (status.alarm, health.alarm()) {
             (Some(node), Some(service)) => Some(format!("{node}; {service}")),
             (node, service) => node.or(service),
@@ -362,6 +364,7 @@ impl Admin {
                 leader_id: status.leader.or_else(|| self.discovery.leader()),
                 serving: status.serving,
                 leading: Some(leading),
+                witness: self.is_witness,
                 ready: not_ready.is_none(),
                 first_log_index: status.first_log_index,
                 last_log_index: status.last_log_index,

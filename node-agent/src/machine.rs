@@ -7,9 +7,11 @@
 mod advertise;
 mod cache;
 mod describe;
+mod leadership;
 mod moves;
 mod removal;
 mod secret;
+mod shell;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,7 +23,7 @@ use local::services::{self, LocalMember};
 use operator_api::Bytes;
 use operator_api::config::{AgentConfig, ServiceKind};
 use prometheus::Registry;
-use replication::{Node, Seeds};
+use replication::{Candidacy, Node, Seeds};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
@@ -33,6 +35,8 @@ use crate::discovery::Discovery;
 use advertise::AdvertiseAddress;
 use cache::Role;
 pub(crate) use cache::{Cache, news};
+use leadership::LeadershipSettings;
+pub(crate) use leadership::{HOOK_TIMEOUT, Hooks};
 use secret::Secret;
 
 /// Options of `quorate-agent run` for a member that finds its group through seeds. A `--config` file has the same
@@ -90,6 +94,24 @@ pub(crate) struct Options {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     virtual_mac: bool,
+    /// This machine's priority as the leader, from 1 to 255. Default: 100.
+    ///
+    /// Among the members that can serve clients, the one with the highest priority leads.
+    #[arg(long, value_name = "NUMBER")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    priority: Option<u8>,
+    /// A shell command that runs every second. While it fails, this member leads only if no other can.
+    #[arg(long, value_name = "COMMAND")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    check_command: Option<String>,
+    /// A shell command that runs after this machine has gained the virtual IPs.
+    #[arg(long, value_name = "COMMAND")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_address_gained: Option<String>,
+    /// A shell command that runs after this machine has lost the virtual IPs.
+    #[arg(long, value_name = "COMMAND")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_address_lost: Option<String>,
     /// Removes a member automatically after it has been unreachable for this many seconds, at least 10. Default: never.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(REMOVE_AFTER_SECONDS_MIN..))]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,6 +135,7 @@ pub(crate) struct Machine {
     seeds: Seeds,
     secret: Secret,
     remove_after: Option<Duration>,
+    leadership: LeadershipSettings,
 }
 
 /// Reads a member's configuration from a file, from options, or from both; options take precedence. The second return
@@ -160,13 +183,7 @@ pub(crate) fn read(
 /// Fills in the configuration fields that are derived from the seeds, the secret and this machine's addresses. Fields
 /// that are already set stay.
 fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value>, Machine)> {
-    let own = OWN_FIELDS.into_iter();
-    let own = own.filter_map(|name| Some((name.to_owned(), fields.remove(name)?)));
-    let options: Options = config::typed(Value::Object(own.collect()))?;
-    let mut service = match fields.remove("service") {
-        Some(Value::Object(service)) => service,
-        _ => bail!("field service is missing: set it to the service that the group runs"),
-    };
+    let (options, mut service, leadership) = take_options(&mut fields)?;
     let kind: ServiceKind = serde_json::from_value(service.get("kind").cloned().unwrap_or_default())
         .context("field service.kind")?;
     let peer_port = kind.local_peer_port();
@@ -227,8 +244,26 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
         seeds: known,
         secret,
         remove_after: remove_after(&options)?,
+        leadership,
     };
     Ok((fields, machine))
+}
+
+/// Takes the fields of [`Options`] and the service's options out of a configuration.
+fn take_options(
+    fields: &mut Map<String, Value>,
+) -> anyhow::Result<(Options, Map<String, Value>, LeadershipSettings)> {
+    let own = OWN_FIELDS.into_iter();
+    let own = own.filter_map(|name| Some((name.to_owned(), fields.remove(name)?)));
+    let mut options: Options = config::typed(Value::Object(own.collect()))?;
+    let Some(Value::Object(mut service)) = fields.remove("service") else {
+        bail!("field service is missing: set it to the service that the group runs");
+    };
+    let settings = LeadershipSettings::chosen(&options)?;
+    if settings.candidacy == Candidacy::Witness {
+        leadership::strip_for_witness(&mut options, &mut service);
+    }
+    Ok((options, service, settings))
 }
 
 /// Reads the group's secret from the file that `--secret-file` names.
@@ -252,6 +287,16 @@ fn remove_after(options: &Options) -> anyhow::Result<Option<Duration>> {
 }
 
 impl Machine {
+    /// Whether this member is willing to lead, and its priority.
+    pub(crate) const fn candidacy(&self) -> Candidacy {
+        self.leadership.candidacy
+    }
+
+    /// The commands to run when this machine gains or loses the virtual IPs.
+    pub(crate) fn hooks(&self) -> Hooks {
+        self.leadership.hooks.clone()
+    }
+
     /// Writes the keys derived from the secret. The data directory must already be locked.
     pub(crate) fn write_keys(&self, data_dir: &Path) -> anyhow::Result<()> {
         self.secret.write(&secret::Files::in_dir(data_dir))
@@ -273,6 +318,14 @@ impl Machine {
             return Ok(tasks);
         }
         let (seeds, secret) = (self.seeds.addresses().to_vec(), self.secret.of_gossip());
+        if seeds.len() == 2 {
+            tracing::warn!(
+                "a group of two machines stops when either one does: add a third member, or a witness (--role witness)"
+            );
+        }
+        if let Some(command) = self.leadership.check_command {
+            tasks.spawn(leadership::watch_check(command, node.health()));
+        }
         discovery.begin(config, seeds, secret, registry).await?;
         tasks.spawn(find(node.clone(), self.seeds, lacks));
         tasks.spawn(discovery.clone().follow(node.clone(), config.clone()));
@@ -317,7 +370,7 @@ async fn vote(node: &Node, lacks: Lacks) {
 }
 
 /// The fields of [`Options`] that exist only for seed-based setup, and are not part of a member's configuration.
-const OWN_FIELDS: [&str; 12] = [
+const OWN_FIELDS: [&str; 16] = [
     "seeds",
     "secretFile",
     "advertise",
@@ -330,6 +383,10 @@ const OWN_FIELDS: [&str; 12] = [
     "budget",
     "rate",
     "removeAfterSeconds",
+    "priority",
+    "checkCommand",
+    "onAddressGained",
+    "onAddressLost",
 ];
 
 /// Maximum distance between the admin ports of several members on one machine.

@@ -106,6 +106,7 @@ impl Member {
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name)?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
+        let candidacy = machine.as_ref().map(Machine::candidacy);
         let started = services::start(services::Member {
             config,
             data_dir: data_dir.path(),
@@ -114,6 +115,7 @@ impl Member {
             // With a virtual IP, the EndpointSlices do not change on a failover, so the service need not track them.
             route: route.clone().filter(|_| addresses.is_none()),
             until: stop_service.clone(),
+            candidacy,
             cache: Cache::of(config)?.as_ref(),
         })
         .await
@@ -136,6 +138,7 @@ impl Member {
             name: config.name.clone(),
             client_address: config.client_address.clone().unwrap_or(started.client_address),
             admin_address: config.admin.advertise.clone(),
+            is_witness: candidacy == Some(Candidacy::Witness),
             control: Arc::new(node.clone()),
             detail: started.detail,
             lacks: started.lacks,

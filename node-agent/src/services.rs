@@ -17,9 +17,9 @@ use anyhow::anyhow;
 use futures::future::BoxFuture;
 use listenfd::ListenFd;
 use operator_api::AgentConfig;
-use operator_api::config::{Durability, ServiceConfig, Timing};
+use operator_api::config::{Durability, ServiceConfig, ServiceKind, Timing};
 use prometheus::Registry;
-use replication::{Node, NodeOptions, Replica, ServeError, Service, Shutdown};
+use replication::{Candidacy, Node, NodeOptions, Replica, ServeError, Service, Shutdown};
 use tokio::sync::oneshot;
 
 use crate::admin::files::FileStore;
@@ -30,6 +30,23 @@ use crate::machine::Cache;
 
 /// Starts the node and prepares the service that the configuration names.
 pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
+    let (candidacy, until) = (member.candidacy, member.until.clone());
+    // The TFTP service opens its port only as the leader, and must run on a witness too, to store the files' content.
+    let is_idle = candidacy == Some(Candidacy::Witness) && member.config.service.kind() != ServiceKind::Tftp;
+    let mut started = prepare(member).await?;
+    if let Some(candidacy) = candidacy {
+        started.node.set_candidacy(candidacy);
+    }
+    if is_idle {
+        started.serving = Box::pin(async move {
+            until.requested().await;
+            Ok(())
+        });
+    }
+    Ok(started)
+}
+
+async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
     match &member.config.service {
         #[cfg(feature = "tftp")]
         ServiceConfig::Tftp(options) => tftp::start(options, member).await,
@@ -55,6 +72,8 @@ pub(crate) struct Member<'a> {
     pub route: Option<Route>,
     /// Asks the service to stop.
     pub until: Shutdown,
+    /// Whether the member is willing to lead; `None` for the default.
+    pub candidacy: Option<Candidacy>,
     /// The edge cache settings (upstream group and limits); `None` for a regular member.
     pub cache: Option<&'a Cache>,
 }

@@ -178,6 +178,7 @@ mod tests {
             client_address: String::new(),
             admin_address: format!("127.0.0.1:{port}"),
             detail: Some(MemberDetail {
+                witness: false,
                 version: String::new(),
                 commit: None,
                 group_id: None,

@@ -42,6 +42,7 @@ fn status(name: &str, node_id: Option<u64>, leads: bool, members: &[GroupMember]
         client_address: String::new(),
         admin_address: String::new(),
         detail: Some(MemberDetail {
+            witness: false,
             version: String::new(),
             commit: None,
             group_id: node_id.map(|_| GROUP.to_owned()),

@@ -1,5 +1,7 @@
 //! Leadership goes to a machine that can serve clients.
 
+use std::fs;
+
 use anyhow::{Context, ensure};
 use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
@@ -76,6 +78,91 @@ fn download_survives_the_pulled_cable_of_the_leader() {
             machines.bring_back(1, MachineFault::ClientCablePulled, line)?;
             await_serving(machines, 1)?;
             await_alarm(machines, 1, None)
+        },
+    );
+}
+
+#[test]
+fn preferred_machine_leads_while_its_check_passes_and_runs_its_hooks() {
+    on_site(
+        "preferred_machine_leads_while_its_check_passes_and_runs_its_hooks",
+        |machines, line| {
+            let preferred = [
+                "--priority=200",
+                "--check-command=! test -e /var/lib/quorate/broken || { echo the disk array is gone >&2; false; }",
+                "--on-address-gained=echo gained $QUORATE_ADDRESSES >>/var/lib/quorate/hooks",
+                "--on-address-lost=echo lost $QUORATE_ADDRESSES >>/var/lib/quorate/hooks",
+            ];
+            machines.start(1, line)?;
+            machines.start(2, line)?;
+            machines.start(3, &[line, &preferred].concat())?;
+            let (broken, hooks) = (machines.disk(3).join("broken"), machines.disk(3).join("hooks"));
+            let await_hook = |last: &str| {
+                eventually(&format!("the last hook wrote `{last}`"), DEADLINE, || {
+                    let written = fs::read_to_string(&hooks)?;
+                    ensure!(
+                        written.lines().last() == Some(&format!("{last} 10.9.0.100/24")),
+                        "{written}"
+                    );
+                    Ok(())
+                })
+            };
+            await_serving(machines, 3)?;
+            await_hook("gained")?;
+
+            fs::write(&broken, "")?;
+            await_alarm(
+                machines,
+                3,
+                Some("the check command failed (exit status: 1): the disk array is gone"),
+            )?;
+            await_hook("lost")?;
+            ensure!(machines.leader(&ALL, 3)? != 3);
+
+            fs::remove_file(&broken)?;
+            await_hook("gained")?;
+            machines.lose(3, MachineFault::Drained)?;
+            await_hook("lost")
+        },
+    );
+}
+
+#[test]
+fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
+    on_site(
+        "two_servers_and_a_witness_survive_the_loss_of_any_one",
+        |machines, line| {
+            // The witness is the first seed, and has no cable to the clients.
+            let witness = [line, &["--role=witness"]].concat();
+            machines.lose(1, MachineFault::ClientCablePulled)?;
+            machines.start(1, &witness)?;
+            machines.start(2, line)?;
+            machines.start(3, line)?;
+            let await_file = |machines: &Machines, number, name: &str| {
+                await_serving(machines, number)?;
+                eventually(&format!("machine {number} serves {name}"), DEADLINE, || {
+                    machines.serves(number, name, name.as_bytes())
+                })
+            };
+            machines.leader(&ALL, 3)?;
+            await_alarm(machines, 1, None)?;
+            let status = machines.run(2, &["status"])?;
+            ensure!(status.contains("witness"), "{status}");
+
+            // Only machine 2 and the witness get this file. The witness must win the election to pass it on.
+            machines.kill(3);
+            await_serving(machines, 2)?;
+            machines.put(2, "first", b"first")?;
+            machines.kill(2);
+            machines.start(3, line)?;
+            await_file(machines, 3, "first")?;
+
+            machines.start(2, line)?;
+            machines.leader(&ALL, 3)?;
+            machines.kill(1);
+            let leader = machines.leader(&[2, 3], 3)?;
+            machines.put(leader, "second", b"second")?;
+            await_file(machines, leader, "second")
         },
     );
 }

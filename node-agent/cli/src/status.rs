@@ -294,6 +294,16 @@ fn suspicion(members: &[MemberStatus], member: &MemberStatus) -> Option<Phi> {
     seen.find(|seen| seen.name == member.name).map(|seen| seen.phi)
 }
 
+/// The table's column ROLE.
+fn role(member: &MemberStatus) -> String {
+    let is_witness = member.detail.as_ref().is_some_and(|detail| detail.witness);
+    match member.role {
+        Role::Follower if is_witness => "witness".to_owned(),
+        role if member.pid.is_some() || role == Role::Cache => role.to_string(),
+        _ => "down".to_owned(),
+    }
+}
+
 /// Renders the status table, which `local` also shows. It has a PHI column if the statuses include the leader's
 /// details.
 pub fn render(members: &[MemberStatus]) -> String {
@@ -324,11 +334,7 @@ pub fn render(members: &[MemberStatus]) -> String {
                 member.name.clone(),
                 member.node_id.map_or_else(dash, |id| id.to_string()),
                 member.pid.map_or_else(dash, |pid| pid.to_string()),
-                if member.pid.is_some() || is_cache {
-                    member.role.to_string()
-                } else {
-                    "down".to_owned()
-                },
+                role(member),
                 alive(member.term.to_string()),
                 alive(member.commit_index.to_string()),
                 alive(member.applied_index.to_string()),
@@ -387,6 +393,7 @@ mod tests {
         (leader.node_id, leader.pid, leader.role) = (Some(2), Some(4711), Role::Leader);
         (leader.term, leader.commit_index, leader.applied_index) = (3, 99, 99);
         leader.detail = Some(MemberDetail {
+            witness: false,
             version: "0.1.0".to_owned(),
             commit: Some("0123456789ab".to_owned()),
             group_id: None,

@@ -305,6 +305,7 @@ impl Setup {
             name: "tftp-0".to_owned(),
             client_address: "127.0.0.1:6969".to_owned(),
             admin_address: self.admin_address,
+            is_witness: false,
             control: Arc::clone(&node) as Arc<dyn Control>,
             detail: Arc::new(|| json!([{ "file": "a" }])),
             lacks: Arc::new(|| None),

@@ -21,6 +21,8 @@ use crate::config::check_cache;
 pub(crate) enum Role {
     /// Holds all data, and may vote and lead.
     Member,
+    /// Votes and holds all data, but serves no clients. Two members and a witness survive the loss of any one machine.
+    Witness,
     /// An edge cache: holds files or keys close to its clients, behind a slow or unreliable WAN link.
     Cache,
 }

@@ -11,6 +11,8 @@ use replication::{Health, Node, Shutdown};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use crate::machine::{HOOK_TIMEOUT, Hooks};
+
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
 pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
     if config.kubernetes.is_none() || config.addresses.is_empty() {
@@ -38,14 +40,17 @@ pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>>
 /// Holds the virtual IPs while this member leads. When this value is dropped, they are released shortly afterwards.
 pub(super) struct VirtualIps {
     task: JoinSet<()>,
+    /// Runs the administrator's hooks. It ends after `task`.
+    hooks: JoinSet<()>,
     stop: Shutdown,
 }
 
 impl VirtualIps {
-    pub(super) fn start(addresses: Addresses, node: &Node) -> Self {
+    pub(super) fn start(addresses: Addresses, node: &Node, hooks: Hooks) -> Self {
         let (mut task, stop) = (JoinSet::new(), Shutdown::new());
         let (leads, lease, stopped) = (node.listening(), node.lease(), stop.clone());
         let (reports, health) = (Reports::default(), node.health());
+        let hooks = JoinSet::from_iter([hooks.follow(reports.held.subscribe(), health.clone())]);
         let mut alarms = reports.alarm.subscribe();
         task.spawn(async move {
             let may_hold = move || lease.is_valid();
@@ -64,13 +69,14 @@ impl VirtualIps {
                 () = link => {}
             }
         });
-        Self { task, stop }
+        Self { task, hooks, stop }
     }
 
-    /// Releases the virtual IPs. If that takes too long, they expire by themselves.
+    /// Releases the virtual IPs, and waits for the hook. If the release takes too long, they expire by themselves.
     pub(super) async fn stop(mut self) {
         self.stop.request();
         timeout(STOP_TIMEOUT, self.task.join_next()).await.ok();
+        timeout(HOOK_TIMEOUT, self.hooks.join_next()).await.ok();
     }
 }
 

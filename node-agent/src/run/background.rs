@@ -44,9 +44,10 @@ pub(super) struct BackgroundTasks {
 impl BackgroundTasks {
     pub(super) async fn start(start: Start<'_>) -> anyhow::Result<Self> {
         let (config, (node, lacks), registry) = (start.config, start.node, start.registry);
+        let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
         let holding = start
             .addresses
-            .map(|addresses| VirtualIps::start(addresses, node));
+            .map(|addresses| VirtualIps::start(addresses, node, hooks));
         let discovery = Discovery::new(start.machine.is_some());
         let routing = Routing::start(config, start.route, (node, &discovery), registry)
             .context("publishing the leader in Kubernetes")?;

@@ -50,6 +50,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
         route,
         until,
         cache,
+        ..
     } = member;
     let (node, replica) = start_node::<Tftp>(config).await?;
     let socket = sockets

@@ -205,6 +205,7 @@ fn answer(ordinal: usize, node_id: Option<u64>) -> MemberStatus {
         client_address: String::new(),
         admin_address: String::new(),
         detail: Some(MemberDetail {
+            witness: false,
             group_id: node_id.map(|_| "g".to_owned()),
             leader_id: None,
             serving: false,

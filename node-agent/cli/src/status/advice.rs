@@ -46,10 +46,16 @@ fn risks(leader: &MemberStatus) -> Vec<String> {
         .filter(|member| member.voter && member.away.is_none())
         .count();
     if voters == 2 {
-        lines.push("the group has two voters, and stops when either one does: add a third member".to_owned());
+        lines.push("the group has two voters, and stops when either one does: add a third member, or a witness (--role witness)".to_owned());
     } else if voters > 2 && live <= voters / 2 + 1 {
         lines.push(format!(
             "{live} of {voters} voters respond: one more failure or restart stops the group"
+        ));
+    }
+    if voters > 2 && voters % 2 == 0 {
+        lines.push(format!(
+            "the group has {voters} voters, and survives no more failures than with {}: add or remove one",
+            voters - 1
         ));
     }
     lines
