@@ -18,8 +18,11 @@ use prometheus::{GaugeVec, Opts, Registry};
 use replication::{Node, NodeId, NodeStatus, Role};
 use tokio::net::lookup_host;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
+
+use crate::machine::seen_by_others;
 
 /// This member's gossip view of the others, empty until gossip starts. Clones share it.
 #[derive(Clone)]
@@ -53,7 +56,7 @@ impl Discovery {
         let options = Options {
             name: config.name.clone(),
             listen: config.peer.listen,
-            advertise: own_address(config).await?,
+            advertise: own_address(config, &seeds).await?,
             seeds,
             secret,
             group: config.service.kind().name().to_owned(),
@@ -214,7 +217,7 @@ fn twin<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
 }
 
 /// Resolves this member's own peer address, as the other members reach it.
-async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
+async fn own_address(config: &AgentConfig, seeds: &[String]) -> anyhow::Result<SocketAddr> {
     let host = &config.peer.advertise;
     // In a pod, use the pod's IP address: a new pod's DNS name does not resolve yet, or still resolves to the previous
     // pod.
@@ -225,9 +228,11 @@ async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
     let mut addresses = lookup_host(host)
         .await
         .with_context(|| format!("looking up this machine's own address {host}"))?;
-    addresses
+    let address = addresses
         .next()
-        .with_context(|| format!("{host} does not resolve"))
+        .with_context(|| format!("{host} does not resolve"))?;
+    let (host, seeds) = (host.clone(), seeds.to_vec());
+    Ok(spawn_blocking(move || seen_by_others(&host, address, &seeds)).await?)
 }
 
 fn leader(view: &View) -> Option<NodeId> {

@@ -33,6 +33,7 @@ use crate::admin::Lacks;
 use crate::config;
 use crate::discovery::Discovery;
 use advertise::AdvertiseAddress;
+pub(crate) use advertise::seen_by_others;
 use cache::Role;
 pub(crate) use cache::{Cache, news};
 use leadership::LeadershipSettings;

@@ -47,7 +47,9 @@ impl AdvertiseAddress {
             // off.
             for address in seed.to_socket_addrs().into_iter().flatten() {
                 match source_towards(address) {
-                    Some(source) if source == address.ip() => own.push(seed),
+                    Some(source) if source == address.ip() || is_own_host_name(seed, address) => {
+                        own.push(seed)
+                    }
                     source => reached_from = reached_from.or(source),
                 }
             }
@@ -110,6 +112,27 @@ impl AdvertiseAddress {
     }
 }
 
+/// Whether `name` is a host name that resolves to the loopback address `address`. Debian and Ubuntu map a machine's own
+/// name to 127.0.1.1 in /etc/hosts.
+fn is_own_host_name(name: &str, address: SocketAddr) -> bool {
+    address.ip().is_loopback() && name.parse::<SocketAddr>().is_err()
+}
+
+/// The address at which the `seeds` reach this machine, whose advertised address `name` resolves to `address` here. The
+/// two differ if /etc/hosts maps the name to a loopback address. Resolves the seeds then, which blocks.
+pub(crate) fn seen_by_others(name: &str, address: SocketAddr, seeds: &[String]) -> SocketAddr {
+    if !is_own_host_name(name, address) {
+        return address;
+    }
+    let others = seeds
+        .iter()
+        .flat_map(|seed| seed.to_socket_addrs().into_iter().flatten());
+    let source = others
+        .filter(|other| !other.ip().is_loopback())
+        .find_map(source_towards);
+    source.map_or(address, |source| SocketAddr::new(source, address.port()))
+}
+
 /// The local IP address that the kernel would use to reach `address`. It equals `address` if that belongs to this
 /// machine. No packet is sent.
 fn source_towards(address: SocketAddr) -> Option<IpAddr> {
@@ -158,6 +181,8 @@ mod tests {
                 .to_string()
                 .contains("--advertise")
         );
+        // `127.1.1` is no IP address for Rust, but the resolver maps it to 127.1.0.1, as /etc/hosts would map a name.
+        assert_eq!(find(&["127.1.1:1"]).unwrap().at(1), "127.1.1:1");
         assert_eq!(AdvertiseAddress::new("[fd00::1]:1").unwrap().name(), "fd00--1");
     }
 }
