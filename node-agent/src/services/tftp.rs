@@ -85,8 +85,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     let (shown, lacking) = (replica.clone(), files.clone());
     let sources = Sources::new(sources(tftp)?, LOCAL_ROOT, &files, &replica, registry)?;
     let pending = sources.pending();
-    let web = web(tftp, sockets, &options, &replica)?;
-    let web = serve_web(web, until.clone());
+    let web = serve_web(web(tftp, sockets, &options, &replica)?, until.clone());
     let served = serve::<Tftp>(options, replica.clone(), until);
     let transfers = move || tftp::server::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX);
     let is_cache = cache.is_some();

@@ -46,11 +46,8 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         member.stop.clone(),
     );
     let timers = timers(member.options.timing);
-    let capabilities = Arc::new(Capabilities::new(
-        identity.node_id,
-        &timers,
-        member.eligibility.clone(),
-    ));
+    let eligibility = member.eligibility.clone();
+    let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));
     let network = Network::new(peers.clone(), capabilities.clone(), identity.node_id, wal.clone());
     let log_store = LogStore::new(wal.clone());
     let snapshots = SnapshotFile::new(member.data.path());
