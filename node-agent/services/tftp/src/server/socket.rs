@@ -298,7 +298,11 @@ fn allow_fragments(socket: &std::net::UdpSocket, address: SocketAddr) -> io::Res
     set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::DONT)?;
     if address.is_ipv6() {
         set_ipv6_mtu_discover(socket, Ipv6PathMtuDiscovery::DONT)?;
-        setsockopt(socket, sockopt::Ipv6DontFrag, &false)?;
+        match setsockopt(socket, sockopt::Ipv6DontFrag, &false) {
+            // QEMU's user mode lacks this option, so quinn-udp has not set it either.
+            Ok(()) | Err(nix::Error::ENOPROTOOPT) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
     Ok(())
 }
