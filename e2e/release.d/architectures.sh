@@ -28,10 +28,12 @@ prepare() {
         mkdir "$place/$architecture"
         tar --extract --file "$release"/quorate-agent_*_linux_$architecture.tar.gz --directory "$place/$architecture"
         same "$(architecture_of "${agent[$architecture]}")" $architecture
-        head -c 3000000 /dev/urandom >"$place/from-$architecture"
+        head -c 1000000 /dev/urandom >"$place/from-$architecture"
     done
     emulator=$(emulator_of "$(target_of arm64)")
     (umask 077 && od -An -v -tx1 -N32 /dev/urandom | tr -d ' \n' >"$place/secret")
+    # QEMU pauses a member whenever it translates new code, which would look like a failure with the default timing.
+    echo '{"timing": "edge"}' >"$place/config.json"
     # `ip netns` keeps its files there.
     mount -t tmpfs none /run
     ip link add lan type bridge
@@ -66,7 +68,7 @@ start_member() {
     local command
     agent_on "$1"
     "${command[@]}" run "$2" --advertise "10.0.0.$1" --secret-file "$place/secret" --data-dir "$place/m$1/$2" "${@:3}" \
-        >>"$place/m$1-$2.log" 2>&1 &
+        --config "$place/config.json" >>"$place/m$1-$2.log" 2>&1 &
     pids[$1-$2]=$!
 }
 
@@ -126,15 +128,24 @@ write_on() {
     quietly on "$1" kv kv set "$name" "value of $name" --blocking
 }
 
-# serves MACHINE NAME...: ordinary clients get these files and keys from the machine while it leads.
+# serves MACHINE: as the leader, it gives both files and both keys to ordinary clients. A busy machine can take the
+# leadership away from an emulated member, so an interrupted attempt is repeated.
 serves() {
-    local name
-    for name in "${@:2}"; do
-        curl --silent --show-error --max-time 100 --tftp-blksize 1400 "tftp://10.0.0.$1/$name" | cmp - "$place/$name"
-        serves_key "$1" "$name"
+    wait_for "machine $1 to serve as the leader" serves_in_one_term "$1"
+}
+
+serves_in_one_term() {
+    local name terms
+    takes_over "$1" tftp && takes_over "$1" kv && terms=$(leading_terms "$1") || return
+    for name in from-amd64 from-arm64; do
+        curl --silent --show-error --max-time 30 --tftp-blksize 1400 "tftp://10.0.0.$1/$name" | cmp - "$place/$name" &&
+            serves_key "$1" $name || return
     done
-    quietly status_of "$1" tftp .serving
-    quietly status_of "$1" kv .serving
+    same "$(leading_terms "$1")" "$terms"
+}
+
+leading_terms() {
+    status_of "$1" tftp 'select(.serving) | .term' && status_of "$1" kv 'select(.serving) | .term'
 }
 
 serves_key() {
@@ -161,7 +172,7 @@ arm64_joins_two_amd64_members() {
 arm64_leads_and_serves() {
     lead 3
     write_on 3
-    serves 3 from-amd64 from-arm64
+    serves 3
 }
 
 # Every machine changes its architecture at once, so no member can copy the data from one that has written it itself.
@@ -175,10 +186,8 @@ each_architecture_opens_the_data_of_the_other() {
     await_members 3 .voter
     # A member that cannot read its disk would rejoin with a new node ID.
     same "$(identities)" "$before"
-    lead 1
-    serves 1 from-amd64 from-arm64
-    lead 3
-    serves 3 from-amd64 from-arm64
+    serves 1
+    serves 3
 }
 
 # A backup holds a snapshot of the state, which the short logs of these groups have not needed.
