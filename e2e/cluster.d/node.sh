@@ -5,7 +5,7 @@ containerd_start() {
     number=$(node_number "$node")
     mkdir -p "$at/cni" "$at/registries/$lab_address:5000"
     # The test of a release runs a registry at this address, without TLS.
-    printf 'server = "http://%s:5000"\n' "$lab_address" >"$at/registries/$lab_address:5000/hosts.toml"
+    printf '[host."http://%s:5000"]\n' "$lab_address" >"$at/registries/$lab_address:5000/hosts.toml"
     cat >"$at/containerd.toml" <<END
 version = 2
 root = "$at/containerd"
