@@ -137,13 +137,13 @@ impl Drop for Applied<'_> {
 }
 
 /// A node that takes no pods. Unless spreading honours its taint, it counts as an empty node, and members that would
-/// make the others fuller stay pending.
+/// make the others fuller stay pending. Its name sorts last, because edge caches are placed on the first node.
 const CONTROL_PLANE: &str = "
 apiVersion: v1
 kind: Node
 metadata:
-  name: control-plane
-  labels: {kubernetes.io/hostname: control-plane, kubernetes.io/os: linux}
+  name: tainted
+  labels: {kubernetes.io/hostname: tainted, kubernetes.io/os: linux}
 spec:
   taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]
 ";
