@@ -294,11 +294,14 @@ fn suspicion(members: &[MemberStatus], member: &MemberStatus) -> Option<Phi> {
     seen.find(|seen| seen.name == member.name).map(|seen| seen.phi)
 }
 
+fn is_witness(member: &MemberStatus) -> bool {
+    member.detail.as_ref().is_some_and(|detail| detail.witness)
+}
+
 /// The table's column ROLE.
 fn role(member: &MemberStatus) -> String {
-    let is_witness = member.detail.as_ref().is_some_and(|detail| detail.witness);
     match member.role {
-        Role::Follower if is_witness => "witness".to_owned(),
+        Role::Follower if is_witness(member) => "witness".to_owned(),
         role if member.pid.is_some() || role == Role::Cache => role.to_string(),
         _ => "down".to_owned(),
     }
@@ -308,14 +311,11 @@ fn role(member: &MemberStatus) -> String {
 /// details.
 pub fn render(members: &[MemberStatus]) -> String {
     let dash = || "-".to_owned();
-    let suspicions: BTreeMap<_, _> = members
-        .iter()
-        .filter_map(|member| Some((&member.name, suspicion(members, member)?)))
-        .collect();
-    let phi = |name| match suspicions.get(name) {
+    let has_phi = members.iter().any(|member| suspicion(members, member).is_some());
+    let phi = |member| match suspicion(members, member) {
         Some(phi) => phi.to_string(),
-        None if suspicions.is_empty() => String::new(),
-        None => dash(),
+        None if has_phi => dash(),
+        None => String::new(),
     };
     let rows: Vec<_> = members
         .iter()
@@ -338,9 +338,13 @@ pub fn render(members: &[MemberStatus]) -> String {
                 alive(member.term.to_string()),
                 alive(member.commit_index.to_string()),
                 alive(member.applied_index.to_string()),
-                member.client_address.clone(),
+                if is_witness(member) {
+                    dash()
+                } else {
+                    member.client_address.clone()
+                },
                 member.admin_address.clone(),
-                phi(&member.name),
+                phi(member),
             ]
         })
         .collect();
@@ -356,7 +360,7 @@ pub fn render(members: &[MemberStatus]) -> String {
             "APPLIED",
             "CLIENTS",
             "ADMIN",
-            if suspicions.is_empty() { "" } else { "PHI" },
+            if has_phi { "PHI" } else { "" },
         ],
         &rows,
     )
@@ -429,6 +433,27 @@ mod tests {
             json.contains(r#""name":"tftp-1","nodeId":9,"pid":null"#),
             "{json}"
         );
+    }
+
+    #[test]
+    fn witness_has_no_client_address_and_another_service_no_phi_of_this_one() {
+        let mut members = rows();
+        let mut witness = members[0].clone();
+        (witness.name, witness.role) = ("tftp-1".to_owned(), Role::Follower);
+        witness.detail.as_mut().unwrap().witness = true;
+        let seen = serde_json::json!({"agreed": true, "troubles": [], "members": [
+            {"name": "tftp-1", "address": "", "state": "up", "phi": 0.25, "silentMs": 0},
+        ]});
+        members[0].detail.as_mut().unwrap().neighbours = serde_json::from_value(seen).unwrap();
+        (members[2].service, members[2].name) = (ServiceKind::Kv, witness.name.clone());
+        members[1] = witness;
+        let table = render(&members);
+        let cells: Vec<Vec<_>> = table
+            .lines()
+            .map(|line| line.split_whitespace().collect())
+            .collect();
+        assert_eq!([cells[2][4], cells[2][8], cells[2][10]], ["witness", "-", "0.25"]);
+        assert_eq!(cells[3][10], "-");
     }
 
     #[test]
