@@ -576,6 +576,7 @@ spec:
                   fragments: false
                   idleSecondsMax: 120
                   retransmissionsMax: 10
+                  serveWithoutQuorum: true
                   sessionsMax: 10000
                   sessionsPerClientMax: 1000
                   uploadBytesMax: 1Gi
@@ -628,6 +629,10 @@ spec:
                     maximum: 1000
                     minimum: 1
                     type: integer
+                  serveWithoutQuorum:
+                    default: true
+                    description: 'Whether a member without a quorum takes the virtual IP, if no other machine has it, and serves downloads from its own disk. Those files may be stale. Default: true.'
+                    type: boolean
                   sessionsMax:
                     default: 10000
                     description: 'Maximum concurrent transfers. Further requests get an ERROR (code 0). From 1 to 1000000. Default: 10000.'

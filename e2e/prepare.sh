@@ -94,6 +94,7 @@ install_programs() {
     compgen -G '/usr/lib/*/libxml2.so.*' >/dev/null || missing+=(libxml2)
     # Machines that boot over the network, and what they boot.
     command -v ip >/dev/null || missing+=(iproute2)
+    command -v nft >/dev/null || missing+=(nftables)
     command -v ethtool >/dev/null || missing+=(ethtool)
     command -v qemu-system-x86_64 >/dev/null || missing+=(qemu-system-x86)
     command -v dnsmasq >/dev/null || missing+=(dnsmasq-base)

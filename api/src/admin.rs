@@ -1,10 +1,12 @@
 //! Bodies of the agent's admin API (`/v1/...` on the admin port).
 
+pub mod config;
 pub mod hub;
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::ServiceKind;
+use crate::verdict::Verdict;
 
 /// A member's Raft role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +152,12 @@ pub struct MemberDetail {
     /// The member's view of the other members (by gossip) and of edge caches. `None` if there is nothing to report.
     #[serde(default, skip_serializing_if = "tells_nothing")]
     pub neighbours: Option<Neighbours>,
+    /// The group's health as this member sees it. `None` from edge caches, and from versions that predate this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
+    /// Which version of the group's configuration the member runs. `None` from versions that predate this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<config::ConfigStatus>,
     /// Service-specific data for the status page, such as running transfers.
     pub service_detail: serde_json::Value,
 }
@@ -385,6 +393,18 @@ pub struct Recover {
     /// UUID of the group that has lost its quorum. A member of any other group rejects the request, so a retry cannot
     /// start a second recovery.
     pub group_id: String,
+}
+
+/// `POST /v1/backup/record`, to any member: reports on scheduled backups, for the group's verdict.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordBackup {
+    /// Whether a backup has just been completed.
+    pub is_complete: bool,
+    /// From now on, the group is degraded when its last backup is older than this many seconds; 0 turns that off. If
+    /// unset, the limit stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_age_seconds: Option<u64>,
 }
 
 /// Body of every error response.

@@ -2,6 +2,7 @@
 //! (JSON).
 
 mod archive;
+pub mod group;
 mod kubernetes;
 
 use std::net::{IpAddr, SocketAddr};
@@ -103,6 +104,15 @@ impl AgentConfig {
     pub fn leader_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let texts = self.addresses.iter();
         texts.filter_map(|text| text.split('/').next()?.trim().parse().ok())
+    }
+
+    /// `host:port` of the service at the first virtual IP, if there is one.
+    #[must_use]
+    pub fn virtual_client_address(&self) -> Option<String> {
+        let port = self.service.kind().service_port();
+        self.leader_addresses()
+            .next()
+            .map(|address| SocketAddr::new(address, port).to_string())
     }
 
     /// The virtual IPs that a Kubernetes Service should use as its endpoints instead of the leader's pod IP, if any. A

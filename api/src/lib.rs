@@ -23,6 +23,7 @@ pub mod resources;
     )
 )]
 pub mod services;
+pub mod verdict;
 
 pub use admin::{GroupMember, MemberStatus, Role};
 pub use bytes::Bytes;

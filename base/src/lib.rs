@@ -5,6 +5,7 @@
 
 pub mod atomic;
 mod error;
+mod input;
 pub mod pem;
 mod reload;
 pub mod small_file;
@@ -14,6 +15,7 @@ mod token;
 use std::io;
 
 pub use error::{append_causes, error_chain, is_disk_full, port_refused};
+pub use input::TextInput;
 pub use reload::Reloadable;
 pub use text::{printable, read_text, strip_bom};
 pub use token::{parse_token, read_token};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use crate::{blocking, read_text};
+use crate::{TextInput, blocking};
 
 /// How often the files are checked for changes. A kubelet takes up to a minute to update a mounted Secret.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub struct Reloadable<T>(Arc<Files<T>>);
 struct Files<T> {
     /// What the files hold, for messages.
     what: &'static str,
-    paths: Vec<PathBuf>,
+    inputs: Vec<TextInput>,
     parse: Box<Parse<T>>,
     loaded: RwLock<Loaded<T>>,
 }
@@ -50,7 +50,7 @@ impl<T> fmt::Debug for Reloadable<T> {
 
 impl<T: Send + Sync + 'static> Reloadable<T> {
     /// Reads and parses the files. `what` names their contents in messages, such as `certificate`. Each file may have
-    /// up to 1 MiB. Byte-order marks and UTF-16 are accepted; see [`read_text`].
+    /// up to 1 MiB. Byte-order marks and UTF-16 are accepted; see [`read_text`](crate::read_text).
     ///
     /// # Errors
     /// When a file cannot be read, or `parse` rejects the contents. The message names the files.
@@ -59,12 +59,24 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
         paths: Vec<PathBuf>,
         parse: impl Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Self, String> {
-        let parsed = read_all(&paths).and_then(|contents| Ok((parse(&contents)?, contents)));
+        Self::load(what, paths.into_iter().map(TextInput::File).collect(), parse)
+    }
+
+    /// Like [`Reloadable::open`], for texts that may be in memory instead of in files.
+    ///
+    /// # Errors
+    /// As [`Reloadable::open`].
+    pub fn load(
+        what: &'static str,
+        inputs: Vec<TextInput>,
+        parse: impl Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let parsed = read_all(&inputs).and_then(|contents| Ok((parse(&contents)?, contents)));
         let (value, contents) =
-            parsed.map_err(|error| format!("the {what} in {}: {error}", names_of(&paths)))?;
+            parsed.map_err(|error| format!("the {what} in {}: {error}", names_of(&inputs)))?;
         Ok(Self(Arc::new(Files {
             what,
-            paths,
+            inputs,
             parse: Box::new(parse),
             loaded: RwLock::new(Loaded {
                 value,
@@ -111,8 +123,8 @@ async fn poll<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {
         let Some(files) = files.upgrade() else {
             return;
         };
-        let paths = files.paths.clone();
-        let contents = blocking(move || read_all(&paths)).await;
+        let inputs = files.inputs.clone();
+        let contents = blocking(move || read_all(&inputs)).await;
         if files.reload(contents.unwrap_or_else(|error| Err(error.to_string()))) {
             let alarm = files.loaded(|loaded| loaded.alarm.clone());
             report(alarm.as_deref());
@@ -122,7 +134,7 @@ async fn poll<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {
 
 impl<T> Files<T> {
     fn names(&self) -> String {
-        names_of(&self.paths)
+        names_of(&self.inputs)
     }
 
     fn loaded<R>(&self, read: impl FnOnce(&Loaded<T>) -> R) -> R {
@@ -159,24 +171,19 @@ impl<T> Files<T> {
     }
 }
 
-fn names_of(paths: &[PathBuf]) -> String {
-    let names: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
+fn names_of(inputs: &[TextInput]) -> String {
+    let names: Vec<_> = inputs.iter().map(TextInput::to_string).collect();
     names.join(", ")
 }
 
-fn read_all(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, String> {
-    let read = |path: &PathBuf| {
-        let failed = |error: io::Error| format!("cannot read {}: {error}", path.display());
-        let bytes = std::fs::metadata(path).map_err(failed)?.len();
-        if bytes > FILE_BYTES_MAX {
-            return Err(format!(
-                "{} has {bytes} bytes, but the limit is {FILE_BYTES_MAX}",
-                path.display()
-            ));
-        }
-        read_text(path).map_err(failed)
+fn read_all(inputs: &[TextInput]) -> Result<Vec<Vec<u8>>, String> {
+    let read = |input: &TextInput| {
+        input.read(FILE_BYTES_MAX).map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => error.to_string(),
+            _ => format!("cannot read {input}: {error}"),
+        })
     };
-    paths.iter().map(read).collect()
+    inputs.iter().map(read).collect()
 }
 
 #[cfg(test)]

@@ -67,6 +67,9 @@ rbac:
   create: true
   # Adds the custom resources to the built-in ClusterRoles `view` and `edit`.
   aggregate: true
+  # Let the operator list and watch Secrets, so that a changed token or hub user takes effect at once. Without this
+  # right it reads them every 10 seconds.
+  watchSecrets: false
 
 crds:
   # Install the CRDs. They are cluster-scoped, so enable this in one release only. Uninstalling keeps the CRDs and the

@@ -25,6 +25,8 @@ main() {
     installing_starts_nothing
     completions_and_manual_follow_the_program
     examples_run
+    reload_applies_a_valid_file_only
+    timer_takes_backups
     upgrade_keeps_data
     removal_keeps_data
     if [[ $earlier ]]; then
@@ -38,7 +40,7 @@ installing_starts_nothing() {
     [[ -z $(units) ]]
     [[ $(inside stat -c '%a %U:%G' /etc/quorate/secret) == "640 root:quorate" ]]
     # Settings that it does not know are no errors to it, but it names them.
-    [[ -z $(inside systemd-analyze verify --man=no quorate@tftp.service 2>&1) ]]
+    [[ -z $(inside systemd-analyze verify --man=no quorate@tftp.service quorate-backup@tftp.{service,timer} 2>&1) ]]
 }
 
 completions_and_manual_follow_the_program() {
@@ -75,6 +77,41 @@ examples_run() {
     is_served
 }
 
+reload_applies_a_valid_file_only() {
+    local before
+    before=$(processes)
+    edit_tftp '"names": [{"pattern": "("}]'
+    if inside systemctl reload quorate@tftp 2>/dev/null; then
+        return 1
+    fi
+    edit_tftp '"names": [{"pattern": "^alias$", "to": ["image"]}]'
+    inside systemctl reload quorate@tftp
+    wait_for "the new rule" is_served alias
+    [[ $(processes) == "$before" ]]
+}
+
+# Writes the TFTP member's file with these further options.
+edit_tftp() {
+    sed "s/\"kind\": \"tftp\"/&, $1/" "$place/tftp.json" | inside tee /etc/quorate/tftp.json >/dev/null
+}
+
+timer_takes_backups() {
+    local service
+    for service in tftp kv adc; do
+        inside systemctl enable --quiet --now quorate-backup@$service.timer
+        inside systemctl start quorate-backup@$service.service
+        [[ $(inside quorate-agent backup --list --json --archive /var/lib/quorate-backups/$service | wc -l) == 1 ]]
+    done
+    wait_for "healthy groups" inside quorate-agent status --check
+    inside quorate-agent backup --dir /var/lib/quorate/kv --max-age 1s
+    wait_for "a warning of the stale backup" reports "no backup has been completed for more than 1 s"
+    inside systemctl start quorate-backup@kv.service
+}
+
+reports() {
+    [[ $(inside quorate-agent status) == *"$1"* ]]
+}
+
 upgrade_keeps_data() {
     local before
     before=$(processes)
@@ -103,7 +140,7 @@ removal_keeps_data() {
 upgrade_from_earlier_keeps_data() {
     local secret before
     quietly inside dpkg --purge quorate-agent
-    inside rm -r /etc/quorate /var/lib/quorate
+    inside rm -r /etc/quorate /var/lib/quorate /var/lib/quorate-backups
     install_package "$earlier"
     examples_run
     inside quorate-agent kv --dir /var/lib/quorate/kv set colour blue --blocking >/dev/null
@@ -136,7 +173,7 @@ quietly() {
 
 # The units of members that run, or should.
 units() {
-    inside systemctl list-units --plain --no-legend 'quorate@*'
+    inside systemctl list-units --plain --no-legend 'quorate@*' 'quorate-backup@*'
 }
 
 # The process ids of the members.
@@ -150,7 +187,7 @@ leads() {
 
 # Whether clients get the right file at the address that follows the leader.
 is_served() {
-    nsenter --target "$init" --net curl --silent --max-time 5 tftp://10.0.0.100/image | cmp - "$place/image"
+    nsenter --target "$init" --net curl --silent --max-time 5 "tftp://10.0.0.100/${1:-image}" | cmp - "$place/image"
 }
 
 # wait_for WHAT COMMAND...: until the command succeeds.
@@ -235,7 +272,7 @@ inside() {
 end() {
     local status=$?
     if [[ ${init:-} ]]; then
-        ((status == 0)) || inside journalctl --no-pager --lines 40 --unit 'quorate@*' >&2 || true
+        ((status == 0)) || inside journalctl --no-pager --lines 40 --unit 'quorate*' >&2 || true
         kill -KILL "$init" || true
         wait "$machine" || true
         unshare --mount sh -c 'mount -t cgroup2 none /mnt && find "/mnt/$1" -depth -type d -exec rmdir {} +' \

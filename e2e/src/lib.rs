@@ -20,6 +20,7 @@ pub mod kubernetes;
 pub mod kv;
 pub mod latency;
 pub mod machines;
+pub mod mishaps;
 pub mod namespace;
 pub mod panels;
 pub mod ports;

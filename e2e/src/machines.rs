@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use operator_api::MemberStatus;
+use operator_api::{MemberStatus, ServiceKind};
 use rustix::process::Signal;
 
 use crate::clock::{DEADLINE, now};
@@ -28,14 +28,15 @@ pub fn address(number: usize) -> String {
 /// The address of the clients, in the test's own namespace.
 const CLIENTS: &str = "10.0.0.254/24";
 
-/// The admin port of a TFTP member.
-const ADMIN_PORT: u16 = 9401;
+/// Where a machine finds the file that [`Machines::configure`] writes.
+pub const CONFIG_FILE: &str = "/var/lib/quorate/member.json";
 
 /// Machines that can all reach each other.
 pub struct Machines {
     agents: Vec<Option<Process>>,
     addresses: Vec<String>,
     place: PathBuf,
+    service: ServiceKind,
 }
 
 /// The ways in which a machine can fail.
@@ -95,7 +96,58 @@ impl Machines {
             agents: (0..count).map(|_| None).collect(),
             addresses: (1..=count).map(address).collect(),
             place: place.to_owned(),
+            service: ServiceKind::Tftp,
         })
+    }
+
+    /// Sets the service that the machines run; by default TFTP.
+    #[must_use]
+    pub const fn running(mut self, service: ServiceKind) -> Self {
+        self.service = service;
+        self
+    }
+
+    /// Writes a machine's [`CONFIG_FILE`] with these fields and the group's secret.
+    pub fn configure(&self, number: usize, fields: &serde_json::Value) -> anyhow::Result<()> {
+        let mut fields = fields.clone();
+        fields["secretFile"] = self.secret_file()?.display().to_string().into();
+        std::fs::write(self.disk(number).join("member.json"), format!("{fields:#}\n"))
+            .context("writing a configuration")
+    }
+
+    /// Starts the agent of a machine from its [`CONFIG_FILE`].
+    pub fn start_configured(&mut self, number: usize) -> anyhow::Result<()> {
+        self.start(number, &["run", "--config", CONFIG_FILE])
+    }
+
+    /// Makes a machine drop the incoming packets that match this nftables expression, such as `udp dport 69`.
+    pub fn block(&self, number: usize, matching: &str) -> anyhow::Result<()> {
+        let rules = format!(
+            "add table inet test; add chain inet test input {{ type filter hook input priority 0; }}; add rule inet test input {matching} drop"
+        );
+        run("ip", &["netns", "exec", &format!("m{number}"), "nft", &rules])
+    }
+
+    /// Removes the rules of [`Machines::block`].
+    pub fn unblock(&self, number: usize) -> anyhow::Result<()> {
+        run(
+            "ip",
+            &["netns", "exec", &format!("m{number}"), "nft", "flush ruleset"],
+        )
+    }
+
+    /// The machines that have this IPv4 address on an interface.
+    pub fn holders(&self, address: &str) -> anyhow::Result<Vec<usize>> {
+        let mut holders = Vec::new();
+        for number in 1..=self.agents.len() {
+            if !on(number, "ip", &["-o", "addr", "show", "to", address])?
+                .stdout
+                .is_empty()
+            {
+                holders.push(number);
+            }
+        }
+        Ok(holders)
     }
 
     /// Kills all agents, and empties all disks.
@@ -122,7 +174,7 @@ impl Machines {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &format!("m{number}"), "sh", "-c"])
-            .arg(r#"mount --bind "$1" /var/lib/quorate && shift && exec "$@""#)
+            .arg(r#"mount --rbind "$1" /var/lib/quorate && shift && exec "$@""#)
             .arg("sh")
             .arg(self.disk(number))
             .arg(agent()?)
@@ -152,6 +204,16 @@ impl Machines {
             text(&output.stderr)
         );
         Ok(text(&output.stdout))
+    }
+
+    /// Runs an agent command on a machine. Returns its exit code, and its output followed by its errors.
+    pub fn outcome(&self, number: usize, words: &[&str]) -> anyhow::Result<(i32, String)> {
+        let output = self
+            .command(number, words)?
+            .output()
+            .context("running the agent")?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        Ok((output.status.code().context("a signal ended the command")?, text))
     }
 
     /// Stores a file in the group, by a command on a machine.
@@ -260,9 +322,13 @@ impl Machines {
         Ok(String::from_utf8_lossy(&said).into_owned())
     }
 
-    /// The status of the TFTP member on a machine.
+    /// The status of the member on a machine.
     pub fn status(&self, number: usize) -> anyhow::Result<MemberStatus> {
-        Admin::new()?.status_at(&format!("{}:{ADMIN_PORT}", self.address(number)))
+        Admin::new()?.status_at(&format!(
+            "{}:{}",
+            self.address(number),
+            self.service.local_admin_port()
+        ))
     }
 
     /// Waits until these machines are ready members of one group with that many voters, and returns the leader's

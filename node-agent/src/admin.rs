@@ -7,6 +7,7 @@
 mod archived;
 mod backup;
 mod changes;
+mod config;
 pub(crate) mod files;
 pub(crate) mod hub;
 mod membership;
@@ -41,6 +42,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::discovery::Discovery;
+use crate::group_config::LiveConfig;
+use crate::health::Monitor;
 use crate::telemetry::Metrics;
 pub(crate) use archived::Archived;
 use changes::Changes;
@@ -143,7 +146,7 @@ pub(crate) type Lacks = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 pub(crate) struct Admin {
     pub service: ServiceKind,
     pub name: String,
-    /// Where clients reach the leader.
+    /// Where clients reach the leader, unless the configuration names an address.
     pub client_address: String,
     /// Where others reach this admin port.
     pub admin_address: String,
@@ -164,6 +167,10 @@ pub(crate) struct Admin {
     /// The function that validates an uploaded backup. The bootstrap later reads the backup with the same function.
     pub read_backup: replication::ReadBackup,
     pub discovery: Discovery,
+    /// `None` in tests that have no Raft node.
+    pub config: Option<LiveConfig>,
+    /// `None` on an edge cache.
+    pub monitor: Option<Monitor>,
     pub metrics: Arc<Metrics>,
     /// The admin token. Without one, all changes are refused.
     pub token: Option<String>,
@@ -188,6 +195,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .merge(hub::routes())
         .merge(backup::routes())
         .merge(recovery::routes())
+        .merge(config::routes())
         .fallback(async || {
             ErrorResponse::new(
                 StatusCode::NOT_FOUND,
@@ -346,6 +354,10 @@ impl Admin {
             handed_over: succession.handed_over,
             pause_ms: milliseconds(succession.pause),
         });
+        let configured = self
+            .config
+            .as_ref()
+            .and_then(|live| live.effective().config.client_address.clone());
         MemberStatus {
             service: self.service,
             name: self.name.clone(),
@@ -355,7 +367,7 @@ impl Admin {
             term: status.term,
             commit_index: status.commit_index,
             applied_index: status.applied_index,
-            client_address: self.client_address.clone(),
+            client_address: configured.unwrap_or_else(|| self.client_address.clone()),
             admin_address: self.admin_address.clone(),
             detail: Some(MemberDetail {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -376,8 +388,10 @@ impl Admin {
                 process: Some(self.metrics.process()),
                 neighbours: Some(Neighbours {
                     caches: caches(self.control.edge_caches()),
-                    ..self.discovery.shown()
+                    ..self.discovery.shown(&self.name)
                 }),
+                verdict: self.monitor.as_ref().map(Monitor::verdict),
+                config: self.config.as_ref().map(LiveConfig::status),
                 service_detail: (self.detail)(),
             }),
         }

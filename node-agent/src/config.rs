@@ -39,7 +39,8 @@ pub(crate) fn typed<T: DeserializeOwned>(fields: Value) -> anyhow::Result<T> {
     serde_path_to_error::deserialize(fields).map_err(located)
 }
 
-fn bytes(path: &Path) -> anyhow::Result<Vec<u8>> {
+/// Reads the text of a configuration file.
+pub(crate) fn bytes(path: &Path) -> anyhow::Result<Vec<u8>> {
     let length = fs::metadata(path)
         .with_context(|| format!("reading the configuration file {}", path.display()))?
         .len();
@@ -108,7 +109,7 @@ fn expand(text: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::R
 }
 
 /// Checks the constraints that the types cannot express.
-fn validate(config: &AgentConfig) -> anyhow::Result<()> {
+pub(crate) fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     validate_name(&config.name)?;
     ensure!(
         !config.data_dir.as_os_str().is_empty(),

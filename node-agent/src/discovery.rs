@@ -22,6 +22,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+use crate::group_config::LiveConfig;
 use crate::machine::seen_by_others;
 
 /// This member's gossip view of the others, empty until gossip starts. Clones share it.
@@ -74,7 +75,7 @@ impl Discovery {
     /// operator or `local` manages, whose shared secret is the admin token. Ends with `node`.
     pub(crate) async fn follow_members(
         self,
-        config: AgentConfig,
+        live: LiveConfig,
         token: String,
         node: Node,
         registry: Registry,
@@ -94,7 +95,7 @@ impl Discovery {
         let (seeds, secret): (Vec<_>, _) = (seeds, Secret::new(token));
         let mut told = String::new();
         while let Err(error) = self
-            .begin(&config, seeds.clone(), secret.clone(), &registry)
+            .begin(&live.effective().config, seeds.clone(), secret.clone(), &registry)
             .await
         {
             let error = format!("{error:#}");
@@ -104,20 +105,20 @@ impl Discovery {
             }
             sleep(BEGIN_AGAIN).await;
         }
-        self.follow(node, config).await;
+        self.follow(node, live).await;
     }
 
     /// Publishes this member's status, and applies what the others publish. Ends with `node`.
-    pub(crate) async fn follow(self, node: Node, config: AgentConfig) {
+    pub(crate) async fn follow(self, node: Node, live: LiveConfig) {
         let Some(gossip) = self.gossip.get() else {
             return;
         };
         let (mut own, mut others) = (node.watch(), gossip.changed());
         loop {
-            let status = node.status();
-            gossip.say(facts(&status, &config));
+            let (status, config) = (node.status(), &live.effective().config);
+            gossip.say(facts(&status, config));
             let view = gossip.view();
-            tell_node(&node, &status, &view, &config).await;
+            tell_node(&node, &status, &view, config).await;
             let silent = silent(&view, &status);
             self.silent.send_if_modified(|known| {
                 let is_new = *known != silent;
@@ -139,7 +140,7 @@ impl Discovery {
     }
 
     /// This member's gossip view, as the admin API shows it.
-    pub(crate) fn shown(&self) -> Neighbours {
+    pub(crate) fn shown(&self, own_name: &str) -> Neighbours {
         let Some(gossip) = self.gossip.get() else {
             return Neighbours::default();
         };
@@ -147,7 +148,7 @@ impl Discovery {
         if !self.is_secret_typed {
             view.strangers.clear();
         }
-        shown(&view)
+        shown(&view, own_name)
     }
 
     /// This member's gossip view of the other members; `None` until gossip has started.
@@ -277,7 +278,7 @@ fn facts(status: &NodeStatus, config: &AgentConfig) -> Facts {
 }
 
 /// Converts the gossip view into the form that the admin API returns.
-fn shown(view: &View) -> Neighbours {
+fn shown(view: &View, own_name: &str) -> Neighbours {
     let members = view.members.iter().map(|member| Neighbour {
         name: member.name.clone(),
         address: member.address.to_string(),
@@ -314,7 +315,7 @@ fn shown(view: &View) -> Neighbours {
     troubles.extend(
         strangers
             .iter()
-            .map(|stranger| format!("{stranger} has another secret than this machine")),
+            .map(|stranger| format!("{stranger} has another secret than {own_name}")),
     );
     Neighbours {
         members: members.collect(),
@@ -404,8 +405,8 @@ mod tests {
             ..View::default()
         };
         assert_eq!(
-            serde_json::to_string(&shown(&view)).unwrap(),
-            r#"{"members":[{"name":"a","address":"127.0.0.1:7401","state":"up","phi":0.0,"silentMs":1500},{"name":"b","address":"127.0.0.1:7401","state":"suspected","phi":9.13,"silentMs":1500}],"agreed":false,"troubles":["c cannot reach a, though a can reach c","127.0.0.2 has another secret than this machine"]}"#
+            serde_json::to_string(&shown(&view, "a")).unwrap(),
+            r#"{"members":[{"name":"a","address":"127.0.0.1:7401","state":"up","phi":0.0,"silentMs":1500},{"name":"b","address":"127.0.0.1:7401","state":"suspected","phi":9.13,"silentMs":1500}],"agreed":false,"troubles":["c cannot reach a, though a can reach c","127.0.0.2 has another secret than a"]}"#
         );
     }
 
@@ -428,11 +429,11 @@ mod tests {
             ..View::default()
         };
         assert_eq!(
-            shown(&view).troubles,
+            shown(&view, "a").troubles,
             ["a:7401 and c:7401 both run as node 1: one has a copy of the other's data directory"]
         );
         view.members[0].state = State::Suspected;
-        assert!(shown(&view).troubles.is_empty());
+        assert!(shown(&view, "a").troubles.is_empty());
     }
 
     #[test]

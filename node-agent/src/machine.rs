@@ -13,7 +13,6 @@ mod removal;
 mod secret;
 mod shell;
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -32,6 +31,7 @@ use tokio::time::sleep;
 use crate::admin::Lacks;
 use crate::config;
 use crate::discovery::Discovery;
+use crate::group_config::LiveConfig;
 use advertise::AdvertiseAddress;
 pub(crate) use advertise::seen_by_others;
 use cache::Role;
@@ -114,6 +114,8 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     on_address_lost: Option<String>,
     /// Removes a member automatically after it has been unreachable for this many seconds, at least 10. Default: never.
+    ///
+    /// The group keeps at least three voters.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(REMOVE_AFTER_SECONDS_MIN..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     remove_after_seconds: Option<u32>,
@@ -174,9 +176,7 @@ pub(crate) fn read(
     let (fields, machine) = complete(fields)?;
     let mut config = config::checked(Value::Object(fields))?;
     if config.client_address.is_none() {
-        let following = config.leader_addresses().next();
-        let port = config.service.kind().service_port();
-        config.client_address = following.map(|address| SocketAddr::new(address, port).to_string());
+        config.client_address = config.virtual_client_address();
     }
     Ok((config, Some(machine)))
 }
@@ -293,6 +293,25 @@ impl Machine {
         self.leadership.candidacy
     }
 
+    /// Equal for machines whose settings differ at most in their priority.
+    pub(crate) fn fixed_settings(&self) -> String {
+        let LeadershipSettings {
+            candidacy,
+            check_command,
+            hooks,
+        } = &self.leadership;
+        format!(
+            "{:?}",
+            (
+                &self.seeds,
+                self.remove_after,
+                *candidacy == Candidacy::Witness,
+                check_command,
+                hooks
+            )
+        )
+    }
+
     /// The commands to run when this machine gains or loses the virtual IPs.
     pub(crate) fn hooks(&self) -> Hooks {
         self.leadership.hooks.clone()
@@ -307,12 +326,12 @@ impl Machine {
     /// up, and write `group.json` for the CLI commands on this machine.
     pub(crate) async fn start(
         self,
-        config: &AgentConfig,
+        live: &LiveConfig,
         (node, lacks): (&Node, Lacks),
         discovery: &Discovery,
         registry: &Registry,
     ) -> anyhow::Result<JoinSet<()>> {
-        let mut tasks = JoinSet::new();
+        let (mut tasks, config) = (JoinSet::new(), &live.effective().config);
         if let Some(cache) = Cache::of(config)? {
             let line = cache.line(node, "").await?;
             tasks.spawn(cache.describe(line, config.clone()));
@@ -329,12 +348,10 @@ impl Machine {
         }
         discovery.begin(config, seeds, secret, registry).await?;
         tasks.spawn(find(node.clone(), self.seeds, lacks));
-        tasks.spawn(discovery.clone().follow(node.clone(), config.clone()));
+        tasks.spawn(discovery.clone().follow(node.clone(), live.clone()));
         tasks.spawn(describe::follow(node.clone(), config.clone()));
         tasks.spawn(moves::follow(node.clone(), discovery.clone()));
-        if let Some(after) = self.remove_after {
-            tasks.spawn(removal::follow(node.clone(), after));
-        }
+        tasks.spawn(removal::follow(node.clone(), self.remove_after));
         Ok(tasks)
     }
 }
@@ -371,7 +388,7 @@ async fn vote(node: &Node, lacks: Lacks) {
 }
 
 /// The fields of [`Options`] that exist only for seed-based setup, and are not part of a member's configuration.
-const OWN_FIELDS: [&str; 16] = [
+pub(crate) const OWN_FIELDS: [&str; 16] = [
     "seeds",
     "secretFile",
     "advertise",

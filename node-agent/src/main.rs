@@ -15,6 +15,8 @@
 mod admin;
 mod config;
 mod discovery;
+mod group_config;
+mod health;
 mod kubernetes;
 mod machine;
 mod memory;
@@ -47,8 +49,11 @@ enum Command {
     Run(run::Args),
     /// Show the status of all members of a group: a local one, or any group with a member on this machine.
     ///
-    /// Exit status: 1 when no member responds; 3, without --json, when a group has no quorum.
+    /// Exit status: 1 when no member responds; 3, without --json, when a group is down; 4, with --check, when one is
+    /// degraded.
     Status(cli::status::Args),
+    /// Show, compare, change or roll back the group's configuration, or check a configuration file.
+    Config(group_config::command::Args),
     /// Store, read, list and remove the files of a TFTP group.
     #[cfg(feature = "tftp")]
     Files(cli::files::Args),
@@ -127,6 +132,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Run(args) => run::run(args).await,
         #[cfg(feature = "tftp")]
         Command::RenderTemplates => Ok(tftp::render_templates().map(|()| ExitCode::SUCCESS)?),
+        Command::Config(args) => group_config::command::run(args).await,
         Command::Status(args) => cli::status::run(args).await,
         #[cfg(feature = "tftp")]
         Command::Files(args) => cli::files::run(args).await.map(|()| ExitCode::SUCCESS),

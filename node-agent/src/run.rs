@@ -3,8 +3,10 @@
 //! A member stops in this order, so that clients notice nothing: it reports not ready, transfers leadership, drains the
 //! service, stops the Raft node, and closes the admin port.
 
-mod addresses;
+pub(crate) mod addresses;
 mod background;
+mod read_only;
+mod reload;
 mod restart;
 
 use std::io::Read;
@@ -25,11 +27,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admin::{self, Admin, Archived, Phase};
 use crate::config::DataDir;
+use crate::group_config::{LiveConfig, Part, Setup};
 use crate::kubernetes::Route;
 use crate::machine::{self, Cache, Machine};
-use crate::services::{self, Replaced};
+use crate::services::{self, Replaced, Started};
 use crate::telemetry::{self, Metrics};
-use background::{BackgroundTasks, Start};
+use background::{BackgroundTasks, Parts, Start};
 use restart::restart;
 
 /// Arguments of `quorate-agent run`.
@@ -47,14 +50,39 @@ pub(crate) struct Args {
     at_bootstrap: backup::BootstrapArgs,
 }
 
+impl Args {
+    /// Reads the member's own configuration. Blocks while it resolves the seeds.
+    fn read(&self) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
+        let (mut config, machine) = machine::read(self.service, self.config.as_deref(), &self.machine)?;
+        cli::services::require(config.service.kind())?;
+        self.at_bootstrap.apply(&mut config);
+        Ok((config, machine))
+    }
+
+    fn setup(&self, own: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Setup> {
+        Ok(Setup {
+            own: own.clone(),
+            file: self.config.clone(),
+            token: token(own, machine)?,
+            part: match machine.map(Machine::candidacy) {
+                _ if own.cache.is_some() => Part::Cache,
+                Some(Candidacy::Witness) => Part::Witness,
+                _ => Part::Member,
+            },
+            // A custom resource, or the options of `local`, describe the new group.
+            restores_config: !(self.at_bootstrap.restore_without_config
+                || own.kubernetes.is_some()
+                || own.exit_with_stdin),
+        })
+    }
+}
+
 /// Runs the member until it is asked to stop, or fails.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (mut config, machine) = machine::read(args.service, args.config.as_deref(), &args.machine)?;
-    cli::services::require(config.service.kind())?;
-    args.at_bootstrap.apply(&mut config);
+    let (config, machine) = args.read()?;
     addresses::leave_root(&config)?;
     telemetry::start_logging(config.log_format, &config.log_level)?;
-    match Member::start(&config, machine).await {
+    match Member::start(args, &config, machine).await {
         Ok(member) => Ok(member.live(&config).await),
         Err(error) if error.is::<Replaced>() => Ok(restart(&config, &error.root_cause().to_string())),
         Err(error) => {
@@ -73,6 +101,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// A running member.
 struct Member {
     node: Node,
+    config: LiveConfig,
     /// The one task that runs the service; it ends when the service does.
     service: JoinSet<Result<(), ServeError>>,
     /// The one task that serves the admin port; it ends when the port is closed.
@@ -90,73 +119,67 @@ struct Member {
 enum End {
     /// It was asked to stop, by the named signal or by the end of standard input.
     Asked(&'static str),
+    /// The group's configuration has changed in an option that needs a restart.
+    Reconfigured,
     /// The member failed, for this reason.
     Failed(String),
 }
 
 impl Member {
-    async fn start(config: &AgentConfig, machine: Option<Machine>) -> anyhow::Result<Self> {
+    async fn start(args: Args, config: &AgentConfig, machine: Option<Machine>) -> anyhow::Result<Self> {
         // Signals are caught before anything else, so that none is lost during the start.
-        let mut stop = StopRequests::new(config.exit_with_stdin)?;
-        let addresses = addresses::checked(config)?;
+        let (mut stop, hangups) = (StopRequests::new(config.exit_with_stdin)?, reload::catch()?);
+        let has_addresses = addresses::checked(config)?.is_some();
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
-        let token = token(config, machine.as_ref())?;
+        let setup = args.setup(config, machine.as_ref())?;
         let listener = admin::server::bind(config.admin.listen).await?;
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name)?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
-        let candidacy = machine.as_ref().map(Machine::candidacy);
+        let (read_only, are_sources_agreed) = (watch::Sender::new(false), watch::Sender::new(false));
+        let cache = Cache::of(config)?;
         let started = services::start(services::Member {
-            config,
+            setup: &setup,
+            read_only: read_only.subscribe(),
+            are_sources_agreed: are_sources_agreed.subscribe(),
             data_dir: data_dir.path(),
             sockets: ListenFd::from_env(),
             registry: metrics.registry(),
             // With a virtual IP, the EndpointSlices do not change on a failover, so the service need not track them.
-            route: route.clone().filter(|_| addresses.is_none()),
+            route: route.clone().filter(|_| !has_addresses),
             until: stop_service.clone(),
-            candidacy,
-            cache: Cache::of(config)?.as_ref(),
-        })
-        .await
-        .with_context(|| format!("starting the {kind} service"))?;
-        let node = started.node;
-        let archived = archived(config, &node, machine.is_some());
-        let background = BackgroundTasks::start(Start {
-            config,
+            candidacy: machine.as_ref().map(Machine::candidacy),
+            cache: cache.as_ref(),
+        });
+        let started = started
+            .await
+            .with_context(|| format!("starting the {kind} service"))?;
+        let archived = archived(config, &started.node, machine.is_some());
+        let reloads = reload::follow(hangups, args, machine.as_ref(), &started);
+        let mut background = BackgroundTasks::start(Start {
+            setup: &setup,
             machine,
-            token: token.clone(),
-            node: (&node, &started.lacks),
+            started: Parts::of(&started),
             route,
-            addresses,
+            read_only,
+            are_sources_agreed,
             registry: metrics.registry(),
         })
         .await?;
+        background.spawn(reloads);
         let (phase, phases) = watch::channel(Phase::Running);
-        let routes = admin::router(Admin {
-            service: kind,
-            name: config.name.clone(),
-            client_address: config.client_address.clone().unwrap_or(started.client_address),
-            admin_address: config.admin.advertise.clone(),
-            is_witness: candidacy == Some(Candidacy::Witness),
-            control: Arc::new(node.clone()),
-            detail: started.detail,
-            lacks: started.lacks,
-            files: started.files,
-            hub: started.hub,
-            archived,
-            sent_backup: config.restore_from.clone().filter(|_| config.accepts_backup),
-            read_backup: backup::reader(config),
-            discovery: background.discovery(),
-            metrics,
-            token,
-            phase: phases,
-        });
+        let admin = admin_of(&started, setup, &background, (metrics, archived, phases));
         tracing::info!(member = config.name, service = %kind, admin = %address(&listener), "the member runs");
         Ok(Self {
-            node,
+            node: started.node,
+            config: started.config,
             service: JoinSet::from_iter([started.serving]),
-            admin: JoinSet::from_iter([admin::server::serve(listener, routes, stop_admin.clone())]),
+            admin: JoinSet::from_iter([admin::server::serve(
+                listener,
+                admin::router(admin),
+                stop_admin.clone(),
+            )]),
             phase,
             stop_service,
             stop_admin,
@@ -173,6 +196,7 @@ impl Member {
             biased;
             reason = self.stop.requested() => End::Asked(reason),
             reason = self.node.failed() => End::Failed(reason),
+            () = self.config.restart_requested() => End::Reconfigured,
             ended = self.service.join_next() => End::Failed(service_ended(ended)),
             _ = self.admin.join_next() => End::Failed("the admin port's server stopped unexpectedly".to_owned()),
         };
@@ -181,6 +205,12 @@ impl Member {
                 tracing::info!(member = config.name, reason, "stopping");
                 self.end(config).await
             }
+            End::Reconfigured => match self.end(config).await {
+                code if code == ExitCode::SUCCESS => {
+                    restart(config, "an option that needs a restart changed while it was down")
+                }
+                code => code,
+            },
             End::Failed(reason) if self.node.needs_restart() => {
                 self.withdraw().await;
                 restart(config, &reason)
@@ -261,6 +291,36 @@ impl Member {
                 ExitCode::FAILURE
             }
         }
+    }
+}
+
+/// Collects what the admin port shows or changes.
+fn admin_of(
+    started: &Started,
+    Setup { own, token, part, .. }: Setup,
+    background: &BackgroundTasks,
+    (metrics, archived, phase): (Arc<Metrics>, Option<Arc<Archived>>, watch::Receiver<Phase>),
+) -> Admin {
+    Admin {
+        service: own.service.kind(),
+        name: own.name.clone(),
+        client_address: started.client_address.clone(),
+        admin_address: own.admin.advertise.clone(),
+        is_witness: part == Part::Witness,
+        control: Arc::new(started.node.clone()),
+        detail: started.detail.clone(),
+        lacks: started.lacks.clone(),
+        files: started.files.clone(),
+        hub: started.hub.clone(),
+        archived,
+        sent_backup: own.restore_from.clone().filter(|_| own.accepts_backup),
+        read_backup: backup::reader(&own),
+        discovery: background.discovery(),
+        config: Some(started.config.clone()),
+        monitor: background.monitor(),
+        metrics,
+        token,
+        phase,
     }
 }
 

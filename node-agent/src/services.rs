@@ -5,26 +5,31 @@
 
 #[cfg(feature = "adc")]
 mod adc;
+#[cfg(any(feature = "tftp", feature = "kv"))]
+mod cache_metrics;
 #[cfg(feature = "kv")]
 mod kv;
 #[cfg(feature = "tftp")]
 mod tftp;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::anyhow;
+use base::TextInput;
 use futures::future::BoxFuture;
 use listenfd::ListenFd;
 use operator_api::AgentConfig;
-use operator_api::config::{Durability, ServiceConfig, ServiceKind, Timing};
+use operator_api::config::{Durability, ServiceKind, Timing};
 use prometheus::Registry;
+use replication::edge::UpstreamLink;
 use replication::{Candidacy, Node, NodeOptions, Replica, ServeError, Service, Shutdown};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::admin::files::FileStore;
 use crate::admin::hub::HubControl;
 use crate::admin::{Detail, Lacks};
+use crate::group_config::{self, Effective, LiveConfig, Reconfigure, Setup};
 use crate::kubernetes::Route;
 use crate::machine::Cache;
 
@@ -32,7 +37,8 @@ use crate::machine::Cache;
 pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
     let (candidacy, until) = (member.candidacy, member.until.clone());
     // The TFTP service opens its port only as the leader, and must run on a witness too, to store the files' content.
-    let is_idle = candidacy == Some(Candidacy::Witness) && member.config.service.kind() != ServiceKind::Tftp;
+    let is_idle =
+        candidacy == Some(Candidacy::Witness) && member.setup.own.service.kind() != ServiceKind::Tftp;
     let mut started = prepare(member).await?;
     if let Some(candidacy) = candidacy {
         started.node.set_candidacy(candidacy);
@@ -47,21 +53,68 @@ pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
 }
 
 async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
-    match &member.config.service {
+    match member.setup.own.service.kind() {
         #[cfg(feature = "tftp")]
-        ServiceConfig::Tftp(options) => tftp::start(options, member).await,
+        ServiceKind::Tftp => tftp::start(member).await,
         #[cfg(feature = "kv")]
-        ServiceConfig::Kv(options) => kv::start(options, member).await,
+        ServiceKind::Kv => kv::start(member).await,
         #[cfg(feature = "adc")]
-        ServiceConfig::Adc(options) => adc::start(options, member).await,
+        ServiceKind::Adc => adc::start(member).await,
         #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]
-        other => Err(anyhow!(other.kind().missing_feature())),
+        other => Err(anyhow!(other.missing_feature())),
+    }
+}
+
+/// Checks that the service could run a configuration: compiles its rules, and parses its files. Files that the group
+/// does not store are skipped unless `reads_files` is set. Blocks.
+pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<()> {
+    let inputs = Inputs {
+        effective,
+        reads_files,
+    };
+    match effective.config.service.kind() {
+        #[cfg(feature = "tftp")]
+        ServiceKind::Tftp => tftp::check(inputs),
+        #[cfg(feature = "kv")]
+        ServiceKind::Kv => kv::check(inputs),
+        #[cfg(feature = "adc")]
+        ServiceKind::Adc => adc::check(inputs),
+        #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]
+        other => Err(anyhow!(other.missing_feature())),
+    }
+}
+
+/// A configuration, and access to the files that it names.
+#[derive(Clone, Copy)]
+struct Inputs<'a> {
+    effective: &'a Effective,
+    /// False while a configuration is checked for another machine, whose files are not here.
+    reads_files: bool,
+}
+
+impl<'a> Inputs<'a> {
+    const fn all(effective: &'a Effective) -> Self {
+        Self {
+            effective,
+            reads_files: true,
+        }
+    }
+
+    /// Where to read the file of `option`; `None` if the option is unset, or its file is skipped.
+    fn get(self, option: &str, path: Option<&PathBuf>) -> Option<TextInput> {
+        let input = self.effective.input(option, path?);
+        (self.reads_files || matches!(input, TextInput::Memory { .. })).then_some(input)
     }
 }
 
 /// What a service is started with.
 pub(crate) struct Member<'a> {
-    pub config: &'a AgentConfig,
+    /// The member's own configuration, which the group's may override.
+    pub setup: &'a Setup,
+    /// Whether the member serves without a quorum.
+    pub read_only: watch::Receiver<bool>,
+    /// Whether all members are known to have the same file sources.
+    pub are_sources_agreed: watch::Receiver<bool>,
     /// The member's data directory, owned by this process.
     pub data_dir: &'a Path,
     /// Sockets that the parent process passed.
@@ -82,6 +135,11 @@ pub(crate) struct Member<'a> {
 pub(crate) struct Started {
     /// The member's Raft node; it runs already.
     pub node: Node,
+    /// The configuration that the service was started with.
+    pub config: LiveConfig,
+    pub reconfigure: Reconfigure,
+    /// On an edge cache: the link to its group.
+    pub upstream: Option<UpstreamLink>,
     /// Runs the service while it is polled.
     pub serving: BoxFuture<'static, Result<(), ServeError>>,
     /// Where clients reach the leader.
@@ -101,8 +159,10 @@ pub(crate) struct Started {
 #[error("{0}")]
 pub(crate) struct Replaced(String);
 
-async fn start_node<S: Service>(config: &AgentConfig) -> anyhow::Result<(Node, Replica<S::State>)> {
-    let (node, replica) = Node::start::<S::State>(node_options(config))
+/// Starts the Raft node, and determines the member's configuration from its log.
+async fn start_node<S: Service>(setup: &Setup) -> anyhow::Result<(Node, Replica<S::State>, LiveConfig)> {
+    let (config, timing) = (&setup.own, group_config::timing(&setup.own));
+    let (node, replica) = Node::start::<S::State>(node_options(config, timing))
         .await
         .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
     // Check whether disaster recovery has replaced this group before the service runs. Otherwise two old members that
@@ -110,19 +170,15 @@ async fn start_node<S: Service>(config: &AgentConfig) -> anyhow::Result<(Node, R
     if node.end_if_replaced().await {
         return Err(Replaced(node.failed().await).into());
     }
-    Ok((node, replica))
+    let live = LiveConfig::start(setup.clone(), &node, timing);
+    Ok((node, replica, live))
 }
 
 /// Runs a service on a dedicated thread, so that the thread that receives a packet also answers it. In a shared
 /// runtime, each packet would wake a second thread.
-fn serve<S: Service>(
-    options: S::Options,
-    replica: Replica<S::State>,
-    until: Shutdown,
-) -> BoxFuture<'static, Result<(), ServeError>>
-where
-    S::Options: 'static,
-{
+fn serve(
+    service: impl Future<Output = Result<(), ServeError>> + Send + 'static,
+) -> BoxFuture<'static, Result<(), ServeError>> {
     Box::pin(async move {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -133,9 +189,7 @@ where
             .name("service".to_owned())
             .spawn(move || {
                 // Sending fails if the caller has stopped waiting.
-                tell_end
-                    .send(runtime.block_on(S::serve(options, replica, until)))
-                    .ok();
+                tell_end.send(runtime.block_on(service)).ok();
             })
             .map_err(|error| ServeError(format!("starting the service's thread: {error}")))?;
         end.await
@@ -143,14 +197,14 @@ where
     })
 }
 
-fn node_options(config: &AgentConfig) -> NodeOptions {
+fn node_options(config: &AgentConfig, timing: Timing) -> NodeOptions {
     NodeOptions {
         name: config.name.clone(),
         data_dir: config.data_dir.clone(),
         peer_listen: config.peer.listen,
         peer_advertise: config.peer.advertise.clone(),
         admin_advertise: config.admin.advertise.clone(),
-        timing: match config.timing {
+        timing: match timing {
             Timing::Lan => replication::Timing::Lan,
             Timing::Edge => replication::Timing::Edge,
         },

@@ -60,6 +60,9 @@ pub(crate) enum Apply {
     /// A membership request to a member failed.
     #[error("changing the group's membership failed")]
     Member(#[from] StepError),
+    /// The leader did not take the group's configuration.
+    #[error("changing the group's configuration failed")]
+    Config(#[source] StepError),
     /// The storage class does not let volumes grow.
     #[error(
         "the volume claim {claim} cannot grow to {size}: {why}; its storage class must have `allowVolumeExpansion`, or set \
@@ -89,7 +92,9 @@ impl Apply {
                 source: kube::Error::Api(status),
                 ..
             } if status.code == 409 => Failure::Conflict,
-            Self::Member(StepError::Busy { .. }) | Self::OwnerDeleted => Failure::Conflict,
+            Self::Member(StepError::Busy { .. })
+            | Self::Config(StepError::Busy { .. } | StepError::NotLeader { .. })
+            | Self::OwnerDeleted => Failure::Conflict,
             Self::Api { .. } => Failure::ApiServer,
             Self::NotOurs(taken) if taken.is_of_predecessor => Failure::NameNotFreeYet,
             Self::NotOurs(_) => Failure::NameTaken,
@@ -131,8 +136,8 @@ async fn apply_child(client: &Client, group: &Validated, child: &Child) -> Resul
         .get_metadata_opt(&child.name)
         .await
         .map_err(failed("reading"))?;
-    if let Some(found) = found {
-        adoption::claim(client, group, &child.api, &found).await?;
+    if let Some(found) = &found {
+        adoption::claim(client, group, &child.api, found).await?;
     }
     let applied = api
         .patch(
@@ -140,9 +145,16 @@ async fn apply_child(client: &Client, group: &Validated, child: &Child) -> Resul
             &PatchParams::apply(MANAGER).force(),
             &Patch::Apply(&child.body),
         )
-        .await
-        .map_err(failed("applying"))?;
-    Ok(version(&applied))
+        .await;
+    match (applied, found) {
+        // The ConfigMap is immutable, and keeps the options with which the pods were started: see `plan/live_config.rs`.
+        (Err(kube::Error::Api(refusal)), Some(found))
+            if child.api.kind == "ConfigMap" && refusal.code == 422 =>
+        {
+            Ok(version(&found))
+        }
+        (applied, _) => Ok(version(&applied.map_err(failed("applying"))?)),
+    }
 }
 
 /// Reads the group's Secret, or creates it. If the Secret was lost, the new one gets the bootstrap marker from the

@@ -30,7 +30,7 @@ pub(crate) use pod_monitor::resource as pod_monitor_resource;
 pub(crate) use secrets::{
     Ca, PREVIOUS_KEY, PeerCertificates, ca_secret, password_key_secret, peer_tls_secret, token_secret,
 };
-pub(crate) use stateful_set::templates_hash;
+pub(crate) use stateful_set::{restart_hash, templates_hash};
 
 /// An object to apply.
 #[derive(Debug, Clone, PartialEq)]

@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     pub settings: Settings,
     /// Whether the `PodMonitor` CRD is installed.
     pub has_pod_monitors: bool,
+    /// Whether the operator may list and watch the metadata of Secrets.
+    pub watches_secrets: bool,
 }
 
 /// State of one controller, which handles one kind in one namespace or in all.
@@ -77,6 +79,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         Controller::for_stream(trigger, resources.clone())
             .with_config(Config::default().concurrency(CONCURRENT_RECONCILES_MAX)),
     );
+    let controller = scope.attach_files(controller, shared.watches_secrets);
     let (filled, is_filled) = watch::channel(false);
     let first_look = {
         let (stores, fleet) = (stores.clone(), Arc::clone(&shared.fleet));

@@ -66,6 +66,12 @@ pub(crate) trait Group:
         Vec::new()
     }
 
+    /// The files that an option names and that the operator copies into the group's configuration, so that a change
+    /// does not wait for the kubelet.
+    fn stored_files(&self) -> Vec<StoredFile<'_>> {
+        Vec::new()
+    }
+
     /// Whether the client Service routes to every member. A second Service then routes to the leader only.
     fn serves_everywhere(&self) -> bool {
         false
@@ -90,6 +96,17 @@ pub(crate) trait Group:
     fn cache_mounts(&self) -> Vec<Mount> {
         Vec::new()
     }
+}
+
+/// A file of the group's configuration, in a key of a Secret or a ConfigMap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StoredFile<'a> {
+    /// The option that names the file, such as `service.tokensFile`.
+    pub option: &'static str,
+    pub is_secret: bool,
+    /// The name of the Secret or ConfigMap.
+    pub object: &'a str,
+    pub key: &'a str,
 }
 
 /// The spec of the edge caches at one site.

@@ -8,6 +8,7 @@ use admin_client::{AdminClient, ClientError, Tcp, Timeouts, Transport, Transport
 use axum::http::StatusCode;
 use futures::StreamExt;
 use operator_api::MemberStatus;
+use operator_api::admin::config::{ApplyConfig, ConfigApplied};
 use operator_api::membership::{Offer, Step};
 use tokio::time::{Instant, timeout_at};
 
@@ -120,6 +121,20 @@ impl Members {
         let client = self.client(endpoint, Some(token.to_owned()));
         let offer = client.execute(step, group_id).await;
         offer.map_err(|error| StepError::new(member, error))
+    }
+
+    /// Sends a configuration to the leader.
+    pub(crate) async fn apply_config(
+        &self,
+        leader: &AdminEndpoint,
+        request: &ApplyConfig,
+        token: &str,
+    ) -> Result<ConfigApplied, StepError> {
+        let applied = self
+            .client(leader, Some(token.to_owned()))
+            .apply_config(request)
+            .await;
+        applied.map_err(|error| StepError::new(&leader.name, error))
     }
 
     fn client(&self, endpoint: &AdminEndpoint, token: Option<String>) -> AdminClient {

@@ -53,6 +53,8 @@ pub(crate) struct ResourceState {
     pub claims: BTreeMap<String, ClaimInputs>,
     /// The states of the leader's EndpointSlices.
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
+    /// A hash of the configuration that was last sent to the leader, with the group and version that it led to.
+    pub sent_config: Option<String>,
     /// The status that was last written, and when.
     pub status: Option<(GroupStatus, Instant)>,
     pub progress: Since<Progress>,

@@ -67,6 +67,10 @@ pub(crate) const CERTIFICATES_ANNOTATION: &str = "quorate.dev/certificates";
 /// template in memory.
 pub(crate) const PODS_CERTIFICATES_ANNOTATION: &str = "quorate.dev/pods-certificates";
 
+/// On a StatefulSet: two hashes, separated by a space. The first covers everything whose change replaces the pods. The
+/// second covers the whole configuration that the resource asked for, which the pods may have got through the Raft log.
+pub(crate) const LIVE_CONFIG_ANNOTATION: &str = "quorate.dev/live-config";
+
 /// Port at which a member listens to its peers, before `service.portOffset` is added.
 pub(crate) const PEER_PORT: u16 = 7400;
 

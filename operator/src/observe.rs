@@ -328,6 +328,10 @@ fn read(found: &apps::StatefulSet) -> StatefulSet {
             .get(GENERATION_ANNOTATION)
             .and_then(|generation| generation.parse().ok()),
         config_hash: found.annotations().get(CONFIG_ANNOTATION).cloned(),
+        live_config: found
+            .annotations()
+            .get(crate::names::LIVE_CONFIG_ANNOTATION)
+            .cloned(),
         fleet: Mark {
             templates: found.annotations().get(TEMPLATES_ANNOTATION).cloned(),
             slot: slot(found),

@@ -10,6 +10,7 @@ pub(crate) mod claims;
 pub(crate) mod failures;
 pub(crate) mod fleet;
 mod hibernation;
+pub(crate) mod live_config;
 pub(crate) mod old_volumes;
 pub(crate) mod recovery;
 pub(crate) mod requeue;
@@ -62,6 +63,8 @@ pub(crate) struct StatefulSet {
     pub of_generation: Option<i64>,
     /// Hash of the configuration that new pods get.
     pub config_hash: Option<String>,
+    /// Value of the annotation [`LIVE_CONFIG_ANNOTATION`](crate::names::LIVE_CONFIG_ANNOTATION).
+    pub live_config: Option<String>,
     /// The group's part in fleet upgrades; empty for edge caches.
     pub fleet: fleet::Mark,
     /// Value of the annotation [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION).

@@ -51,6 +51,11 @@ pub(crate) struct Args {
     /// No further group starts while one has failed. Changes to a resource itself never wait.
     #[arg(long, env = "MAX_CONCURRENT_UPGRADES", default_value_t = 1, value_name = "GROUPS", value_parser = clap::value_parser!(u16).range(1..=1000))]
     max_concurrent_upgrades: u16,
+    /// Watch Secrets, so that a changed token or user takes effect at once instead of within 10 seconds.
+    ///
+    /// The operator then needs the right to list and watch Secrets. It keeps only their names.
+    #[arg(long, env = "WATCH_SECRETS")]
+    watch_secrets: bool,
     /// The DNS domain of the cluster.
     #[arg(
         long,
@@ -217,6 +222,7 @@ async fn stand_by(args: &Args, metrics: Metrics) -> anyhow::Result<(Shared, Cand
             KINDS.len() * scopes(&args.namespaces).len(),
         )),
         members: Members::new(),
+        watches_secrets: args.watch_secrets,
         has_pod_monitors: has_pod_monitors(&client).await,
         settings: Settings {
             agent_image: args.agent_image.clone(),

@@ -14,6 +14,7 @@ use operator_api::membership::Initialization;
 use operator_api::resources::{
     GroupStatus, InitializationStatus, LeaderRef, MemberReport, MemberRole, UpgradeStep,
 };
+use operator_api::verdict::{Finding, GroupHealth, Verdict};
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
 use crate::plan::backups::{BackupHealth, BackupSummary};
@@ -195,6 +196,7 @@ fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, n
         Some(leader_elected(report)),
         Some(progressing(report)),
         Some(degraded),
+        (!report.plan.is_hibernation()).then(|| healthy(report)),
         clients_must_repeat(report),
         hibernated(report),
         report
@@ -465,6 +467,27 @@ fn clients_must_repeat(report: &Report<'_>) -> Option<ConditionValue> {
                 .to_owned(),
         )
     })
+}
+
+/// The `Healthy` condition: the members' verdict, which `quorate-agent status` and the metrics also show.
+fn healthy(report: &Report<'_>) -> ConditionValue {
+    let recover = recovery::command(report.group, "recover");
+    let mut verdict = Verdict::of_statuses(report.observed.answers.values().flatten(), &recover);
+    if let Some(BackupHealth::Missed(_, why)) = report.backups.and_then(|backups| backups.standing.as_ref()) {
+        verdict.add(Finding::new("BackupStale", why, ""));
+    }
+    let reason = match verdict.health {
+        GroupHealth::Healthy => "Healthy",
+        GroupHealth::Degraded => "Degraded",
+        GroupHealth::Down => "Down",
+    };
+    let sentences = std::iter::once(verdict.summary()).chain(verdict.findings.iter().map(Finding::to_string));
+    ConditionValue::new(
+        "Healthy",
+        verdict.health == GroupHealth::Healthy,
+        reason,
+        Vec::from_iter(sentences).join(". "),
+    )
 }
 
 /// The `BackedUp` condition. It is present after a schedule's first backup, and while any backup has a problem.

@@ -19,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use kube::ResourceExt;
 use operator_api::AgentConfig;
+use operator_api::config::group::GroupConfig;
 use operator_api::config::{Endpoint, KubernetesConfig, PeerTls};
 use operator_api::resources::{
     self as api, GroupSpec, InheritedMetadata, PodMonitorSpec, RestoreType, TlsMode,
@@ -89,7 +90,8 @@ pub(crate) struct Validated {
     pub agent: AgentConfig,
     /// The agent's configuration, serialized for the ConfigMap.
     pub config_text: String,
-    /// Hash of `config_text`. It is a part of the ConfigMap's name.
+    /// Hash of `config_text`, or of the text with which the pods were started: see `plan/live_config.rs`. It is a part
+    /// of the ConfigMap's name.
     pub config_hash: String,
     /// Secret with the certificates between peers; `None` without TLS.
     pub tls_secret: Option<String>,
@@ -120,6 +122,20 @@ impl Validated {
         self.config_text = config_text::config_text(&self.agent);
         self.config_hash = hash(&self.config_text);
         self
+    }
+
+    /// The configuration without the options that members can change while they run.
+    pub(crate) fn fixed_config_text(&self) -> String {
+        let defaults = GroupConfig {
+            options: [("service.kind".to_owned(), self.names.kind.name().into())].into(),
+            files: BTreeMap::new(),
+            is_managed: true,
+        };
+        let fixed = defaults.overlay(&self.agent, |_, _| true);
+        fixed.map_or_else(
+            |_| self.config_text.clone(),
+            |fixed| config_text::config_text(&fixed),
+        )
     }
 
     /// Iterates over the group's sets of pods: first the members, then the edge caches of each site.

@@ -178,6 +178,8 @@ mod tests {
             client_address: String::new(),
             admin_address: format!("127.0.0.1:{port}"),
             detail: Some(MemberDetail {
+                verdict: None,
+                config: None,
                 witness: false,
                 version: String::new(),
                 commit: None,

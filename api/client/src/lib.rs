@@ -4,6 +4,7 @@
 //! and their [`Timeouts`]. [`leader::Leader`] adds leader discovery and retries.
 
 mod body;
+mod config;
 pub mod leader;
 mod membership;
 mod transport;

@@ -42,6 +42,8 @@ fn status(name: &str, node_id: Option<u64>, leads: bool, members: &[GroupMember]
         client_address: String::new(),
         admin_address: String::new(),
         detail: Some(MemberDetail {
+            verdict: None,
+            config: None,
             witness: false,
             version: String::new(),
             commit: None,

@@ -72,6 +72,10 @@ options! {
         /// uploads.
         window_size_max: u16 = 64, 1..=65_535;
 
+        /// Whether a member without a quorum takes the virtual IP, if no other machine has it, and serves downloads from
+        /// its own disk. Those files may be stale.
+        serve_without_quorum: bool = true;
+
         /// Size of each member's in-memory cache of file content, shared by all transfers.
         cache_bytes_max: Bytes = Bytes::mebi(64);
 

@@ -141,10 +141,10 @@ yes
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, patch, delete]
-# Tokens and certificates of groups. No `list`, so that the operator cannot discover other Secrets.
+# Tokens and certificates of groups. By default no `list`, so that the operator cannot discover other Secrets.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, create, patch]
+  verbs: [get, create, patch{{ if .Values.rbac.watchSecrets }}, list, watch{{ end }}]
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]

@@ -58,6 +58,10 @@ spec:
             - name: MAX_CONCURRENT_UPGRADES
               value: {{ . | quote }}
             {{- end }}
+            {{- if .Values.rbac.watchSecrets }}
+            - name: WATCH_SECRETS
+              value: "true"
+            {{- end }}
             - name: CLUSTER_DOMAIN
               value: {{ .Values.clusterDomain }}
             {{- with .Values.watchNamespaces }}

@@ -25,6 +25,7 @@ mod lab_quiet;
 mod lab_release;
 mod lab_web_identity;
 mod leader_slice;
+mod live_config;
 mod network_policy;
 mod pod_monitor;
 mod refusals;

@@ -87,7 +87,10 @@ fn page_shows(group: &Group, index: u16, more: impl Fn(&MemberStatus) -> String)
     let look = || {
         let leader = group.leader()?;
         let page = group.admin().get(group.admin_port(index), "/", "text/html")?;
-        let leads = format!("{} leads. All 3 voting members respond.", leader.name);
+        let leads = format!(
+            "healthy: {} leads, and the group survives 1 failure.",
+            leader.name
+        );
         for part in [leads, more(&leader)] {
             anyhow::ensure!(page.body.contains(&part), "{part} is missing in {}", page.body);
         }

@@ -13,7 +13,8 @@ fn seeds(machines: std::ops::RangeInclusive<usize>) -> String {
     machines.map(address).collect::<Vec<_>>().join(",")
 }
 
-/// Runs a test on a group of three machines, all started with the same command plus the arguments `more`.
+/// Runs a test on a group of three machines, all started with the same command plus the arguments `more`. A fourth
+/// machine is left to the test.
 fn on_three(
     test: &str,
     more: &[&str],
@@ -21,7 +22,7 @@ fn on_three(
 ) -> anyhow::Result<()> {
     isolated(test, || {
         let place = tempfile::tempdir().context("creating a directory")?;
-        let mut machines = Machines::connect(3, place.path())?;
+        let mut machines = Machines::connect(4, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let seeds = seeds(1..=3);
         let line = [
@@ -62,18 +63,13 @@ fn same_command_on_each_machine_forms_a_group() {
         std::fs::remove_dir_all(machines.disk(leader))?;
         machines.start(4, &line)?;
         let others: Vec<usize> = (1..=4).filter(|number| *number != leader).collect();
-        let next = machines.leader(&others, 4)?;
-        fetch(next)?;
-
-        let lost = address(leader);
-        eventually("the others know that it is gone", DEADLINE, || {
-            let neighbours = machines.status(next)?.detail.and_then(|detail| detail.neighbours);
-            let members = neighbours.context("no neighbours")?.members;
-            let seen = members.iter().find(|member| member.name == lost);
-            let seen = seen.with_context(|| format!("{lost} is not among {members:?}"))?;
-            ensure!(seen.state == "down", "{seen:?}");
-            Ok(())
+        let next = eventually("the successor has taken its place", DEADLINE, || {
+            let members = machines.status(4)?.detail.context("no detail")?.members;
+            let has = |number| members.iter().any(|member| member.name == address(number));
+            ensure!(has(4) && !has(leader), "{members:?}");
+            machines.leader(&others, 3)
         })?;
+        fetch(next)?;
 
         // It comes back with an empty disk.
         std::fs::create_dir_all(machines.disk(leader))?;
@@ -141,8 +137,11 @@ fn machine_that_cannot_join_reports_why() {
         machines.start(2, &["run", "tftp", "--seeds", &seeds, "--secret-file", &other])?;
         says(&machines, "its secret differs from this machine's")?;
         eventually("the status of all", DEADLINE, || {
-            let told = machines.run(1, &["status"])?;
-            ensure!(told.contains("10.0.0.2 has another secret"), "{told}");
+            let (code, told) = machines.outcome(1, &["status"])?;
+            ensure!(
+                code == 3 && told.contains("10.0.0.2 has another secret"),
+                "{told}"
+            );
             Ok(())
         })?;
         machines.start(
@@ -192,11 +191,12 @@ fn grub_boots_from_the_address_while_another_machine_takes_over() {
 fn machine_that_is_gone_leaves_the_group_by_itself_and_may_come_back() {
     let name = "machines::machine_that_is_gone_leaves_the_group_by_itself_and_may_come_back";
     on_three(name, &["--remove-after-seconds", "10"], |machines, line| {
-        let leader = machines.leader(&[1, 2, 3], 3)?;
-        let gone = leader % 3 + 1;
+        machines.leader(&[1, 2, 3], 3)?;
+        machines.start(4, line)?;
+        let gone = machines.leader(&[1, 2, 3, 4], 4)? % 4 + 1;
         machines.kill(gone);
-        let left: Vec<_> = (1..=3).filter(|number| *number != gone).collect();
-        machines.leader(&left, 2)?;
+        let left: Vec<_> = (1..=4).filter(|number| *number != gone).collect();
+        machines.leader(&left, 3)?;
         machines.start(gone, line)?;
         eventually("it ends, since it was removed", DEADLINE, || {
             ensure!(!machines.agent(gone)?.is_alive(), "it still runs");
@@ -204,7 +204,7 @@ fn machine_that_is_gone_leaves_the_group_by_itself_and_may_come_back() {
         })?;
         // Restart the agent, as systemd would.
         machines.start(gone, line)?;
-        machines.leader(&[1, 2, 3], 3).map(drop)
+        machines.leader(&[1, 2, 3, 4], 4).map(drop)
     })
     .unwrap();
 }

@@ -463,6 +463,90 @@ fn every_alert_has_a_case() {
     assert_eq!(alerts, caused, "tests on a real Kubernetes cause each alert");
 }
 
+/// The Debian package's rules.
+const MACHINE_ALERTS: &str = "packaging/debian/usr/share/quorate-agent/alerts.yaml";
+
+#[test]
+fn each_alert_for_machines_fires_on_what_it_names() {
+    let of = |metric: &str, member: usize, labels: &str| {
+        format!("{metric}{{job=\"quorate-boot\", instance=\"m{member}\", service=\"tftp\"{labels}}}")
+    };
+    let health = |member, health: &str| of("quorate_group_health", member, &format!(", health=\"{health}\""));
+    let finding = |member| of("quorate_group_findings", member, ", reason=\"MemberAlarm\"");
+    let up = |member| of("up", member, "");
+    let (yes, no) = ("1x200", "0x200");
+    let healthy = [1, 2].map(|member| {
+        [
+            (up(member), yes),
+            (health(member, "down"), no),
+            (health(member, "degraded"), no),
+        ]
+    });
+    let cases: [(Vec<(String, &str)>, &[&str]); 11] = [
+        (vec![], &[]),
+        (vec![(health(1, "down"), yes), (finding(1), yes)], &[]),
+        (
+            vec![(health(1, "down"), yes), (health(2, "down"), yes)],
+            &["QuorateGroupDown"],
+        ),
+        (
+            vec![(health(1, "degraded"), yes), (finding(1), yes)],
+            &["QuorateGroupDegraded"],
+        ),
+        (vec![(up(1), no)], &["QuorateMemberDown"]),
+        (vec![(up(1), no), (up(2), no)], &["QuorateAllMembersDown"]),
+        (
+            vec![(of("quorate_term", 1, ""), "0+1x200")],
+            &["QuorateLeaderFlapping"],
+        ),
+        (
+            vec![
+                (of("quorate_disk_free_bytes", 1, ""), yes),
+                (of("quorate_disk_size_bytes", 1, ""), "99x200"),
+            ],
+            &["QuorateDiskFillsUp"],
+        ),
+        (
+            vec![
+                (of("quorate_certificate_not_before_timestamp_seconds", 1, ""), no),
+                (
+                    of("quorate_certificate_not_after_timestamp_seconds", 1, ""),
+                    "5800x200",
+                ),
+            ],
+            &["QuorateCertificateEnds"],
+        ),
+        (
+            vec![(of("quorate_cache_disconnected_seconds", 3, ""), "0+30x200")],
+            &["QuorateCacheDisconnected"],
+        ),
+        (
+            vec![(of("quorate_cache_without_room", 3, ""), yes)],
+            &["QuorateCacheTooSmall"],
+        ),
+    ];
+    let rules = source_root().join(MACHINE_ALERTS);
+    let mut text = format!(
+        "rule_files: [{}]\nevaluation_interval: 30s\ntests:\n",
+        rules.display()
+    );
+    for (number, (changed, firing)) in cases.iter().enumerate() {
+        let series = healthy.iter().flatten().chain(changed);
+        let series = series.map(|(name, values)| (name.clone(), (*values).to_owned()));
+        add_series(&mut text, &format!("case {number}"), &series.collect());
+        add_expected(&mut text, "95m", firing);
+    }
+    promtool_agrees(&text).unwrap();
+    let fired: BTreeSet<_> = cases.iter().flat_map(|(_, firing)| *firing).collect();
+    assert_eq!(
+        std::fs::read_to_string(rules)
+            .unwrap()
+            .matches("- alert: ")
+            .count(),
+        fired.len()
+    );
+}
+
 /// The words of a text that look like metrics of ours, without the suffixes that Prometheus adds.
 fn metrics(text: &str) -> BTreeSet<String> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
@@ -501,7 +585,10 @@ fn alerts_and_dashboards_speak_of_metrics_that_exist() {
     let mut spoken = 0;
     let dashboards = std::fs::read_dir(chart().join("files/dashboards")).unwrap();
     let mut files: Vec<_> = dashboards.map(|entry| entry.unwrap().path()).collect();
-    files.push(chart().join("files/alerts.yaml"));
+    files.extend([
+        chart().join("files/alerts.yaml"),
+        source_root().join(MACHINE_ALERTS),
+    ]);
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap();
         let file = file.display();

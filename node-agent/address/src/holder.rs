@@ -31,6 +31,8 @@ const LEASE_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Holder<MayHold> {
     addresses: Addresses,
+    /// The configured addresses, which [`Holder::reconfigure`] copies into `addresses`.
+    wanted: watch::Receiver<Addresses>,
     leads: watch::Receiver<Option<u64>>,
     may_hold: MayHold,
     reports: Reports,
@@ -63,11 +65,12 @@ struct Assignment {
 
 impl<MayHold: Fn() -> bool> Holder<MayHold> {
     pub(crate) fn new(
-        addresses: Addresses,
+        wanted: watch::Receiver<Addresses>,
         leads: watch::Receiver<Option<u64>>,
         may_hold: MayHold,
         reports: Reports,
     ) -> Self {
+        let addresses = wanted.borrow().clone();
         let networks = addresses.networks().iter();
         let virtual_ips = networks.map(|network| VirtualIp {
             network: *network,
@@ -76,6 +79,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         Self {
             virtual_ips: virtual_ips.collect(),
             addresses,
+            wanted,
             leads,
             may_hold,
             reports,
@@ -102,12 +106,38 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
 
     /// Does the work that is due. Returns the time until the next run, or `None` to wait for a change of leader.
     fn look(&mut self) -> Option<Duration> {
+        self.reconfigure();
         let pause = self.hold();
         if pause.is_none() {
             self.release();
         }
         self.publish();
         pause.or_else(|| self.leads.borrow().is_some().then_some(LEASE_POLL))
+    }
+
+    /// Adopts a changed configuration, and removes the virtual IPs that it no longer has.
+    fn reconfigure(&mut self) {
+        let wanted = self.wanted.borrow().clone();
+        if wanted == self.addresses {
+            return;
+        }
+        let has_same_mac = wanted.has_own_hardware() == self.addresses.has_own_hardware();
+        let stays = |ip: &VirtualIp| has_same_mac && wanted.networks().contains(&ip.network);
+        let (mut kept, gone): (Vec<_>, Vec<_>) = self.virtual_ips.drain(..).partition(stays);
+        let gone = gone.iter().filter(|ip| ip.held.is_some());
+        if let Err(obstacle) = remove(&Vec::from_iter(gone.map(|ip| ip.network))) {
+            let error = error_chain(&obstacle);
+            warn!(
+                error,
+                "cannot remove a former virtual IP; it expires within two seconds"
+            );
+        }
+        for &network in wanted.networks() {
+            if kept.iter().all(|ip| ip.network != network) {
+                kept.push(VirtualIp { network, held: None });
+            }
+        }
+        (self.virtual_ips, self.addresses) = (kept, wanted);
     }
 
     fn publish(&self) {

@@ -33,6 +33,7 @@ mod user;
 mod virtual_mac;
 
 use std::sync::mpsc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use tokio::sync::watch;
@@ -44,7 +45,7 @@ pub use user::drop_root;
 pub use user::drop_root as go_on_as;
 
 use holder::Holder;
-use kernel::Kernel;
+use kernel::{Kernel, Probe};
 
 /// Checks that this machine can hold the virtual IPs: their subnets exist, they are not configured statically, and the
 /// process has the capabilities. Changes nothing, except that it creates and removes an interface to test virtual MAC
@@ -88,6 +89,27 @@ pub fn check_link(addresses: &Addresses) -> Result<(), Obstacle> {
     Ok(())
 }
 
+/// Probes for another machine that has one of the virtual IPs (RFC 5227; for IPv6, RFC 4861 §7.2.2). Blocks for
+/// `listen`, in which it collects responses and announcements. This machine may hold the addresses meanwhile.
+///
+/// # Errors
+/// Why the probe cannot be sent.
+pub fn is_claimed(addresses: &Addresses, listen: Duration) -> Result<bool, Obstacle> {
+    let machine = Kernel::open()?.machine(addresses.interface())?;
+    let mut probes = Vec::new();
+    for network in addresses.networks() {
+        let interface = plan::plan(*network, &machine, false)?.interface;
+        let probe = Probe::send(network.addr(), interface).map_err(|source| Obstacle::Announce {
+            address: network.addr(),
+            interface: interface.name.clone(),
+            source,
+        });
+        probes.push(probe?);
+    }
+    std::thread::sleep(listen);
+    Ok(probes.into_iter().any(|probe| probe.other_claimant().is_some()))
+}
+
 /// Holds the virtual IPs on this machine while its member leads, and removes them when it stops leading. Errors are
 /// logged once and retried.
 ///
@@ -124,6 +146,18 @@ pub struct Reports {
 /// Holds the virtual IPs like [`follow`], and also publishes an alarm when clients may not reach the leader at them.
 pub async fn follow_reporting(
     addresses: Addresses,
+    leads: watch::Receiver<Option<u64>>,
+    may_hold: impl Fn() -> bool + Send + 'static,
+    reports: Reports,
+    until: impl Future<Output = ()>,
+) {
+    follow_changing(watch::channel(addresses).1, leads, may_hold, reports, until).await;
+}
+
+/// Like [`follow_reporting`], for virtual IPs that may be reconfigured. A change takes effect within 250 ms, and does
+/// not interrupt the addresses that stay.
+pub async fn follow_changing(
+    addresses: watch::Receiver<Addresses>,
     mut leads: watch::Receiver<Option<u64>>,
     may_hold: impl Fn() -> bool + Send + 'static,
     reports: Reports,

@@ -28,6 +28,9 @@ pub struct BootstrapArgs {
     /// Bootstrap an empty group if the archive has no backup. An archive that cannot be read still stops the bootstrap.
     #[arg(long, requires = "restore_archive")]
     restore_optional: bool,
+    /// Restore only the data, and not the group's configuration in the backup. The members then run from their files.
+    #[arg(long)]
+    pub restore_without_config: bool,
     #[command(flatten)]
     access: ArchiveAccess,
 }

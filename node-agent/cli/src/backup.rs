@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use backup::{Archive, ArchiveArgs, CreateArgs};
 use operator_api::ServiceKind;
+use operator_api::admin::RecordBackup;
 
 use crate::services;
 use crate::target::Target;
@@ -21,7 +22,7 @@ pub struct Args {
     /// The file to write. It appears once it is complete and verified. A TFTP group needs an --archive instead.
     #[arg(
         value_name = "FILE",
-        required_unless_present = "archive",
+        required_unless_present_any = ["archive", "max_age"],
         conflicts_with = "archive"
     )]
     file: Option<PathBuf>,
@@ -41,21 +42,75 @@ pub struct Args {
     /// Also write a JSON report of less than 4,096 bytes to this file.
     #[arg(long, value_name = "FILE", requires = "archive")]
     report: Option<PathBuf>,
+    /// From now on, report the group as degraded when its last backup is older than this, such as `26h`. `0` turns that
+    /// off. Without a FILE or an --archive, the command only sets this limit.
+    #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with_all = ["list", "remove"])]
+    max_age: Option<u64>,
+}
+
+/// Parses a duration such as `26h` or `90m`, into seconds.
+fn seconds(text: &str) -> Result<u64, String> {
+    let (number, unit) = text.split_at(
+        text.find(|digit: char| !digit.is_ascii_digit())
+            .unwrap_or(text.len()),
+    );
+    let unit = match unit {
+        "" if number == "0" => Some(0),
+        "s" => Some(1),
+        "m" => Some(60),
+        "h" => Some(3600),
+        "d" => Some(86_400),
+        _ => None,
+    };
+    let seconds = unit.and_then(|unit| number.parse::<u64>().ok()?.checked_mul(unit));
+    seconds.ok_or_else(|| "expected a number with the unit s, m, h or d, such as 26h".to_owned())
 }
 
 /// Runs the command.
 pub async fn run(args: Args) -> anyhow::Result<()> {
+    // Set the limit first, so that the group also notices backups that never succeed.
+    let limit_set = match args.max_age {
+        Some(_) => record(&args, false).await.context("setting --max-age"),
+        None => Ok(()),
+    };
+    if args.file.is_none() && args.archive.config().is_none() {
+        return limit_set;
+    }
+    execute(&args).await?;
+    if args.list || args.remove.is_some() {
+        return Ok(());
+    }
+    // Members of older versions keep no record, which matters only to a caller that relies on it.
+    let recorded = record(&args, true)
+        .await
+        .context("the backup is complete, but the group has not recorded that");
+    if args.max_age.is_some() { recorded } else { Ok(()) }
+}
+
+/// Tells the first member that responds. The others copy its record.
+async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
+    let body = RecordBackup {
+        is_complete,
+        max_age_seconds: args.max_age,
+    };
+    let clients = args.target.leader(args.service)?.clients();
+    anyhow::ensure!(!clients.is_empty(), "the group has no members");
+    futures::future::select_ok(clients.iter().map(|client| Box::pin(client.record_backup(&body)))).await?;
+    Ok(())
+}
+
+async fn execute(args: &Args) -> anyhow::Result<()> {
     if let Some(config) = args.archive.config() {
         return in_archive(args, &Archive::open(&config)?).await;
     }
-    let file = args.file.context("name a file, or an --archive")?;
-    backup::check_file_target(args.service, &file)?;
-    let (header, size) = backup::save_to_file(&args.target.leader(args.service)?, &file).await?;
+    let file = args.file.as_ref().context("name a file, or an --archive")?;
+    backup::check_file_target(args.service, file)?;
+    let (header, size) = backup::save_to_file(&args.target.leader(args.service)?, file).await?;
     writeln!(std::io::stdout(), "{}, {size} bytes", backup::describe(&header))?;
     Ok(())
 }
 
-async fn in_archive(args: Args, archive: &Archive) -> anyhow::Result<()> {
+async fn in_archive(args: &Args, archive: &Archive) -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     if args.list {
         return backup::print_list(archive, args.json).await;

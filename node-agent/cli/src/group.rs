@@ -67,7 +67,7 @@ impl GroupDescription {
         let path = dir.join(DESCRIPTION_FILE);
         ensure!(
             path.exists(),
-            "{} is missing: no local group was started there; start one with `quorate-agent local --dir {}`",
+            "{} is missing: no member or local group has run there; name a member's data directory, or start `quorate-agent local --dir {}`",
             path.display(),
             dir.display()
         );
@@ -111,8 +111,18 @@ pub fn resolve_dir(dir: Option<&Path>) -> anyhow::Result<PathBuf> {
         None => known()
             .into_iter()
             .next()
-            .context("no local group is running; start one with `quorate-agent local`, or name its directory with --dir DIR"),
+            .context("no group was found on this machine: start a member or `quorate-agent local`, or name the data directory with --dir DIR"),
     }
+}
+
+/// Returns `dir` if given, else the directory of the newest local group, else those of all members on this machine.
+pub fn selected_dirs(dir: Option<&Path>) -> anyhow::Result<Vec<PathBuf>> {
+    let first = resolve_dir(dir)?;
+    Ok(if dir.is_none() && first.starts_with(MACHINE_DIR) {
+        machine_dirs()
+    } else {
+        vec![first]
+    })
 }
 
 /// Finds the group that runs `service`, and its directory. Without `dir`, it searches all groups on this machine,

@@ -15,5 +15,5 @@ pub mod members;
 pub mod recover;
 pub mod services;
 pub mod status;
-mod table;
-mod target;
+pub mod table;
+pub mod target;

@@ -1,6 +1,6 @@
 //! `quorate-agent status`: prints the status of each member of a local group, or of this machine's groups.
 
-mod advice;
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -10,8 +10,9 @@ use std::process::ExitCode;
 use admin_client::AdminClient;
 use base::printable;
 use futures::future::join_all;
-use operator_api::MemberStatus;
 use operator_api::admin::{ListedCache, Phi, Role};
+use operator_api::verdict::{GroupHealth, Verdict};
+use operator_api::{MemberStatus, ServiceKind};
 use serde::Serialize;
 
 use crate::group::{self, GroupDescription, MemberAddress};
@@ -23,6 +24,9 @@ pub struct Args {
     /// Print one line of JSON.
     #[arg(long)]
     json: bool,
+    /// For monitoring: exit with 0 only if every group is healthy, with 4 if one is degraded, and with 3 if one is down.
+    #[arg(long)]
+    check: bool,
     /// The group's directory. By default the newest local group is shown, or else the groups of all members on this
     /// machine.
     #[arg(long, value_name = "DIR")]
@@ -33,6 +37,9 @@ pub struct Args {
 #[derive(Debug, Serialize)]
 struct Listing<'a> {
     members: Vec<ListedMember<'a>>,
+    /// The verdict of each service's group.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    verdicts: BTreeMap<ServiceKind, Verdict>,
 }
 
 /// A member's status without the details, except for its build.
@@ -61,46 +68,51 @@ impl<'a> Listing<'a> {
         });
         Self {
             members: members.collect(),
+            verdicts: BTreeMap::new(),
         }
     }
 }
 
-/// Prints the status of every member. The exit code is 1 if none responds, and 3 if a group has no quorum.
+/// Prints the status of every member, and each group's verdict. The exit code is 1 if no member responds, and 3 if a group
+/// is down.
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let dir = group::resolve_dir(args.dir.as_deref())?;
-    let is_machine = dir.starts_with(group::MACHINE_DIR);
-    let dirs = match args.dir {
-        None if is_machine => group::machine_dirs(),
-        _ => vec![dir.clone()],
-    };
+    let dirs = group::selected_dirs(args.dir.as_deref())?;
     let (mut members, mut caches, mut notes) = (Vec::new(), Vec::new(), String::new());
-    let mut lacks_quorum = false;
     for dir in &dirs {
         let group = ask(&GroupDescription::read(dir)?).await?;
         let (rows, warnings) = self::caches(&group);
-        notes += &(alarms(&group) + &warnings + &advice::advice(&group) + &set_aside(dir));
-        let is_down = group.iter().all(|member| member.pid.is_none());
-        lacks_quorum |= is_down || advice::lacks_quorum(&group);
+        let own_cache = || group.iter().filter(|row| row.role == Role::Cache);
+        notes += &(alarms(own_cache()) + &without_room(own_cache()) + &warnings + &set_aside(dir));
         members.extend(group);
         caches.extend(rows);
     }
-    let is_running = members.iter().any(|member| member.pid.is_some());
+    let (is_running, verdicts) = (
+        members.iter().any(|member| member.pid.is_some()),
+        verdicts::of_groups(&members),
+    );
+    let worst = verdicts.values().map(|verdict| verdict.health).max();
     let members = [members, caches].concat();
     let text = if args.json {
-        format!("{}\n", serde_json::to_string(&Listing::new(&members))?)
+        let listing = Listing {
+            verdicts,
+            ..Listing::new(&members)
+        };
+        format!("{}\n", serde_json::to_string(&listing)?)
     } else {
-        render(&members) + &builds(&members) + &notes
+        render(&members) + &builds(&members) + &verdicts::render(&verdicts) + &notes
     };
     std::io::stdout().write_all(text.as_bytes())?;
     if is_running {
-        // With `--json`, the caller evaluates the group's health itself.
-        let code = if lacks_quorum && !args.json {
-            EXIT_NO_QUORUM
-        } else {
-            0
-        };
-        return Ok(ExitCode::from(code));
+        return Ok(ExitCode::from(match worst {
+            // With `--json` alone, the caller evaluates the verdicts itself.
+            Some(GroupHealth::Down) if args.check || !args.json => EXIT_DOWN,
+            Some(GroupHealth::Degraded) if args.check => EXIT_DEGRADED,
+            _ => 0,
+        }));
     }
+    let dir = group::resolve_dir(args.dir.as_deref())?;
+    // Only a member's own data directory has a lock file at its top.
+    let is_machine = dir.starts_with(group::MACHINE_DIR) || dir.join("agent.lock").exists();
     let start = if is_machine {
         "start its agents".to_owned()
     } else {
@@ -114,8 +126,23 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// The exit code when a group has no quorum. 2 is taken by usage errors.
-const EXIT_NO_QUORUM: u8 = 3;
+/// The exit code when a group is down. 2 is taken by usage errors.
+const EXIT_DOWN: u8 = 3;
+/// The exit code of `--check` when a group is degraded.
+const EXIT_DEGRADED: u8 = 4;
+
+/// Returns a line for each of these edge caches whose budget is too small for some files.
+fn without_room<'a>(caches: impl Iterator<Item = &'a MemberStatus>) -> String {
+    let lines = caches.filter_map(|cache| {
+        let files = cache.detail.as_ref()?.service_detail["filesWithoutRoom"].as_u64();
+        let files = files.filter(|files| *files > 0)?;
+        Some(format!(
+            "the edge cache {} has no room for {files} of its files: raise its budget\n",
+            cache.name
+        ))
+    });
+    lines.collect()
+}
 
 /// Returns a warning if `dir` still holds data of a group that disaster recovery has replaced.
 fn set_aside(dir: &Path) -> String {
@@ -397,6 +424,8 @@ mod tests {
         (leader.node_id, leader.pid, leader.role) = (Some(2), Some(4711), Role::Leader);
         (leader.term, leader.commit_index, leader.applied_index) = (3, 99, 99);
         leader.detail = Some(MemberDetail {
+            verdict: None,
+            config: None,
             witness: false,
             version: "0.1.0".to_owned(),
             commit: Some("0123456789ab".to_owned()),
@@ -531,16 +560,19 @@ mod tests {
             seconds: 40,
             reason: "no route to host".to_owned(),
         });
-        assert!(!advice::lacks_quorum(&members));
+        let shown = |members: &[MemberStatus]| verdicts::render(&verdicts::of_groups(members));
         expect![[r#"
-            tftp: the leader has not reached tftp-2 for 40 s: no route to host. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
-            tftp: 2 of 3 voters respond: one more failure or restart stops the group
-        "#]].assert_eq(&advice::advice(&members));
+            tftp is degraded: tftp-0 leads, and one more failure or restart stops the group
+              the leader has not reached tftp-2: no route to host; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
+              tftp-0 needs help: UDP port 69 cannot be opened
+        "#]].assert_eq(&shown(&members));
         members[0].detail.as_mut().unwrap().serving = false;
-        assert!(advice::lacks_quorum(&members));
         expect![[r#"
-            tftp: there is no quorum: 1 of 3 voters are reachable and have their data. Bring back tftp-1, tftp-2. If that is impossible, keep the data of tftp-0 and run `quorate-agent recover tftp --force`
-        "#]].assert_eq(&advice::advice(&members));
+            tftp is degraded: tftp-0 leads, and one more failure or restart stops the group
+              tftp-0 has not reported on the group yet; if that lasts, check its log and its version
+              tftp-0 needs help: UDP port 69 cannot be opened
+        "#]]
+        .assert_eq(&shown(&members));
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use base::printable;
 
 /// Renders a table. Each column is as wide as its widest cell, and columns are two spaces apart.
-pub(crate) fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLUMNS]]) -> String {
+#[must_use]
+pub fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLUMNS]]) -> String {
     let rows: Vec<_> = rows
         .iter()
         .map(|row| row.each_ref().map(|cell| printable(cell)))

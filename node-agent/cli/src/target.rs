@@ -10,7 +10,7 @@ use crate::group;
 
 /// The command-line options that select a group.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Target {
+pub struct Target {
     /// The directory of a local group; by default that of the newest one with this service.
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
@@ -26,8 +26,30 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// The service of the selected group, for a command that names none.
+    ///
+    /// # Errors
+    /// When no group is found, or several services run here.
+    pub async fn only_service(&self) -> anyhow::Result<ServiceKind> {
+        if let Some(admin) = &self.admin {
+            return Ok(admin_client::AdminClient::new(admin, None)
+                .status()
+                .await?
+                .service);
+        }
+        let mut services = std::collections::BTreeSet::new();
+        for dir in group::selected_dirs(self.dir.as_deref())? {
+            let members = group::GroupDescription::read(&dir)?.members;
+            services.extend(members.into_iter().map(|member| member.service));
+        }
+        match Vec::from_iter(services)[..] {
+            [only] => Ok(only),
+            _ => anyhow::bail!("several services run here: name one with --service"),
+        }
+    }
+
     /// Returns a client for the leader of the group that runs `service`.
-    pub(crate) fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
+    pub fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
         let wait = Duration::from_secs(self.wait.into());
         let given = self.token_file.as_deref().map(base::read_token).transpose()?;
         if let Some(admin) = &self.admin {

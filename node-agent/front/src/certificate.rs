@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use base::Reloadable;
 use base::pem::{certificate_refused, certificates, private_key};
+use base::{Reloadable, TextInput};
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
@@ -42,14 +42,31 @@ impl Certificate {
         key_file: &Path,
         protocols: &[&str],
     ) -> Result<Self, String> {
+        Self::load(
+            client_ca_file.map(Into::into),
+            cert_file.into(),
+            key_file.into(),
+            protocols,
+        )
+    }
+
+    /// Like [`Certificate::open_for`], for PEM texts that may be in memory instead of in files.
+    ///
+    /// # Errors
+    /// As [`Certificate::open`].
+    pub fn load(
+        client_cas: Option<TextInput>,
+        chain: TextInput,
+        key: TextInput,
+        protocols: &[&str],
+    ) -> Result<Self, String> {
         let protocols: Vec<_> = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let files = [cert_file, key_file].into_iter().chain(client_ca_file);
-        let files = files.map(Path::to_owned).collect();
+        let files = [chain, key].into_iter().chain(client_cas).collect();
         let parse = move |contents: &[Vec<u8>]| {
             let client_cas = contents.get(2).map(Vec::as_slice);
             tls_config(&contents[0], &contents[1], client_cas, &protocols)
         };
-        Reloadable::open("certificate", files, parse).map(Self)
+        Reloadable::load("certificate", files, parse).map(Self)
     }
 
     /// Reloads the files when they change; see [`Reloadable::watch`].

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,20 +13,40 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Debug, Clone)]
 pub struct ConnectionLimit {
     all: Arc<Semaphore>,
-    per_address: Option<Arc<PerAddress>>,
+    size: Arc<Mutex<Size>>,
+    per_address: Arc<PerAddress>,
+}
+
+#[derive(Debug)]
+struct Size {
+    total: usize,
+    /// By how many the open connections exceed a lowered limit. That many permits are not returned.
+    excess: usize,
 }
 
 #[derive(Debug)]
 struct PerAddress {
-    max: u32,
+    /// 0 means unlimited; connections are then not counted.
+    max: AtomicU32,
     open: Mutex<BTreeMap<IpAddr, u32>>,
 }
 
 /// Allows one connection to be open. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct Permit {
-    _one: OwnedSemaphorePermit,
-    _of_address: Option<AddressSlot>,
+    one: Option<OwnedSemaphorePermit>,
+    size: Arc<Mutex<Size>>,
+    of_address: Option<AddressSlot>,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(one) = self.one.take().filter(|_| size.excess > 0) {
+            size.excess -= 1;
+            one.forget();
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -51,15 +72,26 @@ impl ConnectionLimit {
     /// means unlimited.
     #[must_use]
     pub fn new(connections_max: usize, per_address_max: u32) -> Self {
+        let total = connections_max.min(Semaphore::MAX_PERMITS);
         Self {
-            all: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
-            per_address: (per_address_max > 0).then(|| {
-                Arc::new(PerAddress {
-                    max: per_address_max,
-                    open: Mutex::default(),
-                })
+            all: Arc::new(Semaphore::new(total)),
+            size: Arc::new(Mutex::new(Size { total, excess: 0 })),
+            per_address: Arc::new(PerAddress {
+                max: per_address_max.into(),
+                open: Mutex::default(),
             }),
         }
+    }
+
+    /// Changes the limits. Open connections stay open, even if they exceed the new limits.
+    pub fn set(&self, connections_max: usize, per_address_max: u32) {
+        self.per_address.max.store(per_address_max, Ordering::Relaxed);
+        let total = connections_max.min(Semaphore::MAX_PERMITS);
+        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let issued = size.total + size.excess;
+        self.all.add_permits(total.saturating_sub(issued));
+        let excess = issued.saturating_sub(total);
+        (size.total, size.excess) = (total, excess - self.all.forget_permits(excess));
     }
 
     /// The permit for a connection from `address`; none if a limit is reached.
@@ -76,12 +108,18 @@ impl ConnectionLimit {
     }
 
     fn with_address(&self, one: OwnedSemaphorePermit, address: IpAddr) -> Option<Permit> {
-        let of_address = match &self.per_address {
-            None => None,
-            Some(limit) => {
+        let mut permit = Permit {
+            one: Some(one),
+            size: self.size.clone(),
+            of_address: None,
+        };
+        let limit = &self.per_address;
+        permit.of_address = match limit.max.load(Ordering::Relaxed) {
+            0 => None,
+            max => {
                 let mut open = limit.open.lock().unwrap_or_else(PoisonError::into_inner);
                 let count = open.entry(address).or_default();
-                if *count >= limit.max {
+                if *count >= max {
                     return None;
                 }
                 *count += 1;
@@ -91,10 +129,7 @@ impl ConnectionLimit {
                 })
             }
         };
-        Some(Permit {
-            _one: one,
-            _of_address: of_address,
-        })
+        Some(permit)
     }
 }
 
@@ -125,5 +160,17 @@ mod tests {
         let waits = limit.permit_within(Duration::from_secs(60), address);
         let (waited, ()) = tokio::join!(waits, async { drop(permit) });
         assert!(waited.is_some());
+    }
+
+    #[test]
+    fn a_lowered_limit_keeps_open_connections_and_admits_new_ones_only_below_it() {
+        let (limit, client) = (ConnectionLimit::new(3, 0), IpAddr::from([127, 0, 0, 1]));
+        let mut open: Vec<_> = (0..3).map(|_| limit.permit(client).unwrap()).collect();
+        limit.set(1, 0);
+        open.truncate(1);
+        assert!(limit.permit(client).is_none());
+        limit.set(2, 0);
+        let second = limit.permit(client);
+        assert!(second.is_some() && limit.permit(client).is_none());
     }
 }

@@ -1,5 +1,6 @@
 //! Layer 1: the types that services, the agent and all other layers share. Does no I/O.
 
+pub(crate) mod config;
 pub(crate) mod eligibility;
 pub(crate) mod errors;
 pub(crate) mod group;

@@ -35,6 +35,7 @@ mod transport;
 
 #[doc(hidden)]
 pub use compat::*;
+pub use contract::config::{CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, KeepsConfig};
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
 pub use contract::group::{
@@ -52,6 +53,7 @@ pub use member::recent::RecentEntry;
 pub use membership::recovery::disk::{RECOVERY_FAILED, SET_ASIDE_DIR};
 pub use node::Node;
 pub use node::replica::Replica;
+pub use node::reports::ReportError;
 pub use node::service::Service;
 pub use raft::capabilities::LOG_FORMAT;
 pub use raft::leadership::Lease;

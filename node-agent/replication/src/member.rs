@@ -1,5 +1,6 @@
 //! Layer 7: the state that all tasks of one member share, and the checks and reports that are based on it.
 
+pub(crate) mod commit;
 pub(crate) mod discovery;
 pub(crate) mod disk_checks;
 pub(crate) mod options;
@@ -13,6 +14,7 @@ pub(crate) mod take_backup;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::contract::config::KeepsConfig;
 use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
@@ -84,6 +87,9 @@ pub(crate) struct Member {
     request_handler: OnceLock<RequestHandler>,
     backup_hook: OnceLock<Arc<dyn BackupHook>>,
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
+    pub(crate) keeps_config: OnceLock<KeepsConfig>,
+    /// The health report that other members fetch; empty until the first is published.
+    pub(crate) report: watch::Sender<Bytes>,
     inbox: mpsc::Sender<PeerMessage>,
     inbox_receiver: Mutex<Option<mpsc::Receiver<PeerMessage>>>,
     pub(crate) runtime: Handle,
@@ -130,6 +136,8 @@ impl Member {
             request_handler: OnceLock::new(),
             backup_hook: OnceLock::new(),
             backup_source: OnceLock::new(),
+            keeps_config: OnceLock::new(),
+            report: watch::Sender::default(),
             inbox,
             inbox_receiver: Mutex::new(Some(inbox_receiver)),
             runtime,
@@ -197,6 +205,13 @@ impl Member {
     pub(crate) fn set_alarm(&self, alarm: String) {
         warn!(alarm, "this member has raised an alarm");
         *self.alarm.lock().unwrap_or_else(PoisonError::into_inner) = Some(alarm);
+    }
+
+    /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds
+    /// ago.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
+        self.lease.is_valid() || self.running().is_some_and(follows)
     }
 
     pub(crate) fn own_node(&self) -> MemberNode {

@@ -2,10 +2,12 @@
 //! servers.
 
 mod bootstrap_server;
+mod config;
 mod edge_cache;
 mod lifecycle;
 mod peer_server;
 pub(crate) mod replica;
+pub(crate) mod reports;
 pub(crate) mod service;
 
 use std::io;

@@ -25,14 +25,39 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 use super::files::{ByteStream, timed};
+use operator_api::admin::RecordBackup;
+
+use super::membership::Body as JsonBody;
 use super::{Admin, Authorized, ErrorResponse, Shared};
 
 /// The routes. Reading needs the token, too, because a backup shows the whole state.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/backup", get(backup).put(receive))
+        .route("/v1/backup/record", axum::routing::post(record))
         // The size is limited while the body is written ([`STATE_BYTES_MAX`]).
         .layer(axum::extract::DefaultBodyLimit::disable())
+}
+
+async fn record(
+    State(admin): Shared,
+    _: Authorized,
+    JsonBody(noted): JsonBody<RecordBackup>,
+) -> Result<StatusCode, ErrorResponse> {
+    let is_cache = || {
+        ErrorResponse::new(
+            StatusCode::CONFLICT,
+            "an edge cache keeps no record of backups: ask a member",
+        )
+    };
+    admin
+        .monitor
+        .as_ref()
+        .ok_or_else(is_cache)?
+        .backups()
+        .note(noted)
+        .await;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 #[derive(Debug, Default, Deserialize)]

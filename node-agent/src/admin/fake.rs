@@ -310,6 +310,8 @@ impl Setup {
             detail: Arc::new(|| json!([{ "file": "a" }])),
             lacks: Arc::new(|| None),
             discovery: Discovery::new(false),
+            config: None,
+            monitor: None,
             files: Some(Arc::new(files)),
             hub: None,
             archived: None,

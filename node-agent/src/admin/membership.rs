@@ -127,19 +127,19 @@ fn json(value: &impl Serialize) -> Response {
 }
 
 /// A JSON body, bounded in size and time. No body at all reads as `{}`.
-pub(super) struct Body<T>(pub(super) T);
+pub(super) struct Body<T, const BYTES_MAX: usize = JSON_BYTES_MAX>(pub(super) T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
+impl<T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<Arc<Admin>> for Body<T, BYTES_MAX> {
     type Rejection = ErrorResponse;
 
     async fn from_request(request: Request, _: &Arc<Admin>) -> Result<Self, ErrorResponse> {
-        let reading = axum::body::to_bytes(request.into_body(), JSON_BYTES_MAX);
+        let reading = axum::body::to_bytes(request.into_body(), BYTES_MAX);
         let bytes = match tokio::time::timeout(JSON_READ_TIMEOUT, reading).await {
             Ok(Ok(bytes)) => bytes,
             Ok(Err(_)) => {
                 return Err(ErrorResponse::new(
                     StatusCode::PAYLOAD_TOO_LARGE,
-                    format!("the request body is truncated or larger than {JSON_BYTES_MAX} bytes"),
+                    format!("the request body is truncated or larger than {BYTES_MAX} bytes"),
                 ));
             }
             Err(_) => {

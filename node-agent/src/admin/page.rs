@@ -116,20 +116,13 @@ impl PageData<'_> {
              <p id=\"stale\" class=\"card alarm\" role=\"alert\" hidden></p>\n<main>\n\
              <header><h1>{name}</h1><span class=\"role {role}\">{role}</span>\
              <span class=\"soft\">{service} · clients at {clients}</span></header>\n",
-            role = status.role,
+            role = members::shown_role(status),
             service = service.name,
             clients = Text(&status.client_address),
         )?;
         if let Some(detail) = &status.detail {
             let group = Group::new(status, detail, self.responses);
-            let (tone, verdict) = group.verdict();
-            writeln!(
-                page,
-                "<p class=\"verdict {}\">{}</p>",
-                tone.class(),
-                Text(&verdict)
-            )?;
-            group.write_alarms(page)?;
+            group.write_verdict(page)?;
             group.write(page)?;
             self.history.write(page, group.other_leader().as_deref(), now)?;
             let shows_names = !self.hides_names && services::shows_names(&detail.service_detail);

@@ -35,11 +35,6 @@ impl LeadershipSettings {
             gained: options.on_address_gained.clone(),
             lost: options.on_address_lost.clone(),
         };
-        let has_hooks = hooks != Hooks::default();
-        ensure!(
-            !has_hooks || !options.addresses.is_empty(),
-            "--on-address-gained and --on-address-lost need a virtual IP: set one with --address"
-        );
         ensure!(options.priority != Some(0), "--priority must be from 1 to 255");
         ensure!(
             options.role != Some(Role::Cache)

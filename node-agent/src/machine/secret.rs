@@ -19,6 +19,8 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
+use crate::group_config::FORMER_TOKEN_FILE;
+
 /// The group's secret, from which keys are derived with HKDF (RFC 5869).
 pub(super) struct Secret(Prk);
 
@@ -130,7 +132,15 @@ impl Secret {
         let made = self.certificates();
         let [ca, certificate, key] =
             made.map_err(|error| anyhow!("cannot generate the member's certificate: {error}"))?;
-        write(&files.token, &hex::encode(self.key("token")))?;
+        let token = hex::encode(self.key("token"));
+        // The group's configuration is still encrypted with the former token.
+        if let Some(former) = base::read_token(&files.token)
+            .ok()
+            .filter(|former| *former != token)
+        {
+            write(&files.token.with_file_name(FORMER_TOKEN_FILE), &former)?;
+        }
+        write(&files.token, &token)?;
         write(&files.password_key, &hex::encode(self.key("passwords")))?;
         if files.has_certificate_of(&ca) {
             return Ok(());

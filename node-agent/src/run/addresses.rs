@@ -1,5 +1,6 @@
-//! Holds the group's virtual IPs on this machine while its member leads (crate `address`).
+//! Holds the group's virtual IPs on this machine while its member serves clients (crate `address`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use address::{Addresses, Obstacle, Reports};
@@ -8,9 +9,12 @@ use base::error_chain;
 use operator_api::AgentConfig;
 use operator_api::config::POD_USER;
 use replication::{Health, Node, Shutdown};
+use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use super::read_only::LastMember;
+use crate::group_config::{Effective, LiveConfig};
 use crate::machine::{HOOK_TIMEOUT, Hooks};
 
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
@@ -21,8 +25,8 @@ pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
     address::drop_root(POD_USER).with_context(|| format!("dropping root privileges for the user {POD_USER}"))
 }
 
-/// The configured virtual IPs, if any, after checking that this machine can hold them.
-pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+/// The configured virtual IPs, if any.
+pub(super) fn configured(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
     if config.addresses.is_empty() {
         ensure!(
             !config.virtual_mac,
@@ -31,13 +35,25 @@ pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>>
         return Ok(None);
     }
     let addresses = Addresses::parse(&config.addresses, config.interface.clone());
-    let addresses = addresses.context("field addresses")?;
-    let addresses = addresses.with_own_hardware(config.virtual_mac);
-    address::check(&addresses).context("field addresses")?;
-    Ok(Some(addresses))
+    Ok(Some(
+        addresses
+            .context("field addresses")?
+            .with_own_hardware(config.virtual_mac),
+    ))
 }
 
-/// Holds the virtual IPs while this member leads. When this value is dropped, they are released shortly afterwards.
+/// The configured virtual IPs, if any, after checking that this machine can hold them.
+pub(crate) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+    let addresses = configured(config)?;
+    addresses
+        .as_ref()
+        .map_or(Ok(()), address::check)
+        .context("field addresses")?;
+    Ok(addresses)
+}
+
+/// Holds the virtual IPs while this member serves clients. When this value is dropped, they are released shortly
+/// afterwards.
 pub(super) struct VirtualIps {
     task: JoinSet<()>,
     /// Runs the administrator's hooks. It ends after `task`.
@@ -46,29 +62,10 @@ pub(super) struct VirtualIps {
 }
 
 impl VirtualIps {
-    pub(super) fn start(addresses: Addresses, node: &Node, hooks: Hooks) -> Self {
-        let (mut task, stop) = (JoinSet::new(), Shutdown::new());
-        let (leads, lease, stopped) = (node.listening(), node.lease(), stop.clone());
-        let (reports, health) = (Reports::default(), node.health());
-        let hooks = JoinSet::from_iter([hooks.follow(reports.held.subscribe(), health.clone())]);
-        let mut alarms = reports.alarm.subscribe();
-        task.spawn(async move {
-            let may_hold = move || lease.is_valid();
-            let link = watch_link(addresses.clone(), &health);
-            let follow = address::follow_reporting(addresses, leads, may_hold, reports, stopped.requested());
-            let report = async {
-                while alarms.changed().await.is_ok() {
-                    match alarms.borrow_and_update().clone() {
-                        Some(alarm) => health.down(HEALTH_PART, alarm),
-                        None => health.well(HEALTH_PART),
-                    }
-                }
-            };
-            tokio::select! {
-                ((), ()) = async { tokio::join!(follow, report) } => {}
-                () = link => {}
-            }
-        });
+    pub(super) fn start(node: &Node, live: &LiveConfig, last: LastMember, hooks: Hooks) -> Self {
+        let (reports, stop) = (Reports::default(), Shutdown::new());
+        let hooks = JoinSet::from_iter([hooks.follow(reports.held.subscribe(), node.health())]);
+        let task = JoinSet::from_iter([hold(node.clone(), live.watch(), last, reports, stop.clone())]);
         Self { task, hooks, stop }
     }
 
@@ -80,10 +77,89 @@ impl VirtualIps {
     }
 }
 
-/// Makes this member ineligible to lead while clients could not reach its machine at the virtual IPs. Never returns.
-async fn watch_link(addresses: Addresses, health: &Health) {
+/// Holds the virtual IPs of the configuration in force, until `stop`.
+async fn hold(
+    node: Node,
+    mut config: watch::Receiver<Arc<Effective>>,
+    last: LastMember,
+    reports: Reports,
+    stop: Shutdown,
+) {
+    let first = loop {
+        if let Ok(Some(first)) = configured(&config.borrow_and_update().config) {
+            break first;
+        }
+        tokio::select! {
+            Ok(()) = config.changed() => {}
+            () = stop.requested() => return,
+        }
+    };
+    let (addresses, claims, health) = (watch::Sender::new(first), watch::Sender::new(None), node.health());
+    let (mut alarms, lease, is_last) = (reports.alarm.subscribe(), node.lease(), last.is_serving());
+    let may_hold = move || lease.is_valid() || is_last();
+    let follow = address::follow_changing(
+        addresses.subscribe(),
+        claims.subscribe(),
+        may_hold,
+        reports,
+        stop.requested(),
+    );
+    let report = async {
+        while alarms.changed().await.is_ok() {
+            match alarms.borrow_and_update().clone() {
+                Some(alarm) => health.down(HEALTH_PART, alarm),
+                None => health.well(HEALTH_PART),
+            }
+        }
+    };
+    let reconfigure = async {
+        while config.changed().await.is_ok() {
+            let wanted = configured(&config.borrow_and_update().config).ok().flatten();
+            if let Some(wanted) = wanted.or_else(|| Addresses::parse(&[], None).ok()) {
+                addresses.send_replace(wanted);
+            }
+        }
+    };
+    let others = async {
+        tokio::join!(
+            watch_link(&addresses, &health),
+            reconfigure,
+            claim(&node, last.watch(), &claims),
+            last.run()
+        );
+    };
+    tokio::select! {
+        ((), ()) = async { tokio::join!(follow, report) } => {}
+        () = others => {}
+    }
+}
+
+/// Publishes a new number whenever this member should take and announce the virtual IPs, and `None` when it should
+/// release them. Never returns.
+async fn claim(node: &Node, mut read_only: watch::Receiver<bool>, claims: &watch::Sender<Option<u64>>) {
+    let (mut listening, mut number, mut before, mut was_away) = (node.listening(), 0, (None, false), 0);
     loop {
-        let checked = addresses.clone();
+        let now = (*listening.borrow_and_update(), *read_only.borrow_and_update());
+        let members = now.0.map(|_| node.status().members).unwrap_or_default();
+        let away = members.iter().filter(|member| member.away.is_some()).count();
+        // A member that returns may have served without a quorum, so that some clients know its MAC address.
+        if std::mem::replace(&mut before, now) != now || away < was_away {
+            number += 1;
+            claims.send_replace((now != (None, false)).then_some(number));
+        }
+        was_away = away;
+        tokio::select! {
+            Ok(()) = listening.changed() => {}
+            Ok(()) = read_only.changed() => {}
+            () = sleep(LINK_CHECK_INTERVAL) => {}
+        }
+    }
+}
+
+/// Makes this member ineligible to lead while clients could not reach its machine at the virtual IPs. Never returns.
+async fn watch_link(addresses: &watch::Sender<Addresses>, health: &Health) {
+    loop {
+        let checked = addresses.borrow().clone();
         match spawn_blocking(move || address::check_link(&checked)).await {
             Ok(Ok(())) => health.well(LINK_HEALTH_PART),
             // A failed read says nothing about the link. It happens when many addresses change at once.

@@ -1,41 +1,68 @@
-//! A member's background tasks besides its service: discovery, gossip, and routing clients to the leader.
+//! A member's background tasks besides its service: its configuration, its health, gossip, and routing clients to the leader.
 
 use std::time::Duration;
 
-use address::Addresses;
 use anyhow::Context;
-use operator_api::AgentConfig;
 use prometheus::Registry;
 use replication::Node;
+use replication::edge::UpstreamLink;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::addresses::VirtualIps;
+use super::read_only::LastMember;
 use crate::admin::Lacks;
 use crate::discovery::Discovery;
+use crate::group_config::{LiveConfig, Part, Reconfigure, Setup};
+use crate::health::{Backups, Monitor, Observed};
 use crate::kubernetes::{Route, Routing};
 use crate::machine::Machine;
 use crate::memory;
+use crate::services::Started;
 use crate::telemetry::{self, Certificates};
 
 /// Dependencies of [`BackgroundTasks`].
 pub(super) struct Start<'a> {
-    pub(super) config: &'a AgentConfig,
+    pub(super) setup: &'a Setup,
     pub(super) machine: Option<Machine>,
-    /// The token of the admin port.
-    pub(super) token: Option<String>,
-    /// The member's Raft node, and its service's readiness check.
-    pub(super) node: (&'a Node, &'a Lacks),
+    pub(super) started: Parts,
     pub(super) route: Option<Route>,
-    pub(super) addresses: Option<Addresses>,
+    /// Tells the service whether to serve without a quorum.
+    pub(super) read_only: watch::Sender<bool>,
+    /// Tells the service whether all members have the same file sources.
+    pub(super) are_sources_agreed: watch::Sender<bool>,
     pub(super) registry: &'a Registry,
+}
+
+/// The parts of a started service that background tasks use.
+pub(super) struct Parts {
+    node: Node,
+    live: LiveConfig,
+    reconfigure: Reconfigure,
+    lacks: Lacks,
+    upstream: Option<UpstreamLink>,
+}
+
+impl Parts {
+    pub(super) fn of(started: &Started) -> Self {
+        Self {
+            node: started.node.clone(),
+            live: started.config.clone(),
+            reconfigure: started.reconfigure.clone(),
+            lacks: started.lacks.clone(),
+            upstream: started.upstream.clone(),
+        }
+    }
 }
 
 pub(super) struct BackgroundTasks {
     discovery: Discovery,
+    /// `None` on an edge cache.
+    monitor: Option<Monitor>,
     /// Tasks that are aborted on drop.
     tasks: JoinSet<()>,
-    /// Holds the virtual IPs while this member leads; `None` if none are configured.
+    /// Holds the virtual IPs while this member serves clients; `None` on an edge cache.
     holding: Option<VirtualIps>,
     /// Publishes the leader's address in Kubernetes; `None` outside a pod.
     routing: Option<Routing>,
@@ -43,35 +70,73 @@ pub(super) struct BackgroundTasks {
 
 impl BackgroundTasks {
     pub(super) async fn start(start: Start<'_>) -> anyhow::Result<Self> {
-        let (config, (node, lacks), registry) = (start.config, start.node, start.registry);
-        let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
-        let holding = start
-            .addresses
-            .map(|addresses| VirtualIps::start(addresses, node, hooks));
+        let Parts {
+            node,
+            live,
+            reconfigure,
+            lacks,
+            upstream,
+        } = start.started;
+        let (config, part, registry) = (&start.setup.own, start.setup.part, start.registry);
         let discovery = Discovery::new(start.machine.is_some());
-        let routing = Routing::start(config, start.route, (node, &discovery), registry)
+        let monitor = (part != Part::Cache).then(|| {
+            Monitor::new(Observed {
+                node: node.clone(),
+                config: live.clone(),
+                lacks: lacks.clone(),
+                discovery: discovery.clone(),
+                is_witness: part == Part::Witness,
+                read_only: start.read_only.subscribe(),
+                backups: Backups::open(&config.data_dir),
+            })
+        });
+        let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
+        let holding = monitor.clone().map(|monitor| {
+            let last = LastMember::new(node.clone(), live.clone(), monitor, start.read_only);
+            VirtualIps::start(&node, &live, last, hooks)
+        });
+        let routing = Routing::start(config, start.route, (&node, &discovery), registry)
             .context("publishing the leader in Kubernetes")?;
         let mut tasks = JoinSet::new();
         if let Some(machine) = start.machine {
-            let node = (node, lacks.clone());
-            tasks = machine.start(config, node, &discovery, registry).await?;
-        } else if let Some(token) = start.token.filter(|_| config.cache.is_none()) {
-            let gossip = discovery.clone();
-            tasks.spawn(gossip.follow_members(config.clone(), token, node.clone(), registry.clone()));
+            tasks = machine.start(&live, (&node, lacks), &discovery, registry).await?;
+        } else if let Some(token) = start.setup.token.clone().filter(|_| part != Part::Cache) {
+            tasks.spawn(discovery.clone().follow_members(
+                live.clone(),
+                token,
+                node.clone(),
+                registry.clone(),
+            ));
+        }
+        if let Some(monitor) = &monitor {
+            monitor.register(registry)?;
+            tasks.spawn(monitor.clone().run(start.are_sources_agreed));
+        }
+        if let Some(upstream) = upstream {
+            let cache = node.clone();
+            tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }
         let probing = node.clone();
         tasks.spawn(async move { probing.end_when_replaced().await });
         tasks.spawn(memory::give_back(node.clone()));
         telemetry::watch_disk(config.data_dir.clone(), registry)?;
-        if let Some(certificates) = Certificates::new(config, registry)? {
-            tasks.spawn(certificates.follow(node.health()));
-        }
+        tasks.spawn(Certificates::new(registry)?.follow(live.watch(), node.health()));
+        tasks.spawn(live.follow(reconfigure));
         Ok(Self {
             discovery,
+            monitor,
             tasks,
             holding,
             routing,
         })
+    }
+
+    pub(super) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(task);
+    }
+
+    pub(super) fn monitor(&self) -> Option<Monitor> {
+        self.monitor.clone()
     }
 
     pub(super) fn discovery(&self) -> Discovery {

@@ -1,4 +1,4 @@
-//! Restarts a member that has stopped for disaster recovery. The recovery is completed during the next start.
+//! Restarts a member that has stopped for disaster recovery, or for a changed configuration.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};

@@ -8,69 +8,65 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adc::message::are_addresses;
-use adc::server::{BackupKey, HubAdmin, PasswordKey, StatusCounters, Tls};
+use adc::server::{BackupKey, HubAdmin, LiveSettings, PasswordKey, StatusCounters, Tls};
 use adc::session::bot::ban_target;
 use adc::session::{About, Hybrid, Rate, Rates, Settings};
 use adc::state::{BanTarget, Limits};
 use adc::{Adc, Metrics, Options};
 use anyhow::{Context, anyhow, ensure};
+use base::TextInput;
 use operator_api::Bytes;
-use operator_api::config::{AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate};
-use tokio::sync::oneshot;
+use operator_api::config::{AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate, ServiceConfig};
+use tokio::sync::{oneshot, watch};
 
-use super::{Member, Started, serve, start_node};
+use super::{Inputs, Member, Started, serve, start_node};
+use crate::group_config::Effective;
 
 /// Starts the node and prepares the service.
-pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result<Started> {
-    let Member {
-        config,
-        mut sockets,
-        registry,
-        until,
-        ..
-    } = member;
-    let (password_key, tls) = read_files(adc)?;
-    let shown_tls = tls.clone();
-    let (node, replica) = start_node::<Adc>(config).await?;
+pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
+    let (node, replica, config) = start_node::<Adc>(member.setup).await?;
+    let effective = config.effective();
+    let adc = of(&effective)?;
+    let password_key = adc.password_key_file.as_deref().map(read_key).transpose();
+    let password_key = password_key.context("adc option passwordKeyFile")?;
+    let (first, users) = live_settings(Inputs::all(&effective))?;
     replica.set_backup_hook(Arc::new(BackupKey::new(password_key.clone())));
-    let socket = sockets
-        .take_tcp_listener(0)
-        .context("taking the client socket passed by the parent")?;
-    let passed = socket.as_ref().map(std::net::TcpListener::local_addr).transpose();
-    let client_address = passed
-        .context("reading the address of the passed socket")?
-        .unwrap_or(adc.listen);
-    let hub = HubAdmin::new(replica.clone(), limits(adc), password_key.as_ref());
-    let (may_open, is_allowed) = oneshot::channel();
-    let users = admin::follow_users_file(hub.clone(), replica.health(), adc.users_file.clone(), may_open);
-    let metrics = Metrics::register(registry).context("registering metrics")?;
-    let size = |bytes: Bytes| usize::try_from(bytes.0).context("an adc option");
+    let (socket, client_address) = client_socket(&mut member, adc)?;
+    let metrics = Metrics::register(member.registry).context("registering metrics")?;
+    let hub = watch::Sender::new(HubAdmin::new(
+        replica.clone(),
+        first.limits,
+        password_key.as_ref(),
+    ));
     let options = Options {
         listen: client_address,
         socket,
-        member_listen: adc.member_listen,
-        leader_only: adc.frontends == AdcFrontends::Leader,
-        limits: limits(adc),
-        settings: settings(adc),
-        connections_max: adc.limits.connections_max,
-        connections_per_address_max: adc.limits.connections_per_address_max,
-        line_bytes_max: size(adc.limits.line_bytes_max)?,
-        send_queue_bytes_max: size(adc.limits.send_queue_bytes_max)?,
-        slow_reader_max: Duration::from_secs(adc.limits.slow_reader_seconds_max.into()),
-        keep_alive: Duration::from_secs(adc.limits.keep_alive_seconds.into()),
-        history_lines_on_join: adc.hub.history_lines_on_join.into(),
-        password_key,
-        proxies: proxies(&adc.limits.proxy_networks)?,
-        tls,
-        threads: adc.limits.threads.into(),
-        metrics: metrics.clone(),
+        ..options(adc, first.clone(), password_key, metrics.clone())
     };
-    let (stop, is_closed) = (until.clone(), adc.admission.registered_only);
-    let served = serve::<Adc>(options, replica.clone(), until);
-    let (state, member_address, shown) = (replica, adc.member_listen, StatusCounters::new(metrics));
-    let detail = move || adc::server::detail(&state, member_address, shown_tls.as_ref(), &shown);
+    let (settings, users) = (watch::Sender::new(Arc::new(first)), watch::Sender::new(users));
+    let (may_open, is_allowed) = oneshot::channel();
+    let follow_users =
+        admin::follow_users_file(hub.subscribe(), replica.health(), users.subscribe(), may_open);
+    let (stop, live) = (member.until.clone(), settings.subscribe());
+    let served = serve(Adc::serve_with(
+        options,
+        live.clone(),
+        replica.clone(),
+        member.until,
+    ));
+    let (member_address, shown) = (adc.member_listen, StatusCounters::new(metrics));
     Ok(Started {
         node,
+        config,
+        hub: Some(Arc::new(admin::Adapter(hub.subscribe()))),
+        reconfigure: Arc::new(move |effective| {
+            let (next, next_users) = live_settings(Inputs::all(effective))?;
+            hub.send_modify(|hub| *hub = hub.with_limits(next.limits));
+            settings.send_replace(Arc::new(next));
+            users.send_replace(next_users);
+            Ok(())
+        }),
+        upstream: None,
         serving: Box::pin(async move {
             let opened = async {
                 tokio::select! {
@@ -81,15 +77,71 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
             };
             tokio::select! {
                 ended = opened => ended,
-                never = users => match never {},
+                never = follow_users => match never {},
             }
         }),
         client_address: client_address.to_string(),
-        detail: Arc::new(move || public_detail(detail(), is_closed)),
+        detail: Arc::new(move || {
+            let live = live.borrow().clone();
+            let detail = adc::server::detail(&replica, member_address, live.tls.as_ref(), &shown);
+            public_detail(detail, live.limits.registered_only)
+        }),
         lacks: Arc::new(|| None),
         files: None,
-        hub: Some(Arc::new(admin::Adapter(hub))),
     })
+}
+
+/// The client socket, if the parent has passed one, and the address at which clients connect.
+fn client_socket(
+    member: &mut Member<'_>,
+    adc: &AdcConfig,
+) -> anyhow::Result<(Option<std::net::TcpListener>, std::net::SocketAddr)> {
+    let socket = member
+        .sockets
+        .take_tcp_listener(0)
+        .context("taking the client socket passed by the parent")?;
+    let passed = socket.as_ref().map(std::net::TcpListener::local_addr).transpose();
+    let passed = passed.context("reading the address of the passed socket")?;
+    Ok((socket, passed.unwrap_or(adc.listen)))
+}
+
+pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
+    live_settings(inputs).map(drop)
+}
+
+fn of(effective: &Effective) -> anyhow::Result<&AdcConfig> {
+    match &effective.config.service {
+        ServiceConfig::Adc(adc) => Ok(adc),
+        other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
+    }
+}
+
+fn options(
+    adc: &AdcConfig,
+    live: LiveSettings,
+    password_key: Option<PasswordKey>,
+    metrics: Metrics,
+) -> Options {
+    Options {
+        listen: adc.listen,
+        socket: None,
+        member_listen: adc.member_listen,
+        leader_only: adc.frontends == AdcFrontends::Leader,
+        limits: live.limits,
+        settings: live.settings,
+        connections_max: live.connections_max,
+        connections_per_address_max: live.connections_per_address_max,
+        line_bytes_max: live.line_bytes_max,
+        send_queue_bytes_max: live.send_queue_bytes_max,
+        slow_reader_max: live.slow_reader_max,
+        keep_alive: live.keep_alive,
+        history_lines_on_join: live.history_lines_on_join,
+        password_key,
+        proxies: live.proxies,
+        tls: live.tls,
+        threads: adc.limits.threads.into(),
+        metrics,
+    }
 }
 
 /// The status needs no token, so it leaves out the topic of a hub that admits only registered users.
@@ -100,14 +152,9 @@ fn public_detail(mut detail: serde_json::Value, is_closed: bool) -> serde_json::
     detail
 }
 
-/// Reads the key and the certificate that the options name, and refuses options that cannot go together.
-fn read_files(adc: &AdcConfig) -> anyhow::Result<(Option<PasswordKey>, Option<Tls>)> {
-    let password_key = adc
-        .password_key_file
-        .as_deref()
-        .map(read_key)
-        .transpose()
-        .context("adc option passwordKeyFile")?;
+/// The options that may change while the hub runs, and the file of registered users. Reads the files that they name.
+fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<(LiveSettings, Option<TextInput>)> {
+    let adc = of(inputs.effective)?;
     ensure!(
         adc.admission
             .redirect_when_full
@@ -115,22 +162,36 @@ fn read_files(adc: &AdcConfig) -> anyhow::Result<(Option<PasswordKey>, Option<Tl
             .is_none_or(are_addresses),
         "adc option redirectWhenFull: addresses must begin with adc://, adcs:// or dchub://, and be separated by commas"
     );
-    let tls = adc
-        .tls
-        .as_ref()
-        .map(|tls| Tls::read(&tls.cert_file, &tls.key_file))
-        .transpose()
-        .map_err(|reason| anyhow!("adc option tls: {reason}"))?;
-    if let Some(file) = &adc.users_file {
+    let chain = inputs.get("service.tls.certFile", adc.tls.as_ref().map(|tls| &tls.cert_file));
+    let key = inputs.get("service.tls.keyFile", adc.tls.as_ref().map(|tls| &tls.key_file));
+    let tls = chain
+        .zip(key)
+        .map(|(chain, key)| Tls::load(chain, key))
+        .transpose();
+    let users = inputs.get("service.usersFile", adc.users_file.as_ref());
+    if let Some(file) = &users {
         ensure!(
-            password_key.is_some(),
+            adc.password_key_file.is_some(),
             "adc option usersFile: the passwords need a passwordKeyFile"
         );
-        // Refuse to start with an invalid users file. The owners would stay unregistered, so any user could take their
-        // nicks.
+        // Refuse an invalid users file. The owners would stay unregistered, so any user could take their nicks.
         admin::read_users(file)?;
     }
-    Ok((password_key, tls))
+    let size = |bytes: Bytes| usize::try_from(bytes.0).context("an adc option");
+    let live = LiveSettings {
+        limits: limits(adc),
+        settings: settings(adc),
+        connections_max: adc.limits.connections_max,
+        connections_per_address_max: adc.limits.connections_per_address_max,
+        line_bytes_max: size(adc.limits.line_bytes_max)?,
+        send_queue_bytes_max: size(adc.limits.send_queue_bytes_max)?,
+        slow_reader_max: Duration::from_secs(adc.limits.slow_reader_seconds_max.into()),
+        keep_alive: Duration::from_secs(adc.limits.keep_alive_seconds.into()),
+        history_lines_on_join: adc.hub.history_lines_on_join.into(),
+        proxies: proxies(&adc.limits.proxy_networks)?,
+        tls: tls.map_err(|reason| anyhow!("adc option tls: {reason}"))?,
+    };
+    Ok((live, users))
 }
 
 fn proxies(networks: &[String]) -> anyhow::Result<Vec<BanTarget>> {

@@ -7,72 +7,112 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
-use kv::server::StatusHandle;
+use anyhow::{Context, anyhow};
+use base::TextInput;
+use kv::server::{LiveSettings, StatusHandle, load_tokens};
 use kv::state::Policy;
 use kv::{AccessFiles, Kv, Metrics, Options};
 use operator_api::Bytes;
-use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConfig, KvConflictPolicy};
+use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConfig, KvConflictPolicy, ServiceConfig};
+use tokio::sync::watch;
 use tracing::warn;
 
-use super::{Member, Started, serve, start_node};
+use super::{Inputs, Member, Started, serve, start_node};
+use crate::group_config::Effective;
 use gauges::Gauges;
 
 /// Starts the node and prepares the service.
-pub(super) async fn start(kv: &KvConfig, member: Member<'_>) -> anyhow::Result<Started> {
-    let Member {
-        config,
-        data_dir,
-        mut sockets,
-        registry,
-        until,
-        cache,
-        ..
-    } = member;
-    let (node, replica) = start_node::<Kv>(config).await?;
-    let socket = sockets
+pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
+    let (node, replica, config) = start_node::<Kv>(member.setup).await?;
+    let effective = config.effective();
+    let (kv, registry) = (of(&effective)?, member.registry);
+    let socket = member
+        .sockets
         .take_tcp_listener(0)
         .context("taking the client socket passed by the parent")?;
-    let client_address = match &socket {
-        Some(socket) => socket
-            .local_addr()
-            .context("reading the address of the passed socket")?,
-        None => kv.listen,
-    };
-    let cache = match cache {
-        Some(terms) => Some(cache::follow(terms, &node, config).await?),
+    let passed = socket.as_ref().map(std::net::TcpListener::local_addr).transpose();
+    let client_address = passed
+        .context("reading the address of the passed socket")?
+        .unwrap_or(kv.listen);
+    let cache = match member.cache {
+        Some(terms) => Some(cache::follow(terms, &node, &effective.config).await?),
         None => None,
     };
-    // An edge cache is limited by its own budget, not by the group's quota.
-    let quota = match &cache {
-        Some(_) => u64::MAX,
-        None => quota(kv.limits.storage_bytes_max),
-    };
+    let (updates, live) = watch::channel(live_settings(Inputs::all(&effective))?);
     let shown = StatusHandle::default();
     let metrics = Metrics::register(registry, shown.clone()).context("registering metrics")?;
     let options = Options {
         listen: client_address,
         socket,
-        cache: cache.clone(),
-        ..options(kv, data_dir, quota, (metrics, shown))?
+        cache: cache.as_ref().map(|(cache, _)| cache.clone()),
+        ..options(kv, member.data_dir, &live.borrow(), (metrics, shown.clone()))
     };
-    let (state, member_address, shown) = (replica.clone(), kv.member_listen, options.shown.clone());
+    let gauges = Gauges::new(replica.clone(), live.clone())?;
     registry
-        .register(Box::new(Gauges::new(replica.clone(), quota)?))
+        .register(Box::new(gauges))
         .context("registering metrics")?;
-    let held = replica.clone();
+    let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
     let started = Started {
         node,
-        serving: serve::<Kv>(options, replica, until),
+        config,
+        reconfigure: Arc::new(move |effective| {
+            updates.send_replace(live_settings(Inputs::all(effective))?);
+            Ok(())
+        }),
+        upstream: None,
+        serving: serve(Kv::serve_with(options, live, replica.clone(), member.until)),
         client_address: client_address.to_string(),
-        detail: Arc::new(move || kv::server::detail(&state, member_address, quota, &shown)),
+        detail: Arc::new(move || {
+            let quota_bytes = limits.borrow().quota_bytes;
+            kv::server::detail(&state, member_address, quota_bytes, &shown)
+        }),
         lacks: Arc::new(|| None),
         files: None,
         hub: None,
     };
-    Ok(match cache {
-        Some(cache) => cache::shown(cache, held, started),
-        None => started,
+    match cache {
+        Some(cache) => cache::shown(cache, replica, started, registry),
+        None => Ok(started),
+    }
+}
+
+pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
+    live_settings(inputs).map(drop)
+}
+
+fn of(effective: &Effective) -> anyhow::Result<&KvConfig> {
+    match &effective.config.service {
+        ServiceConfig::Kv(kv) => Ok(kv),
+        other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
+    }
+}
+
+fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
+    let kv = of(inputs.effective)?;
+    let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
+    // The group may require tokens that this member cannot read, so it refuses all clients instead of admitting all.
+    let closed = || TextInput::Memory {
+        name: "the empty tokens file".to_owned(),
+        text: r#"{"tokens": []}"#.into(),
+    };
+    let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
+    let tokens = tokens.or_else(|| (inputs.effective.is_fallback && !is_cache).then(closed));
+    Ok(LiveSettings {
+        value_bytes_max: usize::try_from(limits.value_bytes_max.0).context("kv option valueBytesMax")?,
+        // An edge cache is limited by its own budget, not by the group's quota.
+        quota_bytes: if is_cache {
+            u64::MAX
+        } else {
+            quota(limits.storage_bytes_max)
+        },
+        connections_max: usize::try_from(limits.connections_max).context("kv option connectionsMax")?,
+        doubt: Duration::from_secs(limits.unknown_after_seconds.into()),
+        policies: kv
+            .conflicts
+            .iter()
+            .map(|some| (some.prefix.clone(), policy(some.policy)))
+            .collect(),
+        tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
     })
 }
 
@@ -96,33 +136,29 @@ const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_
 fn options(
     kv: &KvConfig,
     data_dir: &Path,
-    quota_bytes: u64,
+    live: &LiveSettings,
     (metrics, shown): (Metrics, StatusHandle),
-) -> anyhow::Result<Options> {
-    let limits = &kv.limits;
-    let policies = kv.conflicts.iter();
+) -> Options {
     let tls = kv.tls.as_ref();
-    Ok(Options {
+    Options {
         listen: kv.listen,
         socket: None,
         member_listen: kv.member_listen,
-        value_bytes_max: usize::try_from(limits.value_bytes_max.0).context("kv option valueBytesMax")?,
-        quota_bytes,
-        connections_max: usize::try_from(limits.connections_max).context("kv option connectionsMax")?,
-        doubt: Duration::from_secs(limits.unknown_after_seconds.into()),
-        policies: policies
-            .map(|some| (some.prefix.clone(), policy(some.policy)))
-            .collect(),
+        value_bytes_max: live.value_bytes_max,
+        quota_bytes: live.quota_bytes,
+        connections_max: live.connections_max,
+        doubt: live.doubt,
+        policies: live.policies.clone(),
         outbox_file: data_dir.join("outbox"),
         access: AccessFiles {
-            tokens: kv.tokens_file.clone(),
+            tokens: None,
             tls: tls.map(|tls| (tls.cert_file.clone(), tls.key_file.clone())),
             client_ca: kv.client_ca_file.clone(),
         },
         metrics,
         shown,
         cache: None,
-    })
+    }
 }
 
 const fn policy(policy: KvConflictPolicy) -> Policy {

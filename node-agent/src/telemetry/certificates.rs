@@ -1,30 +1,33 @@
 //! Monitors the expiry of this member's certificates. It re-reads their files periodically, because they are renewed
 //! while the member runs.
 
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::pem::certificates;
-use base::{blocking, read_text};
+use base::{TextInput, blocking};
 use jiff::Timestamp;
-use operator_api::AgentConfig;
 use operator_api::certificate::Validity;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use replication::Health;
+use tokio::sync::watch;
 
 use super::register;
+use crate::group_config::Effective;
 
 /// Interval at which the files are read. A minute is enough, since an expiry warning comes days ahead.
 const LOOK_EVERY: Duration = Duration::from_mins(1);
+
+/// Size limit of a certificate chain, in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Fraction of a certificate's validity period after which the member raises an alarm. Issuers normally renew after two
 /// thirds.
 const HELP_AFTER: (i64, i64) = (19, 20);
 
-/// The certificates of one member.
+/// The metrics of a member's certificates.
 #[derive(Debug)]
 pub(crate) struct Certificates {
-    shown: Vec<ServedCertificate>,
     from: IntGaugeVec,
     until: IntGaugeVec,
 }
@@ -33,30 +36,34 @@ pub(crate) struct Certificates {
 struct ServedCertificate {
     /// Who the certificate is presented to: `clients` or `members`.
     to: &'static str,
-    file: PathBuf,
+    file: TextInput,
+}
+
+/// The certificates of a member with this configuration.
+fn served(effective: &Effective) -> Vec<ServedCertificate> {
+    let config = &effective.config;
+    let clients = config
+        .service
+        .client_tls()
+        .map(|tls| ("clients", effective.input("service.tls.certFile", &tls.cert_file)));
+    let members = config
+        .peer_tls
+        .as_ref()
+        .map(|tls| ("members", tls.cert_file.as_path().into()));
+    clients
+        .into_iter()
+        .chain(members)
+        .map(|(to, file)| ServedCertificate { to, file })
+        .collect()
 }
 
 impl Certificates {
-    /// Registers the metrics; `None` if the member has no certificate.
-    pub(crate) fn new(config: &AgentConfig, registry: &Registry) -> Result<Option<Self>, prometheus::Error> {
-        let clients = config.service.client_tls().map(|tls| ("clients", &tls.cert_file));
-        let members = config.peer_tls.as_ref().map(|tls| ("members", &tls.cert_file));
-        let shown: Vec<_> = clients
-            .into_iter()
-            .chain(members)
-            .map(|(to, file)| ServedCertificate {
-                to,
-                file: file.clone(),
-            })
-            .collect();
-        if shown.is_empty() {
-            return Ok(None);
-        }
+    /// Registers the metrics.
+    pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let times = |name: &str, help: &str| {
             register(registry, IntGaugeVec::new(Opts::new(name, help), &["shown_to"])?)
         };
-        Ok(Some(Self {
-            shown,
+        Ok(Self {
             from: times(
                 "quorate_certificate_not_before_timestamp_seconds",
                 "Start of the certificate's validity, in Unix time.",
@@ -65,18 +72,28 @@ impl Certificates {
                 "quorate_certificate_not_after_timestamp_seconds",
                 "Expiry of the certificate, in Unix time.",
             )?,
-        }))
+        })
     }
 
-    /// Watches the files, and reports certificates that expire soon to `health`. Never returns.
-    pub(crate) async fn follow(self, health: Health) {
+    /// Watches the certificates of the configuration in force, and reports those that expire soon to `health`. Never
+    /// returns.
+    pub(crate) async fn follow(self, mut config: watch::Receiver<Arc<Effective>>, health: Health) {
         loop {
-            for shown in &self.shown {
+            let served = served(&config.borrow_and_update());
+            if served.iter().all(|shown| shown.to != "clients") {
+                health.well("certificate for clients");
+                self.from.remove_label_values(&["clients"]).ok();
+                self.until.remove_label_values(&["clients"]).ok();
+            }
+            for shown in &served {
                 let file = shown.file.clone();
                 let life = blocking(move || life(&file)).await.ok().flatten();
                 self.note(shown, life, Timestamp::now(), &health);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::select! {
+                Ok(()) = config.changed() => {}
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
         }
     }
 
@@ -97,7 +114,7 @@ impl Certificates {
             "has expired"
         };
         let at = Timestamp::from_second(life.until).unwrap_or(Timestamp::MAX);
-        let (to, file) = (shown.to, shown.file.display());
+        let (to, file) = (shown.to, &shown.file);
         health.trouble(
             part,
             format!("the TLS certificate for {to} {ends} at {at}: put a new one into {file}"),
@@ -106,8 +123,8 @@ impl Certificates {
 }
 
 /// The validity period of the first certificate in a file, which is the member's own.
-fn life(file: &std::path::Path) -> Option<Validity> {
-    let chain = certificates(&read_text(file).ok()?, "certificate").ok()?;
+fn life(file: &TextInput) -> Option<Validity> {
+    let chain = certificates(&file.read(FILE_BYTES_MAX).ok()?, "certificate").ok()?;
     Validity::of(&chain[0])
 }
 
@@ -130,7 +147,7 @@ mod tests {
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         fs::write(&file, certificate.pem()).unwrap();
 
-        let config: AgentConfig = serde_json::from_value(serde_json::json!({
+        let config: operator_api::AgentConfig = serde_json::from_value(serde_json::json!({
             "name": "kv-0", "dataDir": "/data",
             "peer": {"listen": "127.0.0.1:1", "advertise": "kv-0:1"},
             "admin": {"listen": "127.0.0.1:2", "advertise": "kv-0:2"},
@@ -138,10 +155,11 @@ mod tests {
         }))
         .unwrap();
         let registry = Registry::new();
-        let certificates = Certificates::new(&config, &registry).unwrap().unwrap();
+        let certificates = Certificates::new(&registry).unwrap();
+        let served = served(&Effective::own(config));
         let health = Health::default();
         let alarm_at = |time: &str| {
-            let [shown] = certificates.shown.as_slice() else {
+            let [shown] = served.as_slice() else {
                 panic!("one certificate, not {certificates:?}")
             };
             certificates.note(shown, life(&shown.file), time.parse().unwrap(), &health);

@@ -16,8 +16,8 @@ pub(super) fn config_map(group: &Validated) -> ConfigMap {
             CONFIG_KEY.to_owned(),
             group.config_text.clone(),
         )])),
-        // The ConfigMap never changes: its name includes a hash of the configuration, so a new configuration gets a new
-        // ConfigMap.
+        // The ConfigMap never changes: its name includes a hash of the configuration, so pods that need a new
+        // configuration get a new ConfigMap.
         immutable: Some(true),
         ..ConfigMap::default()
     }

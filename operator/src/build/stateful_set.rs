@@ -25,8 +25,8 @@ use operator_api::resources::WhenUnsatisfiable;
 use super::{BuildInputs, add, metadata};
 use crate::names::{
     CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
-    FLEET_ANNOTATION, GENERATION_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION,
-    SECRET_MODE, SERVICE_ACCOUNT_DIR, TEMPLATES_ANNOTATION, TOKEN_DIR,
+    FLEET_ANNOTATION, GENERATION_ANNOTATION, LIVE_CONFIG_ANNOTATION, PEER_TLS_DIR, PEER_TLS_VOLUME,
+    PODS_CERTIFICATES_ANNOTATION, SECRET_MODE, SERVICE_ACCOUNT_DIR, TEMPLATES_ANNOTATION, TOKEN_DIR,
 };
 use crate::validate::{Storage, Validated, hash};
 
@@ -39,6 +39,10 @@ pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulS
             annotations: annotations([
                 (GENERATION_ANNOTATION, generation),
                 (CONFIG_ANNOTATION, Some(group.config_hash.clone())),
+                (
+                    LIVE_CONFIG_ANNOTATION,
+                    Some(format!("{} {}", restart_hash(group), hash(&group.config_text))),
+                ),
                 (TEMPLATES_ANNOTATION, inputs.fleet.templates.clone()),
                 (
                     FLEET_ANNOTATION,
@@ -76,6 +80,16 @@ pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulS
 pub(crate) fn templates_hash(group: &Validated) -> String {
     let templates: Vec<_> = group.sets().map(|set| template(set, None)).collect();
     hash(&serde_json::to_string(&templates).expect("Kubernetes objects are JSON"))
+}
+
+/// A hash of everything about one set of pods whose change replaces them.
+pub(crate) fn restart_hash(pods: &Validated) -> String {
+    let fixed = Validated {
+        config_hash: hash(&pods.fixed_config_text()),
+        caches: Vec::new(),
+        ..pods.clone()
+    };
+    templates_hash(&fixed)
 }
 
 fn template(group: &Validated, certificates: Option<String>) -> PodTemplateSpec {

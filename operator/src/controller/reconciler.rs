@@ -13,6 +13,7 @@ use operator_api::resources::GroupStatus;
 use tokio::time::Instant;
 
 mod certificates;
+mod live_config;
 mod preflight;
 
 use super::Context;
@@ -122,6 +123,7 @@ fn decide(
     if plan::certificates::are_optional(&group, observed) {
         group = group.with_optional_certificates();
     }
+    plan::live_config::keep_config_maps(&mut group, observed, build::restart_hash);
     let mut plan = plan::plan(&group, observed);
     let reconciled = former.and_then(|former| former.reconciled_generation);
     plan.wait_for_caches(&group, observed, reconciled);
@@ -159,6 +161,8 @@ impl<K: Group> GroupReconciler<'_, K> {
         apply::children(client, self.group, &children, memory).await?;
         apply::prune_network_policies(client, self.group, memory).await?;
         let slices_again = self.slices(memory).await?;
+        // A configuration that the leader refuses must not hold up repairs, so its error is returned last.
+        let configured = self.send_config(memory, &secret.token).await;
         let mut executor = ActionExecutor {
             client,
             members: &self.context.shared.members,
@@ -182,7 +186,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             apply::prune_configurations(client, self.group).await?;
             memory.pruned_for = current;
         }
-        Ok(slices_again)
+        configured.map(|()| slices_again)
     }
 
     /// Applies the objects of the edge caches, and deletes those of sites that were removed from the resource.

@@ -23,6 +23,9 @@ use crate::kinds::Group;
 use crate::memory::ResourceStates;
 use crate::names::{MANAGED_BY, PEER_TLS_VOLUME};
 use crate::observe::Stores;
+use k8s_openapi::api::core::v1::Secret;
+use kube::core::ObjectMeta;
+use operator_api::ServiceKind;
 
 /// Watches the custom resources of kind `K`. Status changes trigger no reconcile, because the operator itself writes
 /// them.
@@ -109,6 +112,46 @@ impl Scope {
             slices,
         };
         (stores, controller)
+    }
+
+    /// Triggers a reconcile of a resource whenever a ConfigMap or Secret with one of its files changes. Secrets are
+    /// watched only if `watches_secrets` is set, because that needs the right to list them.
+    pub(super) fn attach_files<K: Group>(
+        &self,
+        mut controller: Controller<K>,
+        watches_secrets: bool,
+    ) -> Controller<K> {
+        let has_secrets = K::SERVICE != ServiceKind::Tftp;
+        let resources = controller.store();
+        let users = move |object: &ObjectMeta| {
+            let uses = |resource: &&Arc<K>| {
+                resource.meta().namespace == object.namespace
+                    && resource
+                        .stored_files()
+                        .iter()
+                        .any(|file| Some(file.object) == object.name.as_deref())
+            };
+            Vec::from_iter(
+                resources
+                    .state()
+                    .iter()
+                    .filter(uses)
+                    .map(|resource| ObjectRef::from_obj(&**resource)),
+            )
+        };
+        if !has_secrets {
+            let changes = watcher(self.api::<PartialObjectMeta<ConfigMap>>(), watch_config());
+            controller = controller.watches_stream(changes.default_backoff().touched_objects(), move |map| {
+                users(&map.metadata)
+            });
+        } else if watches_secrets {
+            let changes = watcher(self.api::<PartialObjectMeta<Secret>>(), watch_config());
+            controller = controller
+                .watches_stream(changes.default_backoff().touched_objects(), move |secret| {
+                    users(&secret.metadata)
+                });
+        }
+        controller
     }
 
     /// Watches only the metadata of a kind of child object. The operator needs just their versions, to notice changes.

@@ -7,7 +7,9 @@ use operator_api::ServiceKind;
 use operator_api::config::{AdcConfig, AdcFrontends, ServiceConfig};
 use operator_api::resources::{AdcHub, GroupSpec, GroupStatus, RestoreFrom};
 
-use super::{ClientPort, Group, Invalid, Mount, client_tls_mount, restore, secret_mount, server_tls};
+use super::{
+    ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount, server_tls,
+};
 use crate::names::{PASSWORD_KEY, TOKEN_DIR};
 
 impl Group for AdcHub {
@@ -55,6 +57,15 @@ impl Group for AdcHub {
             ))
             .chain(self.restore_from().and_then(restore::mount))
             .collect()
+    }
+
+    fn stored_files(&self) -> Vec<StoredFile<'_>> {
+        Vec::from_iter(self.spec.registered_users.as_ref().map(|users| StoredFile {
+            option: "service.usersFile",
+            is_secret: true,
+            object: &users.secret_ref.name,
+            key: USERS_KEY,
+        }))
     }
 
     fn restore_from(&self) -> Option<&RestoreFrom> {

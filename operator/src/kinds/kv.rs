@@ -8,7 +8,8 @@ use operator_api::config::{CacheLimits, KvConfig, ServiceConfig};
 use operator_api::resources::{GroupSpec, GroupStatus, KvCluster, RestoreFrom};
 
 use super::{
-    Caches, ClientPort, Group, Invalid, Mount, client_tls_mount, restore, secret_mount, server_tls, shifted,
+    Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount,
+    server_tls, shifted,
 };
 
 impl Group for KvCluster {
@@ -52,6 +53,15 @@ impl Group for KvCluster {
         let mut mounts = self.cache_mounts();
         mounts.extend(self.restore_from().and_then(restore::mount));
         mounts
+    }
+
+    fn stored_files(&self) -> Vec<StoredFile<'_>> {
+        Vec::from_iter(self.spec.tokens.as_ref().map(|tokens| StoredFile {
+            option: "service.tokensFile",
+            is_secret: true,
+            object: &tokens.secret_ref.name,
+            key: TOKENS_KEY,
+        }))
     }
 
     fn restore_from(&self) -> Option<&RestoreFrom> {

@@ -11,7 +11,7 @@ use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, FileSource, HttpConfig, ServiceConfig, TftpConfig};
 use operator_api::resources::{ConfigMapKey, GroupSpec, GroupStatus, RestoreFrom, TftpCluster, TftpSource};
 
-use super::{Caches, ClientPort, Group, Invalid, Mount, client_tls_mount, server_tls};
+use super::{Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, server_tls};
 
 impl Group for TftpCluster {
     const SERVICE: ServiceKind = ServiceKind::Tftp;
@@ -67,6 +67,15 @@ impl Group for TftpCluster {
         let mut mounts = self.cache_mounts();
         mounts.extend(self.spec.sources.iter().filter_map(source_mount));
         mounts
+    }
+
+    fn stored_files(&self) -> Vec<StoredFile<'_>> {
+        Vec::from_iter(self.spec.map_file.as_ref().map(|file| StoredFile {
+            option: "service.mapFile",
+            is_secret: false,
+            object: &file.name,
+            key: &file.key,
+        }))
     }
 
     fn restore_from(&self) -> Option<&RestoreFrom> {
@@ -137,6 +146,7 @@ fn file_source(source: &TftpSource) -> Result<FileSource, Invalid> {
         name: source.name.clone(),
         directory: directory.into(),
         prefix: prefix.to_owned(),
+        member: None,
     };
     let mounted = |prefix: &str| files(&source_directory(source), prefix);
     // The schema guarantees that exactly one of these is set.

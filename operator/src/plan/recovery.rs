@@ -24,7 +24,8 @@ pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) ->
     format!("; if the node of {member} is gone for good, run `{replace} {member}`")
 }
 
-fn command(group: &Validated, verb: &str) -> String {
+/// The `kubectl quorate` command line that runs the subcommand `verb` on this group.
+pub(crate) fn command(group: &Validated, verb: &str) -> String {
     format!(
         "kubectl quorate -n {} {verb} {}",
         group.names.namespace, group.names.resource

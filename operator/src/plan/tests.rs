@@ -4,6 +4,7 @@ mod claims;
 mod fleet;
 mod generation;
 mod hibernation;
+mod live_config;
 mod volumes;
 use std::fmt::Write as _;
 
@@ -205,6 +206,8 @@ fn answer(ordinal: usize, node_id: Option<u64>) -> MemberStatus {
         client_address: String::new(),
         admin_address: String::new(),
         detail: Some(MemberDetail {
+            verdict: None,
+            config: None,
             witness: false,
             group_id: node_id.map(|_| "g".to_owned()),
             leader_id: None,

@@ -110,6 +110,7 @@ fn group_that_is_well_is_ready() {
         LeaderElected True Elected: boot-0 leads, epoch 2.1
         Progressing False Complete: the group matches its spec
         Degraded False AsWanted: no known problems
+        Healthy True Healthy: healthy: boot-0 leads, and one more failure or restart stops the group
         ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
         Reconciling False Complete: the group matches its spec
         Stalled False Complete: the group matches its spec
@@ -289,6 +290,7 @@ fn unreachable_group_names_its_unreachable_members() {
         LeaderElected False NoLeader: there is no leader with a quorum; unreachable: boot-0
         Progressing True Waiting: waiting for boot-0 to start
         Degraded False AsWanted: no known problems
+        Healthy False Down: down: there is no leader. no member responds; start the members
         ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
         Reconciling True Waiting: waiting for boot-0 to start
         Stalled False Waiting: waiting for boot-0 to start

@@ -17,7 +17,7 @@ use crate::Bytes;
     deny_unknown_fields
 )]
 pub enum FileSource {
-    /// The files below a directory that every member can read, such as a mounted ConfigMap. Symbolic links are followed
+    /// The files below a directory, such as a mounted ConfigMap. Symbolic links are followed
     /// only if they point inside the directory. Names that begin with `..` are skipped.
     Directory {
         /// The source's name. It must be unique and stable, because each file records its source by name.
@@ -27,6 +27,9 @@ pub enum FileSource {
         /// Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. May be empty.
         #[serde(default)]
         prefix: String,
+        /// The name of the only member that reads the directory. Default: the leader, whichever member that is.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        member: Option<String>,
     },
     /// One file, over HTTP or HTTPS.
     Http {

@@ -10,6 +10,7 @@ mod caches;
 mod kill;
 mod kv;
 mod machines;
+mod mishaps;
 mod upgrade;
 
 use clap::Parser;
@@ -23,6 +24,7 @@ enum Command {
     Adc(adc::Arguments),
     Machines(machines::Arguments),
     Caches(caches::Arguments),
+    Mishaps(mishaps::Arguments),
     Upgrade(upgrade::Arguments),
 }
 
@@ -33,6 +35,7 @@ fn main() -> anyhow::Result<()> {
         Command::Adc(arguments) => adc::run(arguments),
         Command::Machines(arguments) => machines::run(arguments),
         Command::Caches(arguments) => caches::run(arguments),
+        Command::Mishaps(arguments) => mishaps::run(arguments),
         Command::Upgrade(arguments) => upgrade::run(arguments),
     }
 }

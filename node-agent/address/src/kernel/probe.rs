@@ -12,6 +12,7 @@ use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, eth, ipprot
 use super::link;
 use crate::duplicate::{Mac, arp_probe, claimant, solicitation};
 use crate::plan::Interface;
+use crate::virtual_mac::MacvlanInterface;
 
 /// Maximum number of packets read per probe. The socket's buffer holds fewer.
 const PACKETS_MAX: usize = 1024;
@@ -21,6 +22,8 @@ pub(crate) struct Probe {
     socket: OwnedFd,
     address: IpAddr,
     interface: u32,
+    /// Whether the probe was sent from the virtual MAC address.
+    is_from_macvlan: bool,
 }
 
 impl Probe {
@@ -57,6 +60,7 @@ impl Probe {
             socket,
             address,
             interface: interface.index,
+            is_from_macvlan: matches!(address, IpAddr::V4(address) if MacvlanInterface::of(address).mac == mac),
         })
     }
 
@@ -67,7 +71,11 @@ impl Probe {
         let links = getifaddrs()
             .ok()?
             .filter_map(|found| found.address?.as_link_addr()?.addr());
-        let own: Vec<_> = links.collect();
+        let mut own: Vec<_> = links.collect();
+        if let IpAddr::V4(address) = self.address {
+            // Every machine that holds the address has the same virtual MAC address.
+            own.retain(|mac| self.is_from_macvlan || *mac != MacvlanInterface::of(address).mac);
+        }
         let mut packet = [0; 128];
         for _ in 0..PACKETS_MAX {
             let (length, from) = recvfrom::<SockaddrStorage>(self.socket.as_raw_fd(), &mut packet).ok()?;

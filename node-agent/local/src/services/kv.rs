@@ -1,11 +1,14 @@
 //! The key-value store's options in `quorate-agent local`, and its member configuration.
 
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
+use anyhow::{Context, anyhow, ensure};
 use operator_api::config::{KvConfig, ServiceConfig};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, with_options};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, with_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -15,13 +18,31 @@ pub(crate) struct LocalArgs {
     /// The members' own ports follow it: 2391, 2392, 2393.
     #[arg(long, value_name = "PORT")]
     kv_port: Option<u16>,
+    /// A JSON file with options of the store, such as `{"tokensFile": "tokens.json"}`; docs/reference/configuration.md
+    /// lists them.
+    #[arg(long, value_name = "FILE")]
+    kv_options: Option<PathBuf>,
+}
+
+/// The store's options that are saved in the directory.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SavedOptions {
+    /// The options of `--kv-options`, with absolute paths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kv: Option<Map<String, Value>>,
 }
 
 impl LocalOptions for LocalArgs {
     fn choose(&self) -> anyhow::Result<ServiceOptions> {
-        Ok(ServiceOptions {
+        let file = self.kv_options.as_deref();
+        let options = file.map(|file| read(file).with_context(|| format!("--kv-options {}", file.display())));
+        let chosen = ServiceOptions {
             port: self.kv_port,
             ..ServiceOptions::default()
+        };
+        chosen.with(&SavedOptions {
+            kv: options.transpose()?,
         })
     }
 
@@ -32,7 +53,32 @@ impl LocalOptions for LocalArgs {
 
 pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
     let own = member.own.unwrap_or(member.leader);
-    Ok(ServiceConfig::Kv(KvConfig::at(member.leader, own)))
+    let saved: SavedOptions = member.chosen()?;
+    with_options(
+        &ServiceConfig::Kv(KvConfig::at(member.leader, own)),
+        saved.kv.unwrap_or_default(),
+    )
+}
+
+/// Reads options from a file, and checks them.
+fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
+    let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
+    make_absolute(
+        &mut options,
+        &["/tokensFile", "/clientCaFile", "/tls/certFile", "/tls/keyFile"],
+    )?;
+    let options: Map<String, Value> = serde_json::from_value(options)?;
+    ensure!(
+        !options.contains_key("listen") && !options.contains_key("memberListen"),
+        "`listen` and `memberListen` cannot be set here: use --kv-port"
+    );
+    let anywhere = SocketAddr::from(([127, 0, 0, 1], 1));
+    let config = with_options(
+        &ServiceConfig::Kv(KvConfig::at(anywhere, anywhere)),
+        options.clone(),
+    )?;
+    config.validate().map_err(|reason| anyhow!(reason))?;
+    Ok(options)
 }
 
 pub(crate) fn machine_config(

@@ -108,6 +108,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceCo
             name: LOCAL_ROOT.to_owned(),
             directory: root.to_owned(),
             prefix: String::new(),
+            member: None,
         }));
     let uploads = own.uploads.unwrap_or_default().into_iter();
     config.uploads.extend(uploads.map(|prefix| UploadRule {

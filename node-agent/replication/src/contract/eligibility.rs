@@ -79,6 +79,7 @@ struct State {
     candidacy: Candidacy,
     /// Whether the member has recently failed as the leader, in a way that a follower cannot test.
     is_held_down: bool,
+    is_disk_full: bool,
 }
 
 impl Eligibility {
@@ -86,6 +87,7 @@ impl Eligibility {
         let state = State {
             candidacy: Candidacy::Priority(DEFAULT_PRIORITY),
             is_held_down: false,
+            is_disk_full: false,
         };
         Self {
             health,
@@ -95,7 +97,9 @@ impl Eligibility {
 
     pub(crate) fn rank(&self) -> Rank {
         let state = self.lock();
-        let has_fault = || state.is_held_down || self.health.is_down() || self.health.is_ineligible();
+        let has_fault = || {
+            state.is_held_down || state.is_disk_full || self.health.is_down() || self.health.is_ineligible()
+        };
         match state.candidacy {
             Candidacy::Witness => Rank::Witness,
             Candidacy::Priority(priority) if !has_fault() => Rank::Able(priority),
@@ -117,6 +121,10 @@ impl Eligibility {
 
     pub(crate) fn hold_down(&self, is_held_down: bool) {
         self.lock().is_held_down = is_held_down;
+    }
+
+    pub(crate) fn set_disk_full(&self, is_disk_full: bool) {
+        self.lock().is_disk_full = is_disk_full;
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

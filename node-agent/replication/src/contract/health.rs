@@ -82,11 +82,17 @@ impl Health {
     /// if there are no faults.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
+        let reasons = self.reasons();
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+
+    /// The reason of each fault, starting with those that keep the member from serving clients.
+    #[must_use]
+    pub fn reasons(&self) -> Vec<String> {
         let faults = self.lock();
         let mut faults: Vec<_> = faults.values().collect();
         faults.sort_by_key(|fault| std::cmp::Reverse(fault.effect));
-        let reasons: Vec<&str> = faults.iter().map(|fault| fault.reason.as_str()).collect();
-        (!reasons.is_empty()).then(|| reasons.join("; "))
+        faults.iter().map(|fault| fault.reason.clone()).collect()
     }
 
     fn report(&self, part: Cow<'static, str>, reason: String, effect: Effect) {

@@ -20,6 +20,7 @@ use tonic::transport::Channel;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::contract::config::ConfigVersion;
 use crate::contract::group::NodeId;
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, ReplyStream};
@@ -27,7 +28,7 @@ use crate::edge::registry::EdgeCacheReport;
 use crate::storage::data_dir::DataDir;
 use crate::transport::dial::{MESSAGE_BYTES_MAX, connection_window, dial_wan, reason, with_secret_hint};
 use crate::transport::proto::bootstrap_client::BootstrapClient;
-use crate::transport::proto::{Introduction, Question};
+use crate::transport::proto::{self, ConfigWatch, Introduction, Question};
 use crate::transport::tls::Certificates;
 
 /// Timeout until a response starts. It covers connecting and the TLS handshake, with a few lost packets.
@@ -208,6 +209,30 @@ impl UpstreamLink {
         alarm.to_owned()
     }
 
+    /// Starts watching the group's configuration for versions other than `known`. Each `attempt` uses the next seed.
+    pub(crate) async fn watch_config(
+        &self,
+        known: &ConfigVersion,
+        attempt: usize,
+    ) -> Result<ConfigStream, String> {
+        let at = self.0.at.load(Ordering::Relaxed).wrapping_add(attempt) % self.0.seeds.len();
+        // Share the connection of the service's first lane, because each connection costs keepalives.
+        let shared = self.channels().get(&(at, 0)).cloned();
+        let channel = shared.map_or_else(|| self.dial(&self.0.seeds[at]), Ok)?;
+        let mut client = BootstrapClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let watch = ConfigWatch {
+            group: self
+                .followed_group()
+                .map(|group| group.to_string())
+                .unwrap_or_default(),
+            version: known.version,
+            unix_ms: known.unix_ms,
+        };
+        let started = timeout(RESPONSE_TIMEOUT, client.watch_config(watch)).await;
+        let started = started.map_err(|_| late())?.map_err(|status| why(&status))?;
+        Ok(ConfigStream(started.into_inner()))
+    }
+
     /// Requests the name and admin address of the member at `seed`.
     ///
     /// # Errors
@@ -273,6 +298,21 @@ impl UpstreamLink {
 
     fn channels(&self) -> MutexGuard<'_, BTreeMap<ConnectionKey, Channel>> {
         self.0.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The versions of the configuration that a member sends to an edge cache.
+pub(crate) struct ConfigStream(tonic::Streaming<proto::ConfigVersion>);
+
+impl ConfigStream {
+    pub(crate) async fn next(&mut self) -> Result<ConfigVersion, String> {
+        let next = self.0.message().await.map_err(|status| why(&status))?;
+        let next = next.ok_or("the member has ended the watch")?;
+        Ok(ConfigVersion {
+            version: next.version,
+            unix_ms: next.unix_ms,
+            bytes: next.bytes,
+        })
     }
 }
 

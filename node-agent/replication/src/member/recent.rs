@@ -25,7 +25,7 @@ pub struct RecentEntry {
     pub index: u64,
     /// The Raft term of the leader that wrote it.
     pub term: u64,
-    /// When the leader wrote it, in milliseconds since the Unix epoch. Only a service's commands have a time.
+    /// When the leader wrote it, in milliseconds since the Unix epoch. Raft's own entries have no time.
     pub unix_ms: Option<u64>,
     /// What the entry does.
     pub words: EntrySummary,
@@ -65,10 +65,16 @@ fn read(
                 (None, EntrySummary::of([("new leader", Some(leader))]))
             }
             EntryPayload::Membership(membership) => (None, members(&membership)),
-            EntryPayload::Normal(proposal) => {
-                let (unix_ms, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
-                (Some(unix_ms), machine.describe(&command))
-            }
+            EntryPayload::Normal(proposal) => match codec::decode_config(&proposal).map_err(unreadable)? {
+                Some((_, next)) => {
+                    let version = Some(format!("version {}", next.version));
+                    (Some(next.unix_ms), EntrySummary::of([("configuration", version)]))
+                }
+                None => {
+                    let (unix_ms, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
+                    (Some(unix_ms), machine.describe(&command))
+                }
+            },
         };
         Ok(RecentEntry {
             index: entry.position.index,

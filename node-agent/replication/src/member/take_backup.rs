@@ -52,7 +52,7 @@ pub(crate) async fn backup(
             unix_ms: view.clock_ms,
             secret,
         };
-        TakenBackup::new(&header, view.state)
+        TakenBackup::with_config(header, view.config, view.state)
     };
     let taken = blocking(take)
         .await

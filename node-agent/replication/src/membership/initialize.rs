@@ -8,6 +8,7 @@ use base::blocking;
 use tracing::info;
 use uuid::Uuid;
 
+use crate::contract::config::ConfigHistory;
 use crate::contract::errors::MembershipError;
 use crate::contract::group::{Identity, NodeId};
 use crate::contract::lineage::in_lineage_of;
@@ -29,8 +30,9 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
         None => (group_id, FIRST_NODE_ID, None),
         Some(from) => {
             let now = member.platform.unix_ms();
-            let (header, state) =
+            let (header, config, state) =
                 read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
+            let state = (kept_config(member, config)?, state);
             info!(
                 file = %from.file.display(),
                 from_group = %header.group_id,
@@ -55,6 +57,15 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
     Ok(stored.identity)
 }
 
+/// The part of a backup's configuration that the restored group gets: all or nothing.
+fn kept_config(member: &Member, config: ConfigHistory) -> Result<ConfigHistory, MembershipError> {
+    let (Some(newest), Some(keeps)) = (config.newest(), member.keeps_config.get()) else {
+        return Ok(config);
+    };
+    let is_kept = keeps(newest).map_err(MembershipError::Invalid)?;
+    Ok(if is_kept { config } else { ConfigHistory::default() })
+}
+
 /// Fetches the backup to restore. Returns `None` if the group starts empty or exists already.
 async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, MembershipError> {
     let fetched = match member.backup_source.get() {
@@ -76,7 +87,7 @@ async fn read(
     backup_hook: Option<Arc<dyn BackupHook>>,
     from: RestoreFrom,
     now_ms: u64,
-) -> Result<(BackupHeader, Frozen), MembershipError> {
+) -> Result<(BackupHeader, ConfigHistory, Frozen), MembershipError> {
     let checked = move || {
         let unusable = |why: &dyn Display| format!("the backup cannot be used: {why}");
         let Backup { mut header, state } =
@@ -85,17 +96,18 @@ async fn read(
             .check_service(&from.service)
             .map_err(|error| error.to_string())?;
         header.index = header.next_index(now_ms);
+        let config = state.config.clone();
         let state = machine.renumber(&state, header.index);
         let state = state.map_err(|error| unusable(&error))?;
         let Some(backup_hook) = backup_hook else {
-            return Ok((header, state));
+            return Ok((header, config, state));
         };
         let mut bytes = Vec::new();
         state(&mut bytes).map_err(|error| unusable(&error))?;
         let adopted = backup_hook.adopt(bytes.into(), header.secret.as_deref());
         let adopted = adopted.map_err(|why| unusable(&why))?;
         let state: Frozen = Box::new(move |to| to.write_all(&adopted));
-        Ok((header, state))
+        Ok((header, config, state))
     };
     blocking(checked)
         .await

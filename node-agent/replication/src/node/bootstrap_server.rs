@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use openraft::ServerState;
@@ -25,6 +26,8 @@ use crate::transport::proto::{self, Introduction, Place, Verdict, bootstrap_serv
 
 /// Maximum number of members in a group that uses seeds.
 const MEMBERS_MAX: usize = 64;
+/// How often a member that streams the configuration checks that it is still caught up.
+const CAUGHT_UP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct BootstrapServer {
     member: Arc<Member>,
@@ -37,7 +40,19 @@ impl BootstrapServer {
 
     fn bootstrap(&self) -> Result<&SeedDiscovery, Status> {
         let bootstrap = self.member.bootstrap.get();
-        bootstrap.ok_or_else(|| Status::failed_precondition("this member was started without seeds"))
+        bootstrap.ok_or_else(|| {
+            Status::failed_precondition("this member is still starting, or was started without seeds")
+        })
+    }
+
+    /// If mTLS is mandatory, it has authenticated the caller. Otherwise edge caches are served only in a group that
+    /// uses seeds, where any caller could also join and read the data.
+    fn admit_edge_cache(&self) -> Result<(), Status> {
+        let certificates = self.member.certificates.as_ref();
+        if certificates.is_none_or(|certificates| certificates.are_optional) {
+            self.bootstrap()?;
+        }
+        Ok(())
     }
 }
 
@@ -140,12 +155,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
     type AskStream = ResponseStream;
 
     async fn ask(&self, request: Request<proto::Question>) -> Result<Response<ResponseStream>, Status> {
-        // If mTLS is mandatory, it has authenticated the caller. Otherwise serve edge caches only in a group that uses
-        // seeds, where any caller could also join and read the data.
-        let certificates = self.member.certificates.as_ref();
-        if certificates.is_none_or(|certificates| certificates.are_optional) {
-            self.bootstrap()?;
-        }
+        self.admit_edge_cache()?;
         let proto::Question { bytes, guest: report } = request.into_inner();
         let parts = answer(&self.member, bytes).await?;
         let active = report.and_then(|report| self.member.edge_caches.receive(report.into()));
@@ -156,6 +166,60 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
         });
         Ok(Response::new(Box::pin(parts)))
     }
+
+    type WatchConfigStream = ReplyStreamOf<proto::ConfigVersion>;
+
+    async fn watch_config(
+        &self,
+        request: Request<proto::ConfigWatch>,
+    ) -> Result<Response<Self::WatchConfigStream>, Status> {
+        self.admit_edge_cache()?;
+        let (asked, member) = (request.into_inner(), self.member.clone());
+        let group = member
+            .running()
+            .map(|running| running.identity.group_id.to_string());
+        if !asked.group.is_empty() && group != Some(asked.group) {
+            return Err(Status::failed_precondition(
+                "the edge cache holds another group's data",
+            ));
+        }
+        let versions = futures::stream::try_unfold((asked.version, asked.unix_ms), move |known| {
+            let member = member.clone();
+            async move {
+                let next = other_config(&member, known).await?;
+                let known = (next.version, next.unix_ms);
+                Ok(Some((next, known)))
+            }
+        });
+        Ok(Response::new(Box::pin(versions)))
+    }
+}
+
+/// Waits until the group's configuration differs from the `known` version and time. Fails if this member lags, because
+/// it could then give an edge cache an outdated one.
+async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::ConfigVersion, Status> {
+    let mut history = member.applied.config();
+    while member.is_caught_up() && !member.stop.is_cancelled() {
+        let newest = history.borrow_and_update().newest().cloned().unwrap_or_default();
+        // A member counts as caught up while it lags by three seconds, so it may still have the previous version.
+        // Only the leader may therefore take an edge cache back to a lower version, as after a restore.
+        if newest.version < known.0 && !member.lease.is_valid() {
+            break;
+        }
+        if (newest.version, newest.unix_ms) != known {
+            return Ok(proto::ConfigVersion {
+                version: newest.version,
+                unix_ms: newest.unix_ms,
+                bytes: newest.bytes,
+            });
+        }
+        tokio::select! {
+            _ = history.changed() => {}
+            () = member.stop.cancelled() => {}
+            () = tokio::time::sleep(CAUGHT_UP_CHECK_INTERVAL) => {}
+        }
+    }
+    Err(Status::unavailable("this member is not up to date with a leader"))
 }
 
 /// Whether this member is the leader and knows that the node has been removed from its group.

@@ -355,6 +355,15 @@ impl peer_server::Peer for PeerServer {
         Ok(Response::new(proto::Empty {}))
     }
 
+    async fn report(&self, request: Request<proto::Empty>) -> Reply<proto::Message> {
+        self.accept(&request)?;
+        let bytes = self.member.report.borrow().clone();
+        if bytes.is_empty() {
+            return Err(Status::unavailable("this member is still starting"));
+        }
+        Ok(Response::new(proto::Message { term: 0, bytes }))
+    }
+
     async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {
         self.member.refuse_own_probe(&request)?;
         self.accept(&request)?;

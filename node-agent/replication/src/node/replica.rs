@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::error::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::error::{LinearizableReadError, RaftError};
 use openraft::{Instant as _, LinearizerOption, ServerState};
 use tokio::sync::{mpsc, watch};
 
@@ -18,6 +18,7 @@ use crate::contract::health::Health;
 use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 use crate::contract::state::State;
 use crate::member::Member;
+use crate::member::commit::commit;
 use crate::member::status::status;
 use crate::membership::transfer::transfer;
 use crate::platform::uptime;
@@ -104,27 +105,8 @@ impl<S: State> Replica<S> {
             "a command of {} bytes",
             command.len()
         );
-        let reserved = running.space.reserve_command(command.len());
-        let _reserved = reserved.ok_or(ProposeError::StorageFull)?;
         let proposal = codec::proposal(self.unix_ms().min(latest_ms), &command);
-        match running.raft.client_write(proposal).await {
-            Ok(response) => {
-                let outcome = response
-                    .data
-                    .0
-                    .and_then(|outcome| outcome.downcast::<S::Outcome>().ok());
-                Ok(*outcome.expect("apply answers a command with the outcome of its own service"))
-            }
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Err(ProposeError::NotLeader {
-                    leader: forward.leader_id,
-                })
-            }
-            Err(RaftError::Fatal(Fatal::Stopped)) if self.member.stop.is_cancelled() => {
-                Err(ProposeError::Stopping)
-            }
-            Err(_) => Err(ProposeError::OutcomeUnknown),
-        }
+        commit(&self.member, running, proposal).await
     }
 
     /// The timestamp that an entry would get if it were proposed here now, in milliseconds since the Unix epoch. It
@@ -221,8 +203,7 @@ impl<S: State> Replica<S> {
     /// ago. Only such a member may serve the group's data to an edge cache.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
-        self.member.lease.is_valid() || self.member.running().is_some_and(follows)
+        self.member.is_caught_up()
     }
 
     /// Whether this member has joined and has applied all that it knew to be committed when it started.
@@ -263,12 +244,9 @@ impl<S: State> Replica<S> {
     /// not propose a command that was introduced by a later format version.
     #[must_use]
     pub fn group_format(&self) -> u32 {
-        self.member.running().map_or(UNSTATED_FORMAT, |running| {
-            let metrics = running.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let members = metrics.membership_config.membership().nodes();
-            running.capabilities.common_format(members.map(|(id, _)| *id))
-        })
+        self.member
+            .running()
+            .map_or(UNSTATED_FORMAT, Running::group_format)
     }
 
     /// Whether TLS is configured between members.

@@ -48,6 +48,14 @@ pub(crate) struct Running {
 }
 
 impl Running {
+    /// The newest log format that every member is known to read.
+    pub(crate) fn group_format(&self) -> u32 {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.membership_config.membership().nodes();
+        self.capabilities.common_format(members.map(|(id, _)| *id))
+    }
+
     /// Records that an RPC from a leader has just arrived.
     pub(crate) fn hear_leader(&self) {
         *self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();

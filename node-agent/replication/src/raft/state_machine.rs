@@ -10,6 +10,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 use tracing::warn;
 
+use crate::contract::config::{ConfigHistory, ConfigVersion};
 use crate::contract::state::{Frozen, LogTime, RestoreError, State};
 use crate::contract::summary::EntrySummary;
 use crate::raft::clock::Clock;
@@ -55,6 +56,8 @@ pub(crate) trait Machine: Send + Sync {
     fn index(&self) -> watch::Receiver<u64>;
     /// Publishes the applied index to the receivers of [`Machine::index`].
     fn publish(&self);
+    /// The applied versions of the group's configuration.
+    fn config(&self) -> watch::Receiver<ConfigHistory>;
     /// Captures the current state, so that it can be written while further entries are applied.
     fn view(&self) -> StateView;
     /// Converts a backup's state into that of a new group, whose counters continue from `number`.
@@ -70,6 +73,7 @@ pub(crate) struct Applied<S> {
     held: RwLock<VersionedState<S>>,
     clock: Clock,
     index: watch::Sender<u64>,
+    config: watch::Sender<ConfigHistory>,
     is_busy: watch::Sender<bool>,
 }
 
@@ -78,11 +82,24 @@ struct VersionedState<S> {
     last: Option<LogId>,
     membership: StoredMembership,
     clock_ms: u64,
+    /// Changed only under the state's write lock, so that a snapshot has the configuration as of its log index.
+    config: watch::Sender<ConfigHistory>,
+}
+
+/// A decoded log entry.
+enum Change<C> {
+    /// One of Raft's own entries.
+    Raft,
+    Command(LogTime, C),
+    /// A version of the group's configuration, and the version that it replaces.
+    Config(u64, ConfigVersion),
 }
 
 impl<S: State> Applied<S> {
     pub(crate) fn new() -> Arc<Self> {
+        let config = watch::Sender::default();
         let held = VersionedState {
+            config: config.clone(),
             state: S::default(),
             last: None,
             membership: StoredMembership::default(),
@@ -92,6 +109,7 @@ impl<S: State> Applied<S> {
             held: RwLock::new(held),
             clock: Clock::default(),
             index: watch::channel(0).0,
+            config,
             is_busy: watch::channel(false).0,
         })
     }
@@ -140,7 +158,7 @@ impl<S: State> Machine for Applied<S> {
             Err(TryLockError::WouldBlock) => return Err(Deferred::Read),
         };
         match held.decode(id, payload) {
-            Ok(Some((at, command))) if held.state.may_take_long(at, &command) => Err(Deferred::Long),
+            Ok(Change::Command(at, command)) if held.state.may_take_long(at, &command) => Err(Deferred::Long),
             decoded => Ok(decoded.map(|command| held.apply(id, payload, command))),
         }
     }
@@ -159,6 +177,10 @@ impl<S: State> Machine for Applied<S> {
         self.index.subscribe()
     }
 
+    fn config(&self) -> watch::Receiver<ConfigHistory> {
+        self.config.subscribe()
+    }
+
     fn view(&self) -> StateView {
         let held = self.read_lock();
         StateView {
@@ -167,6 +189,7 @@ impl<S: State> Machine for Applied<S> {
                 last_membership: held.membership.clone(),
             },
             clock_ms: held.clock_ms,
+            config: held.config.borrow().clone(),
             state: held.state.freeze(),
         }
     }
@@ -189,9 +212,14 @@ impl<S: State> Machine for Applied<S> {
             last: snapshot.meta.last_log_id,
             membership: snapshot.meta.last_membership.clone(),
             clock_ms: snapshot.clock_ms,
+            config: self.config.clone(),
         };
+        let config = snapshot.state.config.clone();
         Ok(Box::new(move || {
-            let former = mem::replace(&mut *self.write_lock(), held);
+            let mut locked = self.write_lock();
+            let former = mem::replace(&mut *locked, held);
+            self.config.send_replace(config);
+            drop(locked);
             // Free the old state only after releasing the lock, because freeing a large state takes a while.
             drop(former);
         }))
@@ -209,10 +237,10 @@ impl<S: State> Machine for Applied<S> {
 }
 
 impl<S: State> VersionedState<S> {
-    /// The command of the next entry, with its time; none for Raft's own entries.
-    fn decode(&self, id: LogId, payload: &EntryPayload) -> io::Result<Option<(LogTime, S::Command)>> {
+    /// Decodes the next entry.
+    fn decode(&self, id: LogId, payload: &EntryPayload) -> io::Result<Change<S::Command>> {
         let EntryPayload::Normal(proposal) = payload else {
-            return Ok(None);
+            return Ok(Change::Raft);
         };
         let unreadable = |error: String| {
             io::Error::new(
@@ -220,6 +248,11 @@ impl<S: State> VersionedState<S> {
                 format!("log entry {}: {error}", id.index),
             )
         };
+        if let Some((follows, next)) =
+            codec::decode_config(proposal).map_err(|error| unreadable(error.to_string()))?
+        {
+            return Ok(Change::Config(follows, next));
+        }
         let (stamp, command) =
             codec::decode_command(proposal.payload()).map_err(|error| unreadable(error.to_string()))?;
         let command = postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
@@ -228,20 +261,27 @@ impl<S: State> VersionedState<S> {
             unix_ms: self.clock_ms.max(stamp),
             index: id.index,
         };
-        Ok(Some((at, command)))
+        Ok(Change::Command(at, command))
     }
 
-    /// Applies an entry. `command` is the result of [`VersionedState::decode`] for its payload.
-    fn apply(&mut self, id: LogId, payload: &EntryPayload, command: Option<(LogTime, S::Command)>) -> Reply {
+    /// Applies an entry. `change` is the result of [`VersionedState::decode`] for its payload.
+    fn apply(&mut self, id: LogId, payload: &EntryPayload, change: Change<S::Command>) -> Reply {
         self.last = Some(id);
         if let EntryPayload::Membership(membership) = payload {
             self.membership = StoredMembership::new(Some(id), membership.clone());
         }
-        let Some((at, command)) = command else {
-            return Reply(None);
-        };
-        self.clock_ms = at.unix_ms;
-        Reply(Some(Box::new(self.state.apply(at, command))))
+        match change {
+            Change::Raft => Reply(None),
+            Change::Command(at, command) => {
+                self.clock_ms = at.unix_ms;
+                Reply(Some(Box::new(self.state.apply(at, command))))
+            }
+            Change::Config(follows, next) => {
+                let changed = self.config.borrow().with(follows, next);
+                let stored = changed.map(|config| drop(self.config.send_replace(config)));
+                Reply(Some(Box::new(stored)))
+            }
+        }
     }
 }
 

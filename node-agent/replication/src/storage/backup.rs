@@ -6,7 +6,7 @@
 //!                         |<------------------- the crc covers this -------------------------------->|
 //! ```
 //!
-//! Numbers are little-endian.
+//! Numbers are little-endian. In format 2, the state starts with the group's configuration; see `envelope.rs`.
 //!
 //! A group that is restored from a backup never reuses a number of the old group, even one issued after the backup was
 //! taken. Its log indexes, and thus its node ids and versions, start at the time of the restore in microseconds since
@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::contract::config::ConfigHistory;
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
 use crate::storage::envelope::{ChecksumVerifier, Content, STATE_BYTES_MAX, StateBytes};
@@ -32,7 +33,7 @@ use crate::storage::envelope::{ChecksumVerifier, Content, STATE_BYTES_MAX, State
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupHeader {
-    /// The version of this format: [`BackupHeader::FORMAT`].
+    /// The version of this format: [`BackupHeader::FORMAT`] or [`BackupHeader::FORMAT_WITH_CONFIG`].
     pub format: u32,
     /// Name of the service whose state the backup holds.
     pub service: String,
@@ -63,8 +64,10 @@ pub trait BackupHook: Send + Sync {
 }
 
 impl BackupHeader {
-    /// The version of the backup format that this build writes and reads.
+    /// The format of a backup of a group that has no configuration in its log.
     pub const FORMAT: u32 = 1;
+    /// The format of a backup that also holds the group's configuration.
+    pub const FORMAT_WITH_CONFIG: u32 = 2;
 
     /// Refuses a backup of another service.
     ///
@@ -106,6 +109,7 @@ pub struct Backup {
 /// A backup that has been captured but not written yet. It shares its large parts with the live state.
 pub struct TakenBackup {
     header: Vec<u8>,
+    config: ConfigHistory,
     state: Frozen,
     crc: u32,
     length: u64,
@@ -117,9 +121,20 @@ impl TakenBackup {
     /// # Errors
     /// When serialising `state` fails.
     pub fn new(header: &BackupHeader, state: Frozen) -> io::Result<Self> {
-        let header = serde_json::to_vec(header)?;
+        Self::with_config(header.clone(), ConfigHistory::default(), state)
+    }
+
+    pub(crate) fn with_config(
+        mut header: BackupHeader,
+        config: ConfigHistory,
+        state: Frozen,
+    ) -> io::Result<Self> {
+        if !config.versions().is_empty() {
+            header.format = BackupHeader::FORMAT_WITH_CONFIG;
+        }
         let mut taken = Self {
-            header,
+            header: serde_json::to_vec(&header)?,
+            config,
             state,
             crc: 0,
             length: 0,
@@ -132,6 +147,7 @@ impl TakenBackup {
         Content {
             mark: &Backup::MARK,
             header: self.header.as_slice(),
+            config: &self.config,
             state: &self.state,
         }
     }
@@ -200,7 +216,7 @@ impl BackupCheck {
         // Check the version first: a newer header may have unknown fields.
         let Format { format } =
             serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
-        if format != BackupHeader::FORMAT {
+        if !(BackupHeader::FORMAT..=BackupHeader::FORMAT_WITH_CONFIG).contains(&format) {
             return Err(BackupError::Format(format));
         }
         let header = serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
@@ -260,8 +276,8 @@ pub enum BackupError {
     #[error("the backup is damaged: {0}")]
     Damaged(String),
     /// The backup has this format version, which this build cannot read.
-    #[error("the backup has format {0}: this version reads only format {expected}; restore it with the Quorate \
-         version that wrote it", expected = BackupHeader::FORMAT)]
+    #[error("the backup has format {0}: this version reads formats up to {expected}; restore it with the Quorate \
+         version that wrote it", expected = BackupHeader::FORMAT_WITH_CONFIG)]
     Format(u32),
     /// The backup belongs to another service than the group.
     #[error("the backup is from a {found} group: it cannot be restored into a {wanted} group")]
@@ -286,10 +302,15 @@ impl Backup {
         check.take(bytes);
         let (header, state_at) = check.read()?;
         let state_at = usize::try_from(state_at).unwrap_or(usize::MAX);
-        Ok(Self {
-            header,
-            state: bytes.slice(state_at..).into(),
-        })
+        Self::of(header, bytes.slice(state_at..).into())
+    }
+
+    fn of(header: BackupHeader, mut state: StateBytes) -> Result<Self, BackupError> {
+        if header.format == BackupHeader::FORMAT_WITH_CONFIG {
+            let split = state.split_config();
+            state = split.map_err(|error| BackupError::Damaged(error.to_string()))?;
+        }
+        Ok(Self { header, state })
     }
 
     /// Opens and verifies a backup file. The state is read later, so the file must not change until then.
@@ -312,10 +333,7 @@ impl Backup {
         let mut check = BackupCheck::default();
         check.0.take_file(&opened).map_err(failed)?;
         let (header, state_at) = check.read()?;
-        Ok(Self {
-            header,
-            state: StateBytes::in_file(Arc::new(opened), state_at),
-        })
+        Self::of(header, StateBytes::in_file(Arc::new(opened), state_at))
     }
 }
 
@@ -403,11 +421,11 @@ mod tests {
     #[test]
     fn a_backup_of_a_newer_format_or_another_service_says_so() {
         let mut newer = header();
-        newer.format = 2;
+        newer.format = 3;
         let error = Backup::decode(&encode(&newer)).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the backup has format 2: this version reads only format 1; restore it with the Quorate version that \
+            "the backup has format 3: this version reads formats up to 2; restore it with the Quorate version that \
              wrote it"
         );
         let error = header().check_service("tftp").unwrap_err();

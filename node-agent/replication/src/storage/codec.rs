@@ -6,6 +6,7 @@
 //! | 0x00 | nothing                                      a blank entry
 //! | 0x01 | stamp u64 LE (ms since the epoch) | command  the service's command (postcard)
 //! | 0x02 | membership (postcard, MembershipV1)          voters and addresses
+//! | 0x03 | (replaced version, ConfigVersion) (postcard)  the group's configuration; since log format 4
 //! ```
 //! The first byte is the kind. A kind is never reused; a new format gets a new one. The golden bytes are in the tests.
 
@@ -15,12 +16,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
+use crate::contract::config::ConfigVersion;
 use crate::contract::group::NodeId;
 use crate::storage::types::{LeaderId, LogId, MemberNode, Membership, Proposal, Vote};
 
 const KIND_BLANK: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
+const KIND_CONFIG: u8 = 3;
 /// Length of the kind and the time stamp.
 const COMMAND_HEADER_BYTES: usize = 9;
 
@@ -71,6 +74,25 @@ pub(crate) fn decode_command(payload: &Bytes) -> Result<(u64, Bytes), PayloadUnr
     Ok((u64::from_le_bytes(stamp), payload.slice(COMMAND_HEADER_BYTES..)))
 }
 
+/// Encodes a version of the group's configuration that replaces the version `follows`.
+pub(crate) fn config_proposal(follows: u64, next: &ConfigVersion) -> Proposal {
+    let bytes = postcard::to_extend(&(follows, next), vec![KIND_CONFIG]);
+    Proposal::from_payload(
+        bytes
+            .expect("numbers and bytes in memory always serialise")
+            .into(),
+    )
+}
+
+/// The inverse of [`config_proposal`]; `None` for a service's command.
+pub(crate) fn decode_config(proposal: &Proposal) -> Result<Option<(u64, ConfigVersion)>, PayloadUnreadable> {
+    let Some((&KIND_CONFIG, body)) = proposal.payload().split_first() else {
+        return Ok(None);
+    };
+    let decoded = postcard::from_bytes(body).map(Some);
+    decoded.map_err(|error| PayloadUnreadable(format!("configuration: {error}")))
+}
+
 /// Encodes an entry's payload. The bytes of a command are shared, not copied.
 pub(crate) fn encode(payload: &Payload) -> Bytes {
     match payload {
@@ -91,6 +113,7 @@ pub(crate) fn decode(payload: &Bytes) -> Result<Payload, PayloadUnreadable> {
         Some(&KIND_COMMAND) if payload.len() >= COMMAND_HEADER_BYTES => {
             Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone())))
         }
+        Some(&KIND_CONFIG) => Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone()))),
         Some(&KIND_MEMBERSHIP) => Ok(EntryPayload::Membership(decode_membership(&payload[1..])?)),
         kind => Err(PayloadUnreadable(format!(
             "{} bytes of kind {kind:?}",
@@ -221,5 +244,17 @@ mod tests {
         for bytes in [&[][..], &[9], &[1, 2], &[2, 255], &[0, 1]] {
             assert!(decode(&Bytes::copy_from_slice(bytes)).is_err(), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn a_configuration_entry_has_these_bytes() {
+        let next = ConfigVersion {
+            version: 2,
+            unix_ms: 5,
+            bytes: Bytes::from_static(b"ab"),
+        };
+        let proposal = config_proposal(1, &next);
+        assert_eq!(&proposal.payload()[..], b"\x03\x01\x02\x05\x02ab");
+        assert_eq!(decode_config(&proposal), Ok(Some((1, next))));
     }
 }

@@ -6,6 +6,9 @@
 //!                     |<--- the crc covers this ---->|
 //! ```
 //!
+//! In a group with a configuration, the state starts with its history: a length of 4 bytes, then a list of
+//! `ConfigVersion` (postcard). Snapshots and backups announce that with their format version 2.
+//!
 //! Numbers are little-endian. A state may have gigabytes, so it is streamed in chunks and never buffered as a whole.
 
 use std::fs::File;
@@ -15,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::contract::config::{ConfigHistory, HISTORY_BYTES_MAX};
 use crate::contract::state::Frozen;
 
 const PREFIX_BYTES: usize = 16;
@@ -23,6 +27,8 @@ const CRC_AT: usize = 8;
 const CRC_END: usize = 12;
 /// The largest header that is read, in bytes; ours have a few hundred.
 const HEADER_BYTES_MAX: usize = 64 << 10;
+/// The largest configuration history that is read, in bytes, with room for its numbers and lengths.
+const CONFIG_SECTION_BYTES_MAX: usize = HISTORY_BYTES_MAX + 4096;
 /// How much of a file is read or written at once.
 pub(crate) const PART_BYTES: usize = 256 << 10;
 /// A file is fsynced each time it has grown by this many bytes. Syncing gigabytes at the end would stall the WAL, which
@@ -34,7 +40,11 @@ pub const STATE_BYTES_MAX: u64 = 12 << 30;
 
 /// A serialised state, in memory or at the end of an immutable file. Clones share the bytes.
 #[derive(Debug, Clone)]
-pub struct StateBytes(StateLocation);
+pub struct StateBytes {
+    location: StateLocation,
+    /// The group's configuration, which is stored with the service's state.
+    pub(crate) config: ConfigHistory,
+}
 
 #[derive(Debug, Clone)]
 enum StateLocation {
@@ -44,14 +54,39 @@ enum StateLocation {
 
 impl StateBytes {
     /// The bytes of `file` from the offset `from` to its end.
-    pub(crate) const fn in_file(file: Arc<File>, from: u64) -> Self {
-        Self(StateLocation::File { file, from })
+    pub(crate) fn in_file(file: Arc<File>, from: u64) -> Self {
+        Self {
+            location: StateLocation::File { file, from },
+            config: ConfigHistory::default(),
+        }
+    }
+
+    /// Reads the configuration that [`with_config`] has put before the service's state, and skips it.
+    pub(crate) fn split_config(mut self) -> io::Result<Self> {
+        let invalid =
+            |why: String| io::Error::new(io::ErrorKind::InvalidData, format!("its configuration: {why}"));
+        let (mut reader, mut length) = (self.open(), [0; 4]);
+        reader.read_exact(&mut length)?;
+        let length = u32::from_le_bytes(length) as usize;
+        if length > CONFIG_SECTION_BYTES_MAX {
+            return Err(invalid(format!("{length} bytes exceed the limit")));
+        }
+        let mut section = vec![0; length];
+        reader.read_exact(&mut section)?;
+        drop(reader);
+        let versions = postcard::from_bytes(&section).map_err(|error| invalid(error.to_string()))?;
+        self.config = ConfigHistory::new(versions);
+        match &mut self.location {
+            StateLocation::Memory(bytes) => *bytes = bytes.slice(4 + length..),
+            StateLocation::File { from, .. } => *from += 4 + length as u64,
+        }
+        Ok(self)
     }
 
     /// Returns a reader that starts at the first byte.
     #[must_use]
     pub fn open(&self) -> Box<dyn Read + Send + '_> {
-        match &self.0 {
+        match &self.location {
             StateLocation::Memory(bytes) => Box::new(&bytes[..]),
             StateLocation::File { file, from } => {
                 let rest = PositionalReader { file, at: *from };
@@ -63,8 +98,20 @@ impl StateBytes {
 
 impl<T: Into<Bytes>> From<T> for StateBytes {
     fn from(bytes: T) -> Self {
-        Self(StateLocation::Memory(bytes.into()))
+        Self {
+            location: StateLocation::Memory(bytes.into()),
+            config: ConfigHistory::default(),
+        }
     }
+}
+
+/// Puts the group's configuration before a service's state.
+fn with_config(config: &ConfigHistory, state: &Frozen, to: &mut dyn Write) -> io::Result<()> {
+    let section = postcard::to_allocvec(config.versions()).map_err(io::Error::other)?;
+    let length = u32::try_from(section.len()).map_err(io::Error::other)?;
+    to.write_all(&length.to_le_bytes())?;
+    to.write_all(&section)?;
+    state(to)
 }
 
 /// Reads a file from an offset. It keeps its own position, so several readers can share one file.
@@ -243,6 +290,8 @@ impl Write for SyncingFile {
 pub(crate) struct Content<'a> {
     pub(crate) mark: &'a [u8; 8],
     pub(crate) header: &'a [u8],
+    /// An empty history is left out, so that earlier versions can read the file.
+    pub(crate) config: &'a ConfigHistory,
     pub(crate) state: &'a Frozen,
 }
 
@@ -255,7 +304,11 @@ impl Content<'_> {
         to.write_all(&header_length.to_le_bytes())?;
         to.write_all(self.header)?;
         let mut to = KeepsError { to, error: None };
-        (self.state)(&mut to).map_err(|error| to.error.unwrap_or(error))
+        let written = match self.config.versions() {
+            [] => (self.state)(&mut to),
+            _ => with_config(self.config, self.state, &mut to),
+        };
+        written.map_err(|error| to.error.unwrap_or(error))
     }
 
     /// Computes the checksum and the total length in bytes, without writing anything.
@@ -294,6 +347,7 @@ mod tests {
         let content = Content {
             mark: b"QRTEST01",
             header: b"",
+            config: &ConfigHistory::default(),
             state: &state,
         };
         let full = File::options().write(true).open("/dev/full").unwrap();
@@ -307,6 +361,7 @@ mod tests {
         let content = Content {
             mark: b"QRTEST01",
             header: b"header",
+            config: &ConfigHistory::default(),
             state: &state,
         };
         let (crc, length) = content.measure().unwrap();

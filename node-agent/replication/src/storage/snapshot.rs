@@ -6,6 +6,8 @@
 //! | "QRSNAP01" | crc32c  | header length | header (postcard, HeaderV1) | state (the service's bytes) |
 //!                         |<------------------- the crc covers this ------------------------------->|
 //! ```
+//!
+//! With the mark `QRSNAP02`, the state starts with the group's configuration; see `envelope.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,6 +22,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
+use crate::contract::config::ConfigHistory;
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
 use crate::storage::codec;
@@ -31,6 +34,7 @@ use crate::storage::types::{
 };
 
 const MAGIC: &[u8; 8] = b"QRSNAP01";
+const MAGIC_WITH_CONFIG: &[u8; 8] = b"QRSNAP02";
 const PREFIX_BYTES: usize = 16;
 /// This many bytes at the start of a snapshot hold its last log id, which has at most 31 bytes.
 const HEAD_BYTES: u64 = PREFIX_BYTES as u64 + 31;
@@ -48,6 +52,7 @@ struct HeaderV1 {
 pub(crate) struct StateView {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
+    pub(crate) config: ConfigHistory,
     pub(crate) state: Frozen,
 }
 
@@ -84,7 +89,7 @@ impl StateView {
     pub(crate) fn of_new_group(
         last: u64,
         clock_ms: u64,
-        state: Frozen,
+        (config, state): (ConfigHistory, Frozen),
         voters: BTreeMap<NodeId, MemberNode>,
     ) -> io::Result<Self> {
         let last = to_log_id((0, 0, last));
@@ -97,6 +102,7 @@ impl StateView {
         Ok(Self {
             meta,
             clock_ms,
+            config,
             state,
         })
     }
@@ -115,7 +121,8 @@ impl StateView {
 impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
     fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
-        if !check.begins_with(MAGIC) {
+        let has_config = check.begins_with(MAGIC_WITH_CONFIG);
+        if !has_config && !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
         if !check.is_whole() {
@@ -132,7 +139,7 @@ impl SnapshotData {
                 last_membership: StoredMembership::new(header.membership_at.map(to_log_id), membership),
             },
             clock_ms: header.clock_ms,
-            state: StateBytes::in_file(file.clone(), state_at),
+            state: state_in(&file, state_at, has_config)?,
             file,
             staged: Arc::new(Mutex::new(staged)),
             ready: Arc::default(),
@@ -172,6 +179,15 @@ impl SnapshotData {
     }
 }
 
+fn state_in(file: &Arc<File>, from: u64, has_config: bool) -> io::Result<StateBytes> {
+    let state = StateBytes::in_file(file.clone(), from);
+    if has_config {
+        state.split_config()
+    } else {
+        Ok(state)
+    }
+}
+
 fn bad(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("snapshot unreadable: {what}"))
 }
@@ -192,7 +208,8 @@ fn unknown(bytes: &[u8]) -> io::Error {
 
 /// The last log index in the snapshot whose first bytes are `head`; `None` if they cannot be parsed.
 fn last_index(head: &[u8]) -> Option<u64> {
-    let header = head.starts_with(MAGIC).then(|| head.get(PREFIX_BYTES..))??;
+    let is_known = head.starts_with(MAGIC) || head.starts_with(MAGIC_WITH_CONFIG);
+    let header = is_known.then(|| head.get(PREFIX_BYTES..))??;
     // The index is in the header's first field, whatever follows.
     let (last, _) = postcard::take_from_bytes::<Option<(u64, NodeId, u64)>>(header).ok()?;
     Some(last.map_or(0, |(_, _, index)| index))
@@ -308,17 +325,18 @@ impl SnapshotFile {
 
     fn write_staged(&self, view: &StateView) -> io::Result<SnapshotData> {
         let (staged, file) = self.create()?;
-        let header = view.header();
+        let (header, has_config) = (view.header(), !view.config.versions().is_empty());
         let content = Content {
-            mark: MAGIC,
+            mark: if has_config { MAGIC_WITH_CONFIG } else { MAGIC },
             header: &header,
+            config: &view.config,
             state: &view.state,
         };
         let file = Arc::new(content.write_file(file)?.0);
         Ok(SnapshotData {
             meta: view.meta.clone(),
             clock_ms: view.clock_ms,
-            state: StateBytes::in_file(file.clone(), (PREFIX_BYTES + header.len()) as u64),
+            state: state_in(&file, (PREFIX_BYTES + header.len()) as u64, has_config)?,
             file,
             staged: Arc::new(Mutex::new(Some(staged))),
             ready: Arc::default(),
@@ -375,6 +393,7 @@ mod tests {
 
     fn view(index: u64) -> StateView {
         StateView {
+            config: ConfigHistory::default(),
             meta: SnapshotMeta {
                 last_log_id: Some(to_log_id((2, 1, index))),
                 last_membership: StoredMembership::default(),

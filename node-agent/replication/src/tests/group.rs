@@ -24,6 +24,7 @@ mod backup;
 mod bootstrap;
 mod capabilities;
 mod certificates;
+mod config;
 mod promise;
 mod quarantine;
 mod reading;

@@ -12,6 +12,7 @@ mod peer_client;
 mod relays;
 mod render;
 mod roster;
+mod settings;
 mod tls;
 mod worker;
 
@@ -19,6 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use front::ConnectionLimit;
 use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
@@ -26,6 +28,7 @@ use tokio_util::task::TaskTracker;
 pub use admin::{HubAdmin, HubAdminError, Registration};
 pub use backup::BackupKey;
 pub use counters::{Metrics, StatusCounters};
+pub use settings::LiveSettings;
 pub use tls::Tls;
 // Former names, kept for existing callers.
 #[doc(hidden)]
@@ -37,7 +40,7 @@ use crate::vault::{KEY_BYTES, Vault};
 use accept::Acceptor;
 use counters::Counters;
 use peer_client::PeerClient;
-use worker::{TO_HUB_MAX, WorkerHandle, WorkerShared};
+use worker::{TO_HUB_MAX, WorkerHandle};
 
 /// Maximum number of worker threads when their number is derived from the CPU count.
 const THREADS_MAX: usize = 8;
@@ -85,6 +88,24 @@ pub struct Options {
     pub metrics: Metrics,
 }
 
+impl Options {
+    fn live(&self) -> LiveSettings {
+        LiveSettings {
+            limits: self.limits,
+            settings: self.settings.clone(),
+            connections_max: self.connections_max,
+            connections_per_address_max: self.connections_per_address_max,
+            line_bytes_max: self.line_bytes_max,
+            send_queue_bytes_max: self.send_queue_bytes_max,
+            slow_reader_max: self.slow_reader_max,
+            keep_alive: self.keep_alive,
+            history_lines_on_join: self.history_lines_on_join,
+            proxies: self.proxies.clone(),
+            tls: self.tls.clone(),
+        }
+    }
+}
+
 /// The key that encrypts passwords at rest.
 #[derive(Clone)]
 pub struct PasswordKey(pub [u8; KEY_BYTES]);
@@ -103,19 +124,25 @@ impl Service for Adc {
     type State = AdcState;
 
     async fn serve(options: Options, replica: Replica<AdcState>, until: Shutdown) -> Result<(), ServeError> {
+        let live = watch::channel(Arc::new(options.live())).1;
+        Self::serve_with(options, live, replica, until).await
+    }
+}
+
+impl Adc {
+    /// Like [`Service::serve`], with the settings of `live` instead of those in `options`. Each new value takes effect
+    /// at once, and disconnects no user.
+    ///
+    /// # Errors
+    /// When a thread cannot be started.
+    pub async fn serve_with(
+        options: Options,
+        live: watch::Receiver<Arc<LiveSettings>>,
+        replica: Replica<AdcState>,
+        until: Shutdown,
+    ) -> Result<(), ServeError> {
         let counters = Arc::new(Counters::new(options.metrics.clone()));
-        let common = Arc::new(WorkerShared {
-            settings: Arc::new(options.settings.clone()),
-            rules: worker::Rules {
-                line_bytes_max: options.line_bytes_max,
-                queue_bytes_max: options.send_queue_bytes_max,
-                slow_reader_max: options.slow_reader_max,
-                keep_alive: options.keep_alive,
-            },
-            tls: options.tls.clone(),
-            proxies: options.proxies.clone(),
-            counters: counters.clone(),
-        });
+        let common = Arc::new(live.borrow().for_workers(counters.clone()));
         let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
         let workers = (0..threads(&options))
             .map(|number| WorkerHandle::start(number, common.clone(), to_hub.clone()))
@@ -124,7 +151,9 @@ impl Service for Adc {
         drop(to_hub);
         let (ready, is_ready) = watch::channel(false);
         let orders = workers.iter().map(|worker| worker.orders.clone()).collect();
-        let acceptor = Acceptor::new(&options, replica.clone(), counters.clone(), orders, is_ready);
+        let limit = ConnectionLimit::new(0, 0);
+        live.borrow().set_limit(&limit);
+        let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
         let health = replica.health();
         let (link, from_peers) = PeerClient::new(replica.clone());
         let parts = hub::Parts {
@@ -133,9 +162,7 @@ impl Service for Adc {
             from_peers,
             workers,
             from_workers,
-            limits: options.limits,
-            settings: common.settings.clone(),
-            history_on_join: options.history_lines_on_join,
+            live: live.clone(),
             vault: options
                 .password_key
                 .as_ref()
@@ -144,12 +171,7 @@ impl Service for Adc {
             ready,
             tasks: TaskTracker::new(),
         };
-        let certificate = async {
-            if let Some(tls) = &options.tls {
-                tls.follow(health).await;
-            }
-        };
-        let serving = async { tokio::join!(acceptor.run(&options), certificate) };
+        let serving = async { tokio::join!(acceptor.run(&options), settings::follow(live, &limit, health)) };
         tokio::select! {
             _ = serving => {}
             () = hub::run(parts, &until) => {}

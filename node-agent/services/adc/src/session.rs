@@ -257,6 +257,12 @@ impl Session {
         }
     }
 
+    /// Replaces the settings. The user's rate limits start again. Requirements for logging in are not checked again.
+    pub fn reconfigure(&mut self, settings: Arc<Settings>) {
+        self.buckets = flood::Buckets::new(&settings.rates);
+        self.settings = settings;
+    }
+
     /// Whether the session waits for a response from the driver before it accepts another line.
     #[must_use]
     pub const fn is_waiting(&self) -> bool {

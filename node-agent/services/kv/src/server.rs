@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use front::{ConnectionLimit, Connections, LeaderPort, Listener};
 use kv_requests::RequestSettings;
-use kv_requests::history::Retention;
 use kv_store::{KvState, Policy};
 use replication::{Replica, ServeError, Service, Shutdown};
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 pub use crate::compat::server::*;
 pub use kv_cache::{KvCacheLink, KvCacheOptions};
-pub use kv_requests::access::AccessFiles;
+pub use kv_requests::LiveSettings;
+pub use kv_requests::access::{AccessFiles, load_tokens};
 pub use kv_requests::metrics::Metrics;
 pub use kv_requests::status::{StatusHandle, alarm_at, detail};
 use layers::Layers;
@@ -60,13 +61,22 @@ pub struct Options {
 }
 
 impl Options {
-    fn settings(&self) -> RequestSettings {
-        RequestSettings {
+    fn live(&self) -> Result<LiveSettings, ServeError> {
+        let tokens = self.access.tokens.as_deref().map(|file| load_tokens(file.into()));
+        Ok(LiveSettings {
             value_bytes_max: self.value_bytes_max,
             quota_bytes: self.quota_bytes,
+            connections_max: self.connections_max,
             doubt: self.doubt,
-            retention: Retention::of_quota(self.quota_bytes),
             policies: self.policies.clone(),
+            tokens: tokens.transpose().map_err(ServeError)?,
+        })
+    }
+
+    fn settings(&self, live: LiveSettings) -> RequestSettings {
+        RequestSettings {
+            live,
+            retention: None,
             outbox_file: self.outbox_file.clone(),
             access: self.access.clone(),
             client_port: self.member_listen.port(),
@@ -84,9 +94,27 @@ impl Service for Kv {
     type State = KvState;
 
     async fn serve(options: Options, replica: Replica<KvState>, until: Shutdown) -> Result<(), ServeError> {
-        let tasks = TaskTracker::new();
+        let live = watch::channel(options.live()?).1;
+        Self::serve_with(options, live, replica, until).await
+    }
+}
+
+impl Kv {
+    /// Like [`Service::serve`], with the limits and tokens of `live` instead of those in `options`. Each new value takes
+    /// effect at once, and closes no connection.
+    ///
+    /// # Errors
+    /// When the certificate or the outbox cannot be read, or the member's port cannot be bound.
+    pub async fn serve_with(
+        options: Options,
+        mut live: watch::Receiver<LiveSettings>,
+        replica: Replica<KvState>,
+        until: Shutdown,
+    ) -> Result<(), ServeError> {
+        let (tasks, first) = (TaskTracker::new(), live.borrow_and_update().clone());
+        let limit = ConnectionLimit::new(first.connections_max, 0);
         let layers = Layers::start(
-            options.settings(),
+            options.settings(first),
             options.cache.clone(),
             &replica,
             until.clone(),
@@ -95,9 +123,17 @@ impl Service for Kv {
         let own = Listener::bind(options.member_listen)
             .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
         let port = LeaderPort::tcp(options.listen, replica);
-        let limit = ConnectionLimit::new(options.connections_max, 0);
-        let connections = Connections::new(limit, ClientConnection::new(&layers, until.clone()));
+        let connections = Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone()));
+        let reconfigure = async {
+            while live.changed().await.is_ok() {
+                let live = live.borrow_and_update().clone();
+                limit.set(live.connections_max, 0);
+                layers.handles.reconfigure(&live, &tasks);
+            }
+            std::future::pending().await
+        };
         tokio::select! {
+            () = reconfigure => {}
             () = connections.accept(&own) => {}
             () = connections.accept_as_leader(port, options.socket.as_ref()) => {}
             () = layers.run() => {}

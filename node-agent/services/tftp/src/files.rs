@@ -27,13 +27,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::error_chain;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use replication::{Leadership, ProposeError, Replica};
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 
 use crate::content::{BlobWriter, ContentError, ContentStore, Sealed};
 use crate::path::FilePath;
@@ -93,8 +93,8 @@ pub struct FilesOf<G: Group> {
 struct Inner<G> {
     group: G,
     store: ContentStore,
-    limits: FileLimits,
-    sharing: OnceLock<Sharing>,
+    limits: watch::Sender<FileLimits>,
+    sharing: watch::Sender<Option<Sharing>>,
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
@@ -163,8 +163,8 @@ impl<G: Group> FilesOf<G> {
         let inner = Inner {
             group,
             store,
-            limits,
-            sharing: OnceLock::new(),
+            limits: watch::Sender::new(limits),
+            sharing: watch::Sender::new(None),
             lag: Mutex::default(),
             pins: Mutex::default(),
             flights: Mutex::default(),
@@ -262,7 +262,7 @@ impl<G: Group> FilesOf<G> {
         let FileLimits {
             files_max,
             content_bytes_max,
-        } = self.inner.limits;
+        } = self.limits();
         let file = NewFile { path, content, size };
         let command = match mode {
             PutMode::Replace => Command::Put {
@@ -401,7 +401,7 @@ impl<G: Group> FilesOf<G> {
     /// Fails early, before any data is transferred, if the state machine would reject the put. The check is repeated
     /// when the entry is applied.
     fn check_name(&self, path: &FilePath, mode: PutMode<'_>) -> Result<(), PutError> {
-        let files_max = self.inner.limits.files_max;
+        let files_max = self.limits().files_max;
         self.inner.group.local(|state| {
             let is_full = || state.files().len() >= usize::try_from(files_max).unwrap_or(usize::MAX);
             match (mode, state.lookup(path)) {
@@ -422,10 +422,19 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
+    fn limits(&self) -> FileLimits {
+        *self.inner.limits.borrow()
+    }
+
+    /// Changes the limits for later puts. Stored files stay, even if they exceed the new limits.
+    pub fn set_limits(&self, limits: FileLimits) {
+        self.inner.limits.send_replace(limits);
+    }
+
     /// Bytes still available for new content.
     fn free(&self) -> u64 {
         let used = self.inner.group.local(TftpState::content_bytes);
-        self.inner.limits.content_bytes_max.saturating_sub(used)
+        self.limits().content_bytes_max.saturating_sub(used)
     }
 
     /// The maximum size of a file that can be put at `path`.
@@ -444,7 +453,7 @@ impl<G: Group> FilesOf<G> {
 
     fn too_large(&self) -> PutError {
         PutError::TooLarge {
-            content_bytes_max: self.inner.limits.content_bytes_max,
+            content_bytes_max: self.limits().content_bytes_max,
             free: self.free(),
         }
     }

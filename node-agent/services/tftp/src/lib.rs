@@ -31,8 +31,8 @@ pub mod transfer;
 pub mod upload;
 
 pub use server::{
-    ExplainCacheMiss, HttpOptions, HttpServer, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule,
-    Uploads, render_templates,
+    Controls, ExplainCacheMiss, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddress, Naming,
+    Options, Tftp, UploadRule, Uploads, render_templates,
 };
 
 #[doc(hidden)]

@@ -18,6 +18,9 @@ pub const ERROR_MESSAGE_BYTES_MAX: usize = 100;
 
 /// Size of the DATA header in bytes.
 pub const DATA_HEADER_BYTES: usize = 4;
+/// The mode of the request with which members check that the leader's port is reachable. The leader responds with an
+/// ERROR, and does not log or count the request.
+pub const PROBE_MODE: &str = "quorate-probe";
 
 const READ_REQUEST: u8 = 1;
 const WRITE_REQUEST: u8 = 2;

@@ -12,7 +12,9 @@ mod naming;
 mod nat;
 mod open;
 mod positions;
+mod read_only;
 mod session;
+mod settings;
 mod socket;
 mod templates;
 mod upload_rate;
@@ -24,7 +26,7 @@ use std::sync::Arc;
 
 use front::{LeaderPort, Turn};
 use replication::{Replica, ServeError, Service, Shutdown};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::content::ContentStore;
@@ -37,6 +39,7 @@ pub use http::{HttpOptions, HttpServer};
 pub use metrics::Metrics;
 pub use naming::Naming;
 pub use nat::MovingAddress;
+pub use settings::{Controls, LiveSettings};
 pub use socket::bind;
 pub use templates::render_templates;
 pub use uploads::{UploadRule, Uploads};
@@ -45,6 +48,7 @@ use leader::Leader;
 use nat::KeptPort;
 use nat::relay::{self, Relayed};
 use positions::PositionTable;
+use read_only::ReadOnlyServer;
 use socket::{Batch, ServerSocket};
 
 #[doc(hidden)]
@@ -98,9 +102,29 @@ impl Options {
         moving.map(|moving| moving.leads_to.clone()).unwrap_or_default()
     }
 
-    /// Allocates the receive buffers for the UDP socket.
-    fn batch(&self) -> Batch {
-        Batch::new(self.address_moves.is_some(), !self.uploads.rules.is_empty())
+    /// Allocates the receive buffers for the UDP socket. They hold the blocks of uploads only if `settings` allow any.
+    fn batch(&self, settings: &LiveSettings) -> Batch {
+        Batch::new(self.address_moves.is_some(), !settings.uploads.rules.is_empty())
+    }
+
+    /// Controls that never change, with the settings in these options and those of the HTTP port.
+    fn fixed_controls(&self, http: Option<&HttpOptions>) -> Controls {
+        let settings = LiveSettings {
+            sessions_max: self.sessions_max,
+            sessions_per_client_max: self.sessions_per_client_max,
+            limits: self.limits,
+            block_size_max: self.block_size_max,
+            fragments: self.fragments,
+            window_size_max: self.window_size_max,
+            naming: self.naming.clone(),
+            uploads: self.uploads.clone(),
+            lists_directories: http.is_some_and(|http| http.lists_directories),
+            http_connections_max: http.map_or(0, |http| http.connections_max),
+        };
+        Controls {
+            settings: watch::channel(Arc::new(settings)).1,
+            read_only: watch::channel(false).1,
+        }
     }
 }
 
@@ -109,9 +133,18 @@ pub struct Tftp;
 
 /// State shared by the server's tasks.
 struct Context {
+    /// Its limits and rules are not used: see [`Context::settings`].
     options: Options,
+    controls: Controls,
     replica: Replica<TftpState>,
     position_table: PositionTable,
+}
+
+impl Context {
+    /// The limits and rules in force.
+    fn settings(&self) -> Arc<LiveSettings> {
+        self.controls.settings()
+    }
 }
 
 impl Service for Tftp {
@@ -119,12 +152,31 @@ impl Service for Tftp {
     type State = TftpState;
 
     async fn serve(options: Options, replica: Replica<TftpState>, until: Shutdown) -> Result<(), ServeError> {
+        let controls = options.fixed_controls(None);
+        Self::serve_with(options, controls, replica, until).await
+    }
+}
+
+impl Tftp {
+    /// Like [`Service::serve`], with the limits and rules of `controls` instead of those in `options`. A change applies to
+    /// the next request; running transfers continue.
+    ///
+    /// # Errors
+    /// When one of the server's tasks panics.
+    pub async fn serve_with(
+        options: Options,
+        controls: Controls,
+        replica: Replica<TftpState>,
+        until: Shutdown,
+    ) -> Result<(), ServeError> {
         let files = options.files.clone();
         let (answerer, mut relayed) = relay::answerer(&files);
+        let (answerer, handed_over) = read_only::handover::answerer(answerer);
         replica.set_request_handler(answerer);
         let position_table = options.metrics.position_table();
         let context = Arc::new(Context {
             options,
+            controls,
             replica,
             position_table,
         });
@@ -135,13 +187,10 @@ impl Service for Tftp {
         beside.spawn(async move { files.run(keeping_until).await });
         beside.spawn(listen(context.clone(), told));
         beside.spawn(forget(context.clone()));
-        let naming = context.options.naming.clone();
-        beside.spawn(async move { match naming.templates.stop_idle_workers().await {} });
-        if let Some(map_file) = &context.options.naming.map_file {
-            beside.spawn(map_file.watch(naming::log_change));
-        }
+        beside.spawn(context.controls.clone().maintain_naming());
+        beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
         let port = LeaderPort::udp(context.options.listen, context.replica.clone());
-        let kept = KeptPort::new(&context.options, port.port());
+        let kept = KeptPort::new(&context.options, &context.controls, port.port());
         if let Some(kept) = &kept {
             beside.spawn(kept.notice_pauses());
         }
@@ -161,6 +210,7 @@ async fn alternate(
     until: &Shutdown,
 ) {
     let (options, replica) = (&context.options, &context.replica);
+    let mut read_only = ReadOnlyServer::new(context.clone());
     while !until.is_requested() {
         let turn = tokio::select! {
             () = until.requested() => return,
@@ -176,7 +226,7 @@ async fn alternate(
                 let following = async {
                     match &mut kept {
                         Some(kept) => kept.follow(replica, leader).await,
-                        None => std::future::pending().await,
+                        None => read_only.serve(|| open(options, None)).await,
                     }
                 };
                 tokio::select! {

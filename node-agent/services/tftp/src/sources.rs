@@ -1,40 +1,67 @@
-//! File sources: directories and URLs that the leader continuously mirrors into the group.
+//! File sources: directories and URLs that are continuously mirrored into the group, by the leader or by the one member
+//! that a directory is tied to.
 //!
-//! Each source is synced by its own task. Every step is planned from the source and the replicated files alone, so a
-//! new leader resumes where the old one stopped, and does nothing if the files are in sync.
+//! Each source is synced by its own task. Every step is planned from the source and the replicated files, so a new
+//! leader resumes where the old one stopped, and does nothing if the files are in sync. `drift.rs` keeps it from undoing
+//! the old leader's changes if their directories differ.
 
+mod baseline;
 mod directory;
+mod drift;
+mod file;
+mod follow;
 mod http;
 mod inotify;
 mod plan;
+mod source;
 mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use outbound::Proxies;
 use prometheus::{IntGaugeVec, Opts, Registry};
-use replication::{Leadership, Replica};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use replication::Replica;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::files::Files;
 use crate::path::FilePath;
 use crate::state::TftpState;
-use directory::Directory;
-use http::Download;
+use follow::{follow, leads};
 pub use http::HttpFile;
-use plan::SourceListing;
-use sync::{SourceFile, SourceSync, SyncOutcome};
+pub use source::Source;
+use sync::SourceSync;
 
 /// The configured sources of a group.
 pub struct Sources {
-    sources: Vec<(Source, SourceSync)>,
-    orphans: Orphans,
+    configured: SourceUpdates,
+    external: &'static str,
+    files: Files,
+    replica: Replica<TftpState>,
+    same: IntGaugeVec,
     pending: PendingSources,
+    /// Whether all members are known to have the same sources.
+    are_agreed: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// Replaces the sources while they run. Clones control the same sources.
+#[derive(Clone, Default)]
+pub struct SourceUpdates(Arc<(Mutex<Option<SourcesByName>>, Notify)>);
+
+type SourcesByName = BTreeMap<String, Source>;
+
+impl SourceUpdates {
+    /// Sets the sources, keyed by their unique names. Those whose settings are unchanged are not interrupted.
+    pub fn set(&self, configured: BTreeMap<String, Source>) {
+        *self.0.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(configured);
+        self.0.1.notify_one();
+    }
+
+    fn take(&self) -> Option<BTreeMap<String, Source>> {
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
 }
 
 /// The file sources whose initial import has not finished since this member started. An initial import finishes when
@@ -67,14 +94,6 @@ impl PendingSources {
     }
 }
 
-/// A location whose files the leader copies into the group.
-pub struct Source(Kind);
-
-enum Kind {
-    Directory(Directory),
-    Http(Box<Download>),
-}
-
 impl Sources {
     /// Prepares the `configured` sources, keyed by their unique names, and registers their metric.
     ///
@@ -93,32 +112,36 @@ impl Sources {
         let same = IntGaugeVec::new(
             Opts::new(
                 "quorate_tftp_source_same",
-                "On the leader, 1 if the group's files are in sync with the source, otherwise 0.",
+                "On the member that syncs the source, 1 if the group's files are in sync with it, otherwise 0.",
             ),
             &["source"],
         )?;
-        if !configured.is_empty() {
-            metrics.register(Box::new(same.clone()))?;
-        }
-        let mut names: BTreeSet<_> = configured.keys().cloned().collect();
-        names.insert(external.to_owned());
-        let pending = names.iter().filter(|name| *name != external).cloned();
-        let sources = configured
-            .into_iter()
-            .map(|(name, source)| (source, SourceSync::new(&name, files, replica, &same)))
-            .collect();
+        metrics.register(Box::new(same.clone()))?;
+        let pending = configured
+            .iter()
+            .filter(|(name, source)| *name != external && source.member.is_none());
+        let pending = PendingSources {
+            names: Arc::new(Mutex::new(pending.map(|(name, _)| name.clone()).collect())),
+            replica: replica.clone(),
+        };
+        let updates = SourceUpdates::default();
+        updates.set(configured);
         Ok(Self {
-            sources,
-            pending: PendingSources {
-                names: Arc::new(Mutex::new(pending.collect())),
-                replica: replica.clone(),
-            },
-            orphans: Orphans {
-                names,
-                files: files.clone(),
-                replica: replica.clone(),
-            },
+            configured: updates,
+            external,
+            files: files.clone(),
+            replica: replica.clone(),
+            same,
+            pending,
+            are_agreed: Arc::new(|| true),
         })
+    }
+
+    /// Removes the files of a source that is not configured here only while `are_agreed` returns true. It should do so
+    /// when no other member has further sources, whose files a failover would otherwise remove.
+    #[must_use]
+    pub fn removing_orphans_if(self, are_agreed: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
+        Self { are_agreed, ..self }
     }
 
     /// Returns a live view of the sources whose initial import is unfinished. [`Self::run`] removes each source as it
@@ -127,146 +150,80 @@ impl Sources {
         self.pending.clone()
     }
 
-    /// Syncs every source whenever this member is the leader. Never returns.
+    /// Returns the handle that replaces the sources.
+    pub fn updates(&self) -> SourceUpdates {
+        self.configured.clone()
+    }
+
+    /// Syncs every source that this member is responsible for. Never returns.
     pub async fn run(self) -> Infallible {
-        let mut followed = JoinSet::new();
-        for (source, sync) in self.sources {
-            followed.spawn(follow(source, sync, self.pending.clone()));
-        }
-        followed.spawn(self.orphans.remove());
-        // A task ends only by a panic, which is logged. The other tasks continue.
-        while followed.join_next().await.is_some() {}
-        std::future::pending().await
-    }
-}
-
-impl Source {
-    /// The files below `directory`. A non-empty `prefix` and a slash are put before each name.
-    #[must_use]
-    pub fn directory(directory: &Path, prefix: &str) -> Self {
-        Self(Kind::Directory(Directory::new(directory, prefix)))
-    }
-
-    /// A single file that is downloaded over HTTP or HTTPS.
-    ///
-    /// # Errors
-    /// When the URL, the path or the hash is invalid, or the CA certificates cannot be read.
-    pub fn http(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
-        Ok(Self(Kind::Http(Box::new(Download::new(file, proxies)?))))
-    }
-
-    /// Lists the files that the source currently has.
-    async fn scan(&mut self) -> SourceListing {
-        match &mut self.0 {
-            Kind::Directory(directory) => directory.scan().await,
-            Kind::Http(download) => download.listing(),
-        }
-    }
-
-    /// Waits until the source should be scanned again.
-    async fn changed(&self) {
-        match &self.0 {
-            Kind::Directory(directory) => directory.changed().await,
-            // An HTTP source never changes, because the configuration fixes its hash. Only the group's copy can change.
-            Kind::Http(_) => std::future::pending().await,
-        }
-    }
-
-    /// Opens a file that the last scan found.
-    async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
-        match &self.0 {
-            Kind::Directory(directory) => directory.open(path).await,
-            Kind::Http(download) => download.open().await,
-        }
-    }
-}
-
-/// Syncs one source repeatedly while this member is the leader.
-async fn follow(mut source: Source, mut sync: SourceSync, pending: PendingSources) {
-    let mut leadership = sync.replica.leadership();
-    let mut scans = 0_u32;
-    while leadership.wait_for(leads).await.is_ok() {
-        let outcome = tokio::select! {
-            outcome = sync.scan(&mut source) => outcome,
-            () = leadership_lost(&mut leadership) => {
-                sync.reset();
-                continue;
-            }
-        };
-        scans = scans.saturating_add(1);
-        if matches!(outcome, SyncOutcome::Done) || scans >= INITIAL_SCANS_MAX {
-            pending.finish(&sync.name);
-        }
-        let pause = async {
-            match outcome {
-                SyncOutcome::Done => tokio::select! {
-                    () = source.changed() => {}
-                    () = sync.wait_for_work() => {}
-                },
-                SyncOutcome::Unsettled => tokio::time::sleep(SETTLE).await,
-                SyncOutcome::Unavailable => tokio::time::sleep(RETRY_AFTER).await,
-            }
-        };
-        tokio::select! {
-            () = pause => {}
-            () = leadership_lost(&mut leadership) => sync.reset(),
-        }
-    }
-}
-
-fn leads(leadership: &Leadership) -> bool {
-    matches!(leadership, Leadership::Leader { .. })
-}
-
-/// Waits until this member loses leadership or shuts down. The new role is not returned, because the read guard on it
-/// would keep the watch channel locked.
-async fn leadership_lost(leadership: &mut watch::Receiver<Leadership>) {
-    leadership.wait_for(|leadership| !leads(leadership)).await.ok();
-}
-
-/// Removes files whose source is not in the configuration.
-struct Orphans {
-    names: BTreeSet<String>,
-    files: Files,
-    replica: Replica<TftpState>,
-}
-
-impl Orphans {
-    async fn remove(self) {
+        // A task ends only by a panic, which is logged, or when its source changes. The other tasks continue.
+        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
         let mut leadership = self.replica.leadership();
-        while leadership.wait_for(leads).await.is_ok() {
-            for (path, source) in self.find() {
-                match self.files.remove_from(&source, path.clone()).await {
-                    Ok(()) => {
-                        tracing::info!(source, %path, "file removed: its source is no longer configured in `sources`")
-                    }
-                    Err(error) => {
-                        tracing::warn!(source, %path, %error, "could not remove a file whose source is no longer configured")
-                    }
-                }
+        loop {
+            if let Some(configured) = self.configured.take() {
+                self.replace(&mut tasks, &mut running, configured);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let tidy = async {
+                if leadership.wait_for(leads).await.is_ok() && (self.are_agreed)() {
+                    self.remove_orphans(&running).await;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            };
+            tokio::select! {
+                () = self.configured.0.1.notified() => {}
+                () = tidy => {}
+            }
         }
     }
 
-    fn find(&self) -> Vec<(FilePath, String)> {
-        self.replica.local(|state| {
-            let is_gone = |source: &str| !self.names.contains(source);
+    /// Stops the sources that are gone or have changed, and starts the new ones.
+    fn replace(&self, tasks: &mut JoinSet<()>, running: &mut Running, configured: BTreeMap<String, Source>) {
+        while tasks.try_join_next().is_some() {}
+        running.retain(|name, (settings, task)| {
+            let stays = configured
+                .get(name)
+                .is_some_and(|source| source.settings == *settings);
+            if !stays {
+                task.abort();
+                self.pending.finish(name);
+            }
+            stays
+        });
+        for (name, source) in configured {
+            running.entry(name).or_insert_with_key(|name| {
+                let sync = SourceSync::new(name, &self.files, &self.replica, &self.same);
+                (
+                    source.settings.clone(),
+                    tasks.spawn(follow(source, sync, self.pending.clone())),
+                )
+            });
+        }
+    }
+
+    /// Removes the files whose source is not in the configuration.
+    async fn remove_orphans(&self, running: &Running) {
+        let orphans: Vec<(FilePath, String)> = self.replica.local(|state| {
+            let is_gone = |source: &str| source != self.external && !running.contains_key(source);
             let gone = state.sourced().filter(|(_, _, source)| is_gone(source));
             gone.map(|(path, _, source)| (path.clone(), source.to_owned()))
                 .collect()
-        })
+        });
+        for (path, source) in orphans {
+            match self.files.remove_from(&source, path.clone()).await {
+                Ok(()) => {
+                    tracing::info!(source, %path, "file removed: its source is no longer configured in `sources`");
+                }
+                Err(error) => {
+                    tracing::warn!(source, %path, %error, "could not remove a file whose source is no longer configured");
+                }
+            }
+        }
     }
 }
 
-/// After this many scans, a source that keeps changing or failing no longer delays the member's readiness.
-const INITIAL_SCANS_MAX: u32 = 10;
+/// The settings and the task of each running source, by name.
+type Running = BTreeMap<String, (String, AbortHandle)>;
 
-/// How often to check the group's files for changes, and for files whose source is no longer configured.
+/// How often to check for files whose source is no longer configured.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A file is imported once it has been unchanged for this long, which suggests that its writer has finished.
-const SETTLE: Duration = Duration::from_secs(1);
-
-/// Delay before the next scan when the group could not store any file.
-const RETRY_AFTER: Duration = Duration::from_millis(500);

@@ -6,11 +6,20 @@ use std::time::Duration;
 
 use operator_api::MemberStatus;
 use operator_api::admin::{GroupMember, MemberDetail, Role};
+use operator_api::verdict::{GroupHealth, Verdict};
 use replication::NodeId;
 
 use super::Tone;
 use super::others::PeerStatus;
 use super::text::{Text, count, size, span};
+
+/// A member's role. A leader that has lost its quorum is shown as a candidate, because it serves no clients.
+pub(super) fn shown_role(status: &MemberStatus) -> Role {
+    match status.role {
+        Role::Leader if !status.leads() => Role::Candidate,
+        role => role,
+    }
+}
 
 /// The group's state, from this member's status and the responses of the others.
 pub(super) struct Group<'a> {
@@ -56,81 +65,42 @@ impl<'a> Group<'a> {
         member.map(|member| Link(member).to_string())
     }
 
-    /// The state of the group in a sentence or two.
-    pub(super) fn verdict(&self) -> (Tone, String) {
-        let members = &self.detail.members;
-        if self.own.role == Role::Cache {
-            let verdict = "This is an edge cache: it serves what it has, even if its group is unreachable.";
-            return (Tone::Good, verdict.to_owned());
-        }
-        if members.is_empty() {
-            return (Tone::Bad, "This member has not joined a group yet.".to_owned());
-        }
-        let voters = members.iter().filter(|member| member.voter);
-        let (mut all, mut responding) = (0, 0);
-        for voter in voters {
-            all += 1;
-            responding += usize::from(self.status(voter.node_id).is_some());
-        }
-        let majority = all / 2 + 1;
-        let responses = match (responding, all) {
-            (1, 1) => "No other member votes.".to_owned(),
-            _ if responding == all => format!("All {all} voting members respond."),
-            _ => format!("{responding} of {all} voting members respond."),
+    /// Writes the group's verdict, with a card for each finding.
+    pub(super) fn write_verdict(&self, page: &mut String) -> fmt::Result {
+        let (tone, summary, findings) = if self.own.role == Role::Cache {
+            let summary = "This is an edge cache: it serves what it has, even if its group is unreachable.";
+            let alarm = self
+                .detail
+                .alarm
+                .iter()
+                .map(|alarm| format!("{} needs help: {alarm}", self.own.name));
+            (Tone::Good, summary.to_owned(), Vec::from_iter(alarm))
+        } else {
+            let others = self.responses.keys().filter_map(|id| self.status(*id));
+            let recover = format!("quorate-agent recover {}", self.own.service);
+            let verdict = Verdict::of_statuses(others.chain([self.own]), &recover);
+            let tone = if verdict.health == GroupHealth::Healthy {
+                Tone::Good
+            } else {
+                Tone::Bad
+            };
+            let findings = verdict.findings.iter().map(ToString::to_string).collect();
+            (tone, format!("The group is {}.", verdict.summary()), findings)
         };
-        match (self.leader, responding.checked_sub(majority)) {
-            (Some(leader), Some(spare)) => {
-                let spare = match spare {
-                    0 if all == 1 => "The group stops if this member fails.".to_owned(),
-                    0 => "The group cannot tolerate a further failure.".to_owned(),
-                    1 => "The group tolerates the failure of one of them.".to_owned(),
-                    more => format!("The group tolerates the failure of {more} of them."),
-                };
-                let tone = if responding == all { Tone::Good } else { Tone::Bad };
-                (tone, format!("{} leads. {responses} {spare}", leader.name))
-            }
-            (Some(leader), None) => (Tone::Bad, format!("{} leads. {responses}", leader.name)),
-            (None, Some(_)) => (
-                Tone::Bad,
-                format!("There is no leader at this moment. {responses}"),
-            ),
-            (None, None) => (
-                Tone::Bad,
-                format!("There is no leader. {responses} A quorum needs {majority}."),
-            ),
-        }
-    }
-
-    /// Writes the alarms of all members.
-    pub(super) fn write_alarms(&self, page: &mut String) -> fmt::Result {
-        for member in [self.own]
-            .into_iter()
-            .chain(self.detail.members.iter().filter_map(|member| {
-                let is_own = self.own.node_id == Some(member.node_id);
-                self.status(member.node_id).filter(|_| !is_own)
-            }))
-        {
-            if let Some(alarm) = member.detail.as_ref().and_then(|detail| detail.alarm.as_ref()) {
-                let (name, alarm) = (Text(&member.name), Text(alarm));
-                writeln!(
-                    page,
-                    "<p class=\"card alarm\" role=\"alert\">{name} needs help: {alarm}</p>"
-                )?;
-            }
-        }
-        for trouble in self
-            .detail
-            .neighbours
-            .iter()
-            .flat_map(|neighbours| &neighbours.troubles)
-        {
+        writeln!(
+            page,
+            "<p class=\"verdict {}\">{}</p>",
+            tone.class(),
+            Text(&summary)
+        )?;
+        let mut findings = findings.iter();
+        findings.try_for_each(|finding| {
             writeln!(
                 page,
                 "<p class=\"card alarm\" role=\"alert\">{}</p>",
-                Text(trouble)
-            )?;
-        }
-        Ok(())
+                Text(finding)
+            )
+        })
     }
 
     /// Writes a row for each member.
@@ -153,7 +123,7 @@ impl<'a> Group<'a> {
         let status = self.status(member.node_id);
         let detail = status.and_then(|status| status.detail.as_ref());
         let part = match status {
-            Some(status) => status.role.to_string(),
+            Some(status) => shown_role(status).to_string(),
             None if member.voter => "voter".to_owned(),
             None => "learner".to_owned(),
         };

@@ -33,6 +33,8 @@ fn status(detail: serde_json::Value) -> MemberStatus {
         client_address: "127.0.0.1:6969".to_owned(),
         admin_address: "127.0.0.1:9401".to_owned(),
         detail: Some(MemberDetail {
+            verdict: None,
+            config: None,
             witness: false,
             version: String::new(),
             commit: None,
@@ -148,7 +150,7 @@ fn page_shows_role_positions_members_and_transfers() {
     let page = html_with(&status(transfers()), &responses, &log);
     for part in [
         "<span class=\"role leader\">leader</span>",
-        "tftp-1 leads. 1 of 2 voting members respond.",
+        "The group is degraded: tftp-1 leads, and one more failure or restart stops the group.",
         "<dt>committed</dt><dd>1,230</dd>",
         "<dt>snapshot at</dt><dd>1,000</dd>",
         "<a href=\"http://127.0.0.1:9402/\">tftp-2</a>",
@@ -278,7 +280,7 @@ async fn other_members_are_queried_and_unreachable_ones_are_named() {
     tasks.spawn(server::serve(listener, router(other.admin().0), until.clone()));
     let asked = TestPage::new(Setup::new(true, "127.0.0.1:9401", &address));
     let page = asked.get().await.1;
-    assert!(page.contains("All 2 voting members respond."), "{page}");
+    assert!(page.contains("the group has two voters"), "{page}");
     assert!(page.contains("needs help: its disk is full"), "{page}");
     until.request();
     tasks.join_next().await.unwrap().unwrap();

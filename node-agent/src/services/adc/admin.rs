@@ -1,23 +1,25 @@
 //! Connects the hub to the admin API (`/v1/adc`), and synchronizes its accounts with the users file.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
 use adc::state::{Class, Order};
 use anyhow::{Context as _, anyhow};
+use base::TextInput;
 use futures::future::BoxFuture;
 use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubOrder, HubUser};
 use replication::Health;
 use serde::Deserialize;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::admin::hub::{BY_ADMIN, HubControl, HubError};
 
 /// How often the leader re-reads the users file, so that it notices updates of a mounted Secret.
 const USERS_FILE_EVERY: Duration = Duration::from_secs(5);
+/// Size limit of the users file: enough for the greatest `accountsMax`.
+const USERS_FILE_BYTES_MAX: u64 = 1 << 30;
 /// How often a member checks whether it leads, because only the leader reads the file.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The key under which problems with the users file are reported in the member's health.
@@ -30,11 +32,11 @@ const CLASSES: &str = "a user's class must be `registered`, `operator` or `owner
 const BY_FILE: &str = "the file of registered users";
 
 /// Exposes the hub to the admin API.
-pub(super) struct Adapter(pub(super) HubAdmin);
+pub(super) struct Adapter(pub(super) watch::Receiver<HubAdmin>);
 
 impl HubControl for Adapter {
     fn users(&self) -> Vec<HubUser> {
-        self.0.read(|state| {
+        self.hub().read(|state| {
             let users = state.users().map(|user| HubUser {
                 sid: user.sid.to_string(),
                 nick: user.nick.to_string(),
@@ -50,7 +52,7 @@ impl HubControl for Adapter {
     }
 
     fn bans(&self) -> Vec<HubBan> {
-        self.0.read(|state| {
+        self.hub().read(|state| {
             let bans = state.bans().map(|(id, ban)| HubBan {
                 id,
                 target: ban.target.to_string(),
@@ -63,7 +65,7 @@ impl HubControl for Adapter {
     }
 
     fn accounts(&self) -> Vec<HubAccount> {
-        self.0.read(|state| {
+        self.hub().read(|state| {
             let accounts = state.accounts().map(|account| HubAccount {
                 nick: account.nick.clone(),
                 class: account.class.name().to_owned(),
@@ -73,7 +75,7 @@ impl HubControl for Adapter {
     }
 
     fn audit(&self) -> Vec<HubAudit> {
-        self.0.read(|state| {
+        self.hub().read(|state| {
             let entries = state.audit().map(|entry| HubAudit {
                 unix_seconds: entry.unix_ms / 1000,
                 by: entry.by.clone(),
@@ -86,12 +88,16 @@ impl HubControl for Adapter {
     fn order(&self, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>> {
         Box::pin(async move {
             let order = self.order_of(order)?;
-            self.0.order(BY_ADMIN, order).await.map_err(failed)
+            self.hub().order(BY_ADMIN, order).await.map_err(failed)
         })
     }
 }
 
 impl Adapter {
+    fn hub(&self) -> HubAdmin {
+        self.0.borrow().clone()
+    }
+
     fn order_of(&self, order: HubOrder) -> Result<Order, HubError> {
         let ms = |seconds: Option<u64>| seconds.map(|seconds| seconds.saturating_mul(1000));
         Ok(match order {
@@ -143,7 +149,7 @@ impl Adapter {
                     class,
                     password,
                 };
-                self.0.registration(&registration).map_err(failed)?
+                self.hub().registration(&registration).map_err(failed)?
             }
             HubOrder::RemoveAccount { nick } => Order::RemoveAccount { nick },
         })
@@ -175,9 +181,9 @@ struct Listed {
 /// Synchronizes the hub's accounts with `file` while this member leads. Never returns. Signals `may_open` once the
 /// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
-    hub: HubAdmin,
+    hub: watch::Receiver<HubAdmin>,
     health: Health,
-    file: Option<PathBuf>,
+    mut file: watch::Receiver<Option<TextInput>>,
     may_open: oneshot::Sender<()>,
 ) -> std::convert::Infallible {
     let mut may_open = Some(may_open);
@@ -185,12 +191,21 @@ pub(super) async fn follow_users_file(
         // Fails when the service has ended.
         may_open.take().map(|may_open| may_open.send(()).ok());
     };
-    let Some(file) = file else {
-        open();
-        return std::future::pending().await;
-    };
     let mut read_at = None;
     loop {
+        if file.has_changed().unwrap_or(false) {
+            read_at = None;
+        }
+        let (hub, current) = (hub.borrow().clone(), file.borrow_and_update().clone());
+        let Some(current) = current else {
+            open();
+            health.well(USERS_FILE);
+            read_at = None;
+            if file.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            continue;
+        };
         if !hub.leads() {
             if hub.has_leader() {
                 // Let a follower open at once. Only the leader must register the users first, and no member opens its
@@ -200,7 +215,7 @@ pub(super) async fn follow_users_file(
             // A member that becomes leader reads the file at once.
             read_at = None;
         } else if read_at.is_none_or(|at: Instant| at.elapsed() >= USERS_FILE_EVERY) {
-            match read_users(&file) {
+            match read_users(&current) {
                 Err(problem) => {
                     health.trouble(
                         USERS_FILE,
@@ -230,15 +245,17 @@ pub(super) async fn follow_users_file(
 ///
 /// # Errors
 /// When anything in the file is invalid. Users missing from it are removed, so a partial read would lose accounts.
-pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
-    let bytes = base::read_text(file).with_context(|| format!("usersFile {}: reading it", file.display()))?;
+pub(super) fn read_users(file: &TextInput) -> anyhow::Result<Vec<Registration>> {
+    let bytes = file
+        .read(USERS_FILE_BYTES_MAX)
+        .with_context(|| format!("usersFile {file}: reading it"))?;
     // The error names a line, and never shows a password.
     let listed: Vec<Listed> = serde_json::from_slice(&bytes).map_err(|error| {
-        let (file, line) = (file.display(), error.line());
+        let line = error.line();
         anyhow!("usersFile {file}, line {line}: the file must be a JSON list of users such as {EXAMPLE}")
     })?;
     let registration = |listed: Listed| {
-        let wrong = |reason: String| anyhow!("usersFile {}: {}: {reason}", file.display(), listed.nick);
+        let wrong = |reason: String| anyhow!("usersFile {file}: {}: {reason}", listed.nick);
         let class = class_of(&listed.class).ok_or_else(|| wrong(CLASSES.to_owned()))?;
         let registration = Registration {
             nick: listed.nick.clone(),
@@ -279,7 +296,7 @@ mod tests {
         let file = directory.path().join("users.json");
         let read = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            let users = read_users(&file).map(|users| users.len());
+            let users = read_users(&file.as_path().into()).map(|users| users.len());
             users.map_err(|error| format!("{error:#}").replace(&file.display().to_string(), "FILE"))
         };
         let user = |nick: &str, class: &str| {

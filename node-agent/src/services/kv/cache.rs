@@ -5,18 +5,21 @@ use std::sync::Arc;
 use kv::state::KvState;
 use kv::{KvCacheLink, KvCacheOptions};
 use operator_api::AgentConfig;
+use prometheus::Registry;
+use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
 use serde_json::Value;
 
 use crate::machine;
 use crate::services::Started;
+use crate::services::cache_metrics::{self, CacheState};
 
 /// Makes this process an edge cache of the configured group.
 pub(super) async fn follow(
     terms: &machine::Cache,
     node: &Node,
     config: &AgentConfig,
-) -> anyhow::Result<KvCacheLink> {
+) -> anyhow::Result<(KvCacheLink, UpstreamLink)> {
     let client_address = config.client_address.as_deref().unwrap_or_default();
     let line = terms.line(node, client_address).await?;
     let terms = KvCacheOptions {
@@ -24,17 +27,29 @@ pub(super) async fn follow(
         bytes_max: terms.budget,
         rate_max: terms.rate,
     };
-    Ok(KvCacheLink::new(line, terms))
+    Ok((KvCacheLink::new(line.clone(), terms), line))
 }
 
-/// Adds the edge cache's own state to the service's status.
-pub(super) fn shown(cache: KvCacheLink, replica: Replica<KvState>, started: Started) -> Started {
+/// Adds the edge cache's own state to the service's status and metrics.
+pub(super) fn shown(
+    (cache, upstream): (KvCacheLink, UpstreamLink),
+    replica: Replica<KvState>,
+    started: Started,
+    registry: &Registry,
+) -> anyhow::Result<Started> {
+    let (measured, state) = (cache.clone(), replica.clone());
+    cache_metrics::register(registry, move || CacheState {
+        disconnected_for: measured.trouble().map(|(since, _)| since),
+        missing_bytes: 0,
+        without_room: (!measured.has_room(&state)).into(),
+    })?;
     let (told, held, of_store) = (cache.clone(), replica.clone(), started.detail);
-    Started {
+    Ok(Started {
+        upstream: Some(upstream),
         detail: Arc::new(move || detail(&told, &held, of_store())),
         lacks: Arc::new(move || cache.not_ready(&replica)),
         ..started
-    }
+    })
 }
 
 /// The store's part of the status, with the edge cache's synchronization state.

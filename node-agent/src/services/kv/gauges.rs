@@ -1,11 +1,12 @@
 //! The key-value service's own metrics, read from its state at each scrape.
 
-use kv::server::alarm_at;
+use kv::server::{LiveSettings, alarm_at};
 use kv::state::KvState;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntGauge};
 use replication::Replica;
+use tokio::sync::watch;
 
 type Read = fn(&KvState) -> u64;
 
@@ -50,7 +51,7 @@ fn dropped(count: u64) -> Result<IntCounter, prometheus::Error> {
 
 pub(super) struct Gauges {
     replica: Replica<KvState>,
-    quota_bytes: u64,
+    settings: watch::Receiver<LiveSettings>,
     values: Vec<(IntGauge, Read)>,
     /// Always 0, and used for its description only. [`dropped`] makes the counter that is shown.
     dropped: IntCounter,
@@ -59,14 +60,17 @@ pub(super) struct Gauges {
 }
 
 impl Gauges {
-    pub(super) fn new(replica: Replica<KvState>, quota_bytes: u64) -> Result<Self, prometheus::Error> {
+    pub(super) fn new(
+        replica: Replica<KvState>,
+        settings: watch::Receiver<LiveSettings>,
+    ) -> Result<Self, prometheus::Error> {
         let mut values = Vec::new();
         for (name, help, read) in VALUES {
             values.push((IntGauge::new(name, help)?, read));
         }
         Ok(Self {
             replica,
-            quota_bytes,
+            settings,
             values,
             dropped: dropped(0)?,
             quota: IntGauge::new("quorate_kv_storage_bytes_max", "The storage quota.")?,
@@ -90,15 +94,14 @@ impl Collector for Gauges {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
+        let quota_bytes = self.settings.borrow().quota_bytes;
         self.replica.local(|state| {
             for (gauge, read) in &self.values {
                 gauge.set(i64::try_from(read(state)).unwrap_or(i64::MAX));
             }
-            self.alarm
-                .set((state.used() >= alarm_at(self.quota_bytes)).into());
+            self.alarm.set((state.used() >= alarm_at(quota_bytes)).into());
         });
-        self.quota
-            .set(i64::try_from(self.quota_bytes).unwrap_or(i64::MAX));
+        self.quota.set(i64::try_from(quota_bytes).unwrap_or(i64::MAX));
         let gauges = self.all().flat_map(Collector::collect);
         let dropped = dropped(self.replica.local(KvState::dropped));
         let dropped = dropped.iter().flat_map(Collector::collect);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use operator_api::AgentConfig;
 use operator_api::config::TftpConfig;
+use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use tftp::state::TftpState;
 
 use super::Started;
 use crate::machine;
+use crate::services::cache_metrics::{self, CacheState};
 
 /// The edge cache of the TFTP service's files.
 type Cache = tftp::files::Cache<Replica<TftpState>, UpstreamLink>;
@@ -24,7 +26,7 @@ pub(super) async fn follow(
     tftp: &TftpConfig,
     (node, files): (&Node, &Files),
     config: &AgentConfig,
-) -> anyhow::Result<Cache> {
+) -> anyhow::Result<(Cache, UpstreamLink)> {
     ensure!(
         tftp.sources.is_empty() && tftp.uploads.is_empty(),
         "an edge cache serves only the files of its upstream group: remove `sources` and `uploads`, and configure them on that group"
@@ -41,7 +43,7 @@ pub(super) async fn follow(
         bytes_max: terms.budget,
         rate_max: terms.rate,
     };
-    Ok(Cache::new(files.clone(), line, near, terms))
+    Ok((Cache::new(files.clone(), line.clone(), near, terms), line))
 }
 
 /// Returns the callback that explains cache misses to clients.
@@ -49,11 +51,25 @@ pub(super) fn absent(cache: Cache) -> ExplainCacheMiss {
     Arc::new(move |path| cache.absent(path))
 }
 
-/// Adds the cache's sync loop, status and readiness to a service that is ready to run.
-pub(super) fn beside(cache: Cache, started: Started) -> Started {
+/// Adds the cache's sync loop, status, metrics and readiness to a service that is ready to run.
+pub(super) fn beside(
+    (cache, upstream): (Cache, UpstreamLink),
+    started: Started,
+    registry: &Registry,
+) -> anyhow::Result<Started> {
+    let measured = cache.clone();
+    cache_metrics::register(registry, move || {
+        let progress = measured.progress();
+        CacheState {
+            disconnected_for: progress.trouble.map(|(since, _)| since),
+            missing_bytes: progress.lacks,
+            without_room: progress.left_out,
+        }
+    })?;
     let (following, shown) = (cache.clone(), cache.clone());
     let (served, transfers) = (started.serving, started.detail);
-    Started {
+    Ok(Started {
+        upstream: Some(upstream),
         serving: Box::pin(async move {
             tokio::select! {
                 ended = served => ended,
@@ -63,7 +79,7 @@ pub(super) fn beside(cache: Cache, started: Started) -> Started {
         detail: Arc::new(move || detail(&shown.progress(), &transfers())),
         lacks: Arc::new(move || cache.not_ready()),
         ..started
-    }
+    })
 }
 
 /// The cache's synchronization status and running transfers, for the status page.

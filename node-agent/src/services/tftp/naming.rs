@@ -4,16 +4,16 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context, anyhow};
-use base::Reloadable;
+use base::{Reloadable, TextInput};
 use operator_api::config::{NameRule, Template, TftpConfig};
 use tftp::Naming;
 use tftp::names::map_file::MapFile;
 use tftp::names::{Action, Names, RuleSettings};
 use tftp::path::FilePath;
 
-pub(super) fn naming(tftp: &TftpConfig) -> anyhow::Result<Naming> {
-    let map_file = tftp.map_file.as_ref().map(|file| {
-        Reloadable::open("map file", vec![file.clone()], |contents| {
+pub(super) fn naming(tftp: &TftpConfig, map_file: Option<TextInput>) -> anyhow::Result<Naming> {
+    let map_file = map_file.map(|file| {
+        Reloadable::load("map file", vec![file], |contents| {
             MapFile::parse(str::from_utf8(&contents[0]).map_err(|error| error.to_string())?)
         })
     });

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use operator_api::membership::recovery::Quorum;
+use operator_api::verdict::{GroupHealth, Verdict};
 use operator_api::{LeaderEpoch, Role};
 
 use super::{Finding, Findings};
@@ -268,34 +269,19 @@ fn unreachable_advice(group: &Group, name: &str) -> String {
     all.join("; ")
 }
 
-/// Checks how many more members the group can lose.
+/// Shows the members' own verdict, and compares the number of voters with the spec.
 fn quorum(group: &Group, notes: &mut Findings) {
-    let Some(leader) = group.leader() else { return };
-    let Some(detail) = &leader.status.detail else {
+    let verdict = Verdict::of_statuses(group.answered(), &group.command("recover"));
+    let findings = Vec::from_iter(verdict.findings.iter().map(ToString::to_string)).join(". ");
+    match verdict.health {
+        GroupHealth::Healthy => notes.good("verdict", verdict.summary()),
+        GroupHealth::Degraded => notes.warning("verdict", verdict.summary(), &findings),
+        GroupHealth::Down => notes.problem("verdict", verdict.summary(), &findings),
+    }
+    let Some(detail) = group.leader().and_then(|leader| leader.status.detail.as_ref()) else {
         return;
     };
     let voters: Vec<_> = detail.members.iter().filter(|member| member.voter).collect();
-    let well = voters
-        .iter()
-        .filter(|voter| matches!(group.answers.get(&voter.name), Some(Ok(status)) if status.node_id == Some(voter.node_id)))
-        .count();
-    let majority = voters.len() / 2 + 1;
-    let margin = well.saturating_sub(majority);
-    let says = format!(
-        "{well} of {} voters are reachable, the quorum is {majority}",
-        voters.len()
-    );
-    if voters.len() == 1 {
-        notes.good("quorum", "a group of one has no fault tolerance");
-    } else if margin == 0 {
-        notes.warning(
-            "quorum",
-            format!("{says}: the next loss stops the group"),
-            "bring the unreachable members back before anything else, and drain no node",
-        );
-    } else {
-        notes.good("quorum", format!("{says}: {margin} more may be lost"));
-    }
     if voters.len() != group.wanted() {
         notes.warning(
             "quorum",

@@ -32,26 +32,26 @@ fn nothing_is_wrong() {
         &[group()],
         true,
         &expect![[r#"
-        cluster
-          ok       version   the API server is 1.33
-          ok       crds      all CRDs are installed
-          ok       policy    former leaders cannot overwrite EndpointSlices
-          ok       operator  2 of 2 pods of quorate/quorate are ready
-          ok       lease     quorate-abc is active and renews its Lease
-        lab/TftpCluster/boot
-          ok       operator  the operator reports no problem
-          ok       leader    boot-1 leads, epoch 7.3
-          ok       route     boot-leader-ipv4 routes to boot-1, epoch 7.3
-          ok       service   ClusterIP is 10.96.0.12
-          ok       member    boot-0 is a follower, ready
-          ok       member    boot-1 is a leader, ready
-          ok       member    boot-2 is a follower, ready
-          ok       quorum    3 of 3 voters are reachable, the quorum is 2: 1 more may be lost
-          ok       spread    the members are on 3 nodes
-          ok       budget    1 pod may be evicted
-          ok       storage   3 volumes are bound
-        16 checks, 1 group: 0 problems, 0 warnings, 0 unknown
-    "#]],
+            cluster
+              ok       version   the API server is 1.33
+              ok       crds      all CRDs are installed
+              ok       policy    former leaders cannot overwrite EndpointSlices
+              ok       operator  2 of 2 pods of quorate/quorate are ready
+              ok       lease     quorate-abc is active and renews its Lease
+            lab/TftpCluster/boot
+              ok       operator  the operator reports no problem
+              ok       leader    boot-1 leads, epoch 7.3
+              ok       route     boot-leader-ipv4 routes to boot-1, epoch 7.3
+              ok       service   ClusterIP is 10.96.0.12
+              ok       member    boot-0 is a follower, ready
+              ok       member    boot-1 is a leader, ready
+              ok       member    boot-2 is a follower, ready
+              ok       verdict   healthy: boot-1 leads, and the group survives 1 failure
+              ok       spread    the members are on 3 nodes
+              ok       budget    1 pod may be evicted
+              ok       storage   3 volumes are bound
+            16 checks, 1 group: 0 problems, 0 warnings, 0 unknown
+        "#]],
     );
     check(
         &well(),
@@ -257,8 +257,8 @@ fn one_member_is_gone_and_another_unwell() {
                                  -> `kubectl quorate logs --previous` shows its log before the restart
               warning  member    boot-2 has not caught up (follower, applied 90 of 120)
                                  -> wait while the applied index grows; if it does not, see the member's log
-              warning  quorum    2 of 3 voters are reachable, the quorum is 2: the next loss stops the group
-                                 -> bring the unreachable members back before anything else, and drain no node
+              warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
+                                 -> boot-2 is not ready: it has not caught up
               warning  budget    no pod may be evicted now, so that draining a node of this group waits
                                  -> evictions are allowed again once every member is ready
               PROBLEM  storage   the volume data-boot-0 is Pending
@@ -284,7 +284,9 @@ fn no_leader_and_a_deposed_leader() {
             lab/TftpCluster/boot
               PROBLEM  leader    there is no leader with a quorum: consistent requests fail
                                  -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect a leader
-            14 checks, 1 group: 1 problem, 0 warnings, 0 unknown
+              warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
+                                 -> boot-1 has not reported on the group yet; if that lasts, check its log and its version
+            15 checks, 1 group: 1 problem, 1 warning, 0 unknown
         "#]],
     );
     edit_status(&mut group, "boot-0", |status| {
@@ -445,17 +447,19 @@ fn lost_disks_name_the_recovery_and_the_last_copy() {
         &[group],
         false,
         &expect![[r#"
-        lab/TftpCluster/boot
-          PROBLEM  leader    there is no leader with a quorum: consistent requests fail
-                             -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
-          warning  member    boot-0 holds the data up to entry 120, and has no leader
-                             -> fix the problem reported by the `leader` check first
-          warning  member    boot-1 has an empty disk, and has no leader
-                             -> fix the problem reported by the `leader` check first
-          warning  member    boot-2 has an empty disk, and has no leader
-                             -> fix the problem reported by the `leader` check first
-        14 checks, 1 group: 1 problem, 3 warnings, 0 unknown
-    "#]],
+            lab/TftpCluster/boot
+              PROBLEM  leader    there is no leader with a quorum: consistent requests fail
+                                 -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
+              warning  member    boot-0 holds the data up to entry 120, and has no leader
+                                 -> fix the problem reported by the `leader` check first
+              warning  member    boot-1 has an empty disk, and has no leader
+                                 -> fix the problem reported by the `leader` check first
+              warning  member    boot-2 has an empty disk, and has no leader
+                                 -> fix the problem reported by the `leader` check first
+              PROBLEM  verdict   down: there is no leader
+                                 -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate recover boot` to create a new group from it
+            15 checks, 1 group: 2 problems, 3 warnings, 0 unknown
+        "#]],
     );
 }
 
@@ -476,12 +480,10 @@ fn pod_without_a_node_has_no_log_and_can_be_replaced() {
         &[group],
         false,
         &expect![[r#"
-        lab/TftpCluster/boot
-          PROBLEM  member    boot-2 is unreachable: the pod is unschedulable: volume node affinity conflict
-                             -> `kubectl describe pod` shows the pod's events; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
-          warning  quorum    2 of 3 voters are reachable, the quorum is 2: the next loss stops the group
-                             -> bring the unreachable members back before anything else, and drain no node
-        16 checks, 1 group: 1 problem, 1 warning, 0 unknown
-    "#]],
+            lab/TftpCluster/boot
+              PROBLEM  member    boot-2 is unreachable: the pod is unschedulable: volume node affinity conflict
+                                 -> `kubectl describe pod` shows the pod's events; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
+            16 checks, 1 group: 1 problem, 0 warnings, 0 unknown
+        "#]],
     );
 }

@@ -171,6 +171,7 @@ metadata:
   annotations:
     quorate.dev/configuration: 93d9e86107
     quorate.dev/generation: '4'
+    quorate.dev/live-config: 343090ab05 93d9e86107
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot

@@ -380,6 +380,7 @@ metadata:
     example.com/owner: racks
     quorate.dev/configuration: 6246c2d539
     quorate.dev/generation: '4'
+    quorate.dev/live-config: 26df9b13eb 6246c2d539
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot

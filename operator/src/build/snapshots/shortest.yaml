@@ -278,6 +278,7 @@ metadata:
   annotations:
     quorate.dev/configuration: 89e83d3140
     quorate.dev/generation: '4'
+    quorate.dev/live-config: d6be14d37f 89e83d3140
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot

@@ -114,8 +114,9 @@ pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), Strin
             )));
         };
         // Nothing has been applied yet, so this initial state is the same on every member.
-        let StateView { clock_ms, state, .. } = member.applied.view();
-        let snapshot = StateView::of_new_group(FIRST_INDEX, clock_ms, state, plan.voters());
+        let empty = member.applied.view();
+        let state = (empty.config, empty.state);
+        let snapshot = StateView::of_new_group(FIRST_INDEX, empty.clock_ms, state, plan.voters());
         let stored = StoredIdentity {
             identity: Identity {
                 group_id: group,

@@ -135,8 +135,13 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
         group_id: recovered_id(old.group_id, start_ms),
         node_id: index + 1,
     };
-    let StateView { clock_ms, state, .. } = applied.view();
-    let view = StateView::of_new_group(index, clock_ms, state, BTreeMap::from([(identity.node_id, own)]))?;
+    let (old_view, voters) = (applied.view(), BTreeMap::from([(identity.node_id, own)]));
+    let view = StateView::of_new_group(
+        index,
+        old_view.clock_ms,
+        (old_view.config, old_view.state),
+        voters,
+    )?;
 
     let new = DataDir::open(to)?;
     SnapshotFile::new(to).replace(&view)?;

@@ -68,16 +68,15 @@ pub(super) struct Acceptor {
 
 impl Acceptor {
     pub(super) fn new(
-        options: &Options,
+        limit: ConnectionLimit,
         replica: Replica<AdcState>,
         counters: Arc<Counters>,
         workers: Vec<mpsc::Sender<Vec<ToWorker>>>,
         is_ready: watch::Receiver<bool>,
     ) -> Self {
-        let connections_max = usize::try_from(options.connections_max).unwrap_or(usize::MAX);
         Self {
             replica,
-            limit: ConnectionLimit::new(connections_max, options.connections_per_address_max),
+            limit,
             counters,
             next: AtomicU64::new(0),
             workers,

@@ -80,6 +80,15 @@ impl HubAdmin {
         }
     }
 
+    /// A handle for the same hub that enforces other limits.
+    #[must_use]
+    pub fn with_limits(&self, limits: Limits) -> Self {
+        Self {
+            limits,
+            ..self.clone()
+        }
+    }
+
     /// Reads this member's copy of the directory, which may be older than the leader's.
     pub fn read<T>(&self, read: impl FnOnce(&AdcState) -> T) -> T {
         self.replica.local(read)

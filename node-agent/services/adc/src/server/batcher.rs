@@ -43,7 +43,7 @@ pub(super) struct EventBatcher {
     link: Arc<PeerClient>,
     front: NodeId,
     epoch: u64,
-    limits: Limits,
+    pub(super) limits: Limits,
     events: VecDeque<Event>,
     /// Number of the first queued event.
     first: u64,

@@ -11,6 +11,7 @@ use crate::state::{Class, Departure, Event, LinkId, Refusal};
 
 use super::accept::Accepted;
 use super::roster::PackedList;
+use super::settings::WorkerShared;
 
 /// Messages from the hub task to a worker thread.
 #[derive(Debug)]
@@ -51,6 +52,8 @@ pub(super) enum ToWorker {
     Features { link: LinkId, features: String },
     /// Send these lines, then close the connection. The hub task has already removed the client.
     Close { link: LinkId, lines: Bytes },
+    /// The options have changed.
+    Reconfigure(std::sync::Arc<WorkerShared>),
     /// Ask all clients to reconnect after 1 to 1 + `spread_s` seconds, and close their connections.
     Drain { spread_s: u64 },
 }

@@ -29,6 +29,7 @@ use super::events::{ToHub, ToWorker};
 use super::peer_client::{FromPeers, Incoming, PeerClient, PeerNotice, ValidationRequest};
 use super::relays::{RelayResult, Relays};
 use super::roster::Roster;
+use super::settings::LiveSettings;
 use super::worker::WorkerHandle;
 use crate::message::{Sid, SidBlock};
 use crate::session::Settings;
@@ -55,9 +56,7 @@ pub(super) struct Parts {
     pub(super) from_peers: FromPeers,
     pub(super) workers: Vec<WorkerHandle>,
     pub(super) from_workers: mpsc::Receiver<Vec<ToHub>>,
-    pub(super) limits: Limits,
-    pub(super) settings: Arc<Settings>,
-    pub(super) history_on_join: usize,
+    pub(super) live: watch::Receiver<Arc<LiveSettings>>,
     pub(super) vault: Option<Arc<Vault>>,
     pub(super) counters: Arc<Counters>,
     /// Whether connections may be accepted.
@@ -134,7 +133,7 @@ struct Results {
 
 /// Runs the hub until its member stops.
 pub(super) async fn run(parts: Parts, until: &Shutdown) {
-    let replica = parts.replica.clone();
+    let (replica, mut live) = (parts.replica.clone(), parts.live.clone());
     tokio::select! {
         () = joined(&replica) => {}
         () = until.requested() => return,
@@ -149,6 +148,7 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         tokio::select! {
             Some(batch) = from_workers.recv() => hub.hear(batch),
             _ = applied.changed() => {}
+            Ok(()) = live.changed() => hub.reconfigure(&live.borrow_and_update().clone()),
             Some(result) = results.responses.recv() => hub.responses(result),
             Some(result) = results.passed.recv() => hub.relays.passed(result),
             Some(result) = results.pulses.recv() => hub.maintenance.pulse(result),
@@ -191,7 +191,8 @@ async fn joined(replica: &Replica<AdcState>) {
 impl Hub {
     fn new(parts: Parts) -> (Self, mpsc::Receiver<Vec<ToHub>>, Results) {
         let (me, epoch) = (parts.replica.id(), rand::random());
-        let (link, limits, tasks) = (parts.link, parts.limits, parts.tasks);
+        let live = parts.live.borrow().clone();
+        let (link, limits, tasks) = (parts.link, live.limits, parts.tasks);
         let (batcher, responses) = EventBatcher::new(link.clone(), me, epoch, limits, tasks.clone());
         let (relays, passed) = Relays::new(link.clone(), me, epoch, tasks.clone());
         let (seconds, proved) = hybrid::SecondAddresses::new(link.clone(), tasks.clone());
@@ -220,9 +221,9 @@ impl Hub {
             waiting: BTreeSet::new(),
             heal_at: Instant::now(),
             limits,
-            settings: parts.settings,
+            settings: Arc::new(live.settings.clone()),
             started: Instant::now(),
-            history_on_join: parts.history_on_join,
+            history_on_join: live.history_lines_on_join,
             history: Default::default(),
             vault: parts.vault,
             counters: parts.counters,
@@ -238,6 +239,25 @@ impl Hub {
             proved,
         };
         (hub, parts.from_workers, results)
+    }
+
+    /// Puts changed options into force, and tells the users if the hub's name or description has changed.
+    fn reconfigure(&mut self, live: &LiveSettings) {
+        let common = Arc::new(live.for_workers(self.counters.clone()));
+        let former = std::mem::replace(&mut self.settings, common.settings.clone());
+        (self.limits, self.history_on_join) = (live.limits, live.history_lines_on_join);
+        (self.batcher.limits, self.maintenance.limits) = (live.limits, live.limits);
+        self.seal();
+        for worker in &mut self.workers {
+            worker.outbox.push(ToWorker::Reconfigure(common.clone()));
+        }
+        let (name, description) = (&live.settings.name, &live.settings.description);
+        if *name != former.name {
+            self.all(super::render::hub_name(name).as_bytes());
+        }
+        if *description != former.description && self.replica.local(|state| state.topic().is_none()) {
+            self.all(super::render::topic(description).as_bytes());
+        }
     }
 
     /// Handles a notification from another member.

@@ -54,6 +54,11 @@ pub(super) fn notice(text: &str) -> String {
     lines.collect()
 }
 
+/// The hub's `INF` with its name.
+pub(super) fn hub_name(name: &str) -> String {
+    LineBuilder::new("IINF").named("NI", name).end()
+}
+
 /// The hub's `INF` with the topic as its description.
 pub(super) fn topic(topic: &str) -> String {
     LineBuilder::new("IINF").named("DE", topic).end()

@@ -12,7 +12,7 @@ use tracing::info;
 /// The ALPN protocol id of ADC.
 const ALPN: &str = "adc";
 /// Name of the certificate in the member's health report.
-const CERTIFICATE: &str = "certificate";
+pub(super) const CERTIFICATE: &str = "certificate";
 
 /// The hub's TLS certificate. It is reloaded when its files change.
 #[derive(Debug, Clone)]
@@ -25,6 +25,14 @@ impl Tls {
     /// A message, when the files cannot be read or the key does not match the certificate.
     pub fn read(cert_file: &Path, key_file: &Path) -> Result<Self, String> {
         Certificate::open(cert_file, key_file, &[ALPN]).map(Self)
+    }
+
+    /// Like [`Tls::read`], for PEM texts that may be in memory instead of in files.
+    ///
+    /// # Errors
+    /// As [`Tls::read`].
+    pub fn load(chain: base::TextInput, key: base::TextInput) -> Result<Self, String> {
+        Certificate::load(None, chain, key, &[ALPN]).map(Self)
     }
 
     /// The certificate's fingerprint as `SHA256/...`, the form that clients use in `?kp=` (ADC-EXT, KEYP).

@@ -9,7 +9,6 @@ mod socket;
 mod wire;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +18,10 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::accept::Accepted;
 use super::events::{Admitted, ToHub, ToWorker};
-use super::{Counters, Tls};
+use super::settings::WorkerShared;
 use crate::message::{LineBuilder, Sid};
-use crate::session::{Input, Settings};
-use crate::state::{BanTarget, Departure, LinkId};
-pub(super) use connection::Rules;
+use crate::session::Input;
+use crate::state::{Departure, LinkId};
 use connection::{Connection, ReadError};
 use pending::Pending;
 use socket::Sockets;
@@ -49,24 +47,6 @@ const BROADCAST_MIN: Duration = Duration::from_millis(1);
 const UNSHARED_BYTES_MAX: usize = 32 << 20;
 /// Interval at which connection timeouts are checked.
 const TICK: Duration = Duration::from_millis(500);
-
-/// Settings and counters shared by all connections of a member.
-#[derive(Debug)]
-pub(super) struct WorkerShared {
-    pub(super) settings: Arc<Settings>,
-    pub(super) rules: Rules,
-    pub(super) tls: Option<Tls>,
-    /// Networks of load balancers, whose connections start with a PROXY header.
-    pub(super) proxies: Vec<BanTarget>,
-    pub(super) counters: Arc<Counters>,
-}
-
-impl WorkerShared {
-    /// Whether this is the address of a load balancer.
-    fn is_proxy(&self, address: IpAddr) -> bool {
-        self.proxies.iter().any(|network| network.holds(address))
-    }
-}
 
 /// The hub task's handle to a worker thread.
 #[derive(Debug)]
@@ -234,6 +214,12 @@ impl Worker {
                         connection.close();
                         connection.mark(&mut self.dirty);
                     }
+                }
+                ToWorker::Reconfigure(common) => {
+                    self.connections
+                        .values_mut()
+                        .for_each(|connection| connection.reconfigure(&common));
+                    self.common = common;
                 }
                 ToWorker::Drain { spread_s } => self.drain(spread_s),
             }

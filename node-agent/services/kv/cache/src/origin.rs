@@ -279,7 +279,7 @@ impl CacheOrigin {
             read_body(
                 &mut operation,
                 request.body.as_ref(),
-                self.handles.limits.value_bytes_max,
+                self.handles.limits.value_bytes_max(),
             )?;
             self.api
                 .respond(operation, &head.terms, &grant, &self.until)

@@ -115,7 +115,7 @@ impl Kv for EtcdService {
                 .map_err(status)?;
             (fetched.value, reported(fetched.revision), fetched.reserved)
         } else {
-            if txn.bytes() / 2 > self.handles.limits.value_bytes_max {
+            if txn.bytes() / 2 > self.handles.limits.value_bytes_max() {
                 caller.grant.check_txn(&txn).map_err(refused)?;
                 return Err(Error::RequestTooLarge.into());
             }

@@ -42,7 +42,7 @@ impl Maintenance for EtcdService {
         let wanted =
             request.alarm == i32::from(AlarmType::None) || request.alarm == i32::from(AlarmType::Nospace);
         let is_asked = request.action == i32::from(AlarmAction::Get) && wanted;
-        let quota = self.handles.limits.quota_bytes;
+        let quota = self.handles.limits.quota_bytes();
         let is_full = self.replica().local(KvState::used) >= quota - quota / FULL_PART;
         let alarm = AlarmMember {
             member_id: self.replica().id(),
@@ -82,7 +82,7 @@ impl Maintenance for EtcdService {
             db_size_in_use: messages::signed(used.max(1)),
             is_learner: own.is_some_and(|member| !member.voter),
             storage_version: COMMON_VERSION.to_owned(),
-            db_size_quota: messages::signed(self.handles.limits.quota_bytes),
+            db_size_quota: messages::signed(self.handles.limits.quota_bytes()),
             downgrade_info: Some(DowngradeInfo::default()),
         }))
     }

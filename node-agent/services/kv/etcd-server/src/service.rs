@@ -110,7 +110,7 @@ impl EtcdService {
 
     /// Maximum size of a request. A transaction may hold two values of the maximum size, as over HTTP.
     pub(crate) fn request_bytes_max(&self) -> usize {
-        2 * self.handles.limits.value_bytes_max + MESSAGE_MARGIN_BYTES
+        2 * self.handles.limits.value_bytes_max() + MESSAGE_MARGIN_BYTES
     }
 
     /// Authenticates the client of a call that touches no keys.
@@ -161,7 +161,7 @@ impl EtcdService {
         let (caller, handles) = (self.caller(metadata)?.local(), &self.handles);
         let prepared = handles
             .history
-            .prepare_local_read(caller.deadline, handles.limits.doubt);
+            .prepare_local_read(caller.deadline, handles.limits.doubt());
         prepared.await.map_err(status)?;
         Ok(caller)
     }
@@ -218,7 +218,7 @@ impl EtcdService {
     /// The deadline for a call, which leaves time to send the response.
     fn deadline(&self, headers: &HeaderMap) -> Deadline {
         let given = headers.get("grpc-timeout").and_then(timeout);
-        Deadline::new(given.map_or(TIMEOUT, usable), self.handles.limits.doubt)
+        Deadline::new(given.map_or(TIMEOUT, usable), self.handles.limits.doubt())
     }
 
     /// The header of a response that shows the store at `revision`.

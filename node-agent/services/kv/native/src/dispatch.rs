@@ -191,7 +191,7 @@ impl NativeApi {
             true => Deadline::NONE,
             false => Deadline::new(
                 terms.timeout.unwrap_or(DEFAULT_TIMEOUT),
-                self.handles.limits.doubt,
+                self.handles.limits.doubt(),
             ),
         };
         let requester = Requester {

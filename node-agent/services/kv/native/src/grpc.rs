@@ -50,7 +50,7 @@ pub async fn serve(
         limits,
         ..
     } = &*api.handles;
-    let bytes_max = 2 * limits.value_bytes_max + MESSAGE_MARGIN_BYTES;
+    let bytes_max = 2 * limits.value_bytes_max() + MESSAGE_MARGIN_BYTES;
     // Every call has exactly one request message, so it is read like an HTTP body, with the same timeout and memory
     // budget.
     let mut incoming = IncomingRequest::new(request, &limits.bodies);
@@ -105,7 +105,7 @@ impl GrpcService {
             operation.check(&terms)?;
             let grant = api.admit(&operation, metadata.as_ref())?;
             label = metrics::operation(&operation);
-            operation.check_size(api.handles.limits.value_bytes_max)?;
+            operation.check_size(api.handles.limits.value_bytes_max())?;
             api.respond(operation, &terms, &grant, &self.until).await
         };
         let performed = performing.await;
@@ -225,7 +225,7 @@ impl Kv for GrpcService {
     }
 
     async fn transact(&self, request: tonic::Request<JsonRequest>) -> UnaryResult {
-        let value_bytes_max = self.api.handles.limits.value_bytes_max;
+        let value_bytes_max = self.api.handles.limits.value_bytes_max();
         self.answer(request, |JsonRequest { json, terms }| {
             let transaction = kv_api::http::transaction(json.as_bytes(), value_bytes_max)?;
             Ok((Operation::Transact(transaction), terms))

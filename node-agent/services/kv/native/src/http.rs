@@ -54,14 +54,14 @@ pub async fn serve(api: &NativeApi, signals: &ConnectionSignals, request: Reques
             }
             _ => {}
         }
-        if let Some(bytes_max) = body_bytes_max(&operation, limits.value_bytes_max) {
+        if let Some(bytes_max) = body_bytes_max(&operation, limits.value_bytes_max()) {
             let body = incoming.body(bytes_max, |_| Ok(())).await?;
             let body = if is_json(&operation) {
                 without_bom(body)
             } else {
                 body
             };
-            read_body(&mut operation, &body, limits.value_bytes_max)?;
+            read_body(&mut operation, &body, limits.value_bytes_max())?;
         }
         if matches!(operation, Operation::Send { .. }) {
             incoming.make_evictable(&signals.eviction);

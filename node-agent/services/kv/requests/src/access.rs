@@ -11,7 +11,7 @@ mod tokens;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, ended_by};
+pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, ended_by, load_tokens};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::{ApiResponse, Operation, Refusal, Row, Value};

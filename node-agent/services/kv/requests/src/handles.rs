@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use kv_store::{KvState, Policy};
+use kv_store::KvState;
 use replication::{Replica, ServeError};
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +19,7 @@ use crate::consensus::session::MemberSession;
 use crate::history::{MvccHistory, Retention};
 use crate::leases::Leases;
 use crate::leases::expiry::Expiry;
+use crate::limits::{LiveSettings, RequestLimits};
 use crate::locks::Locks;
 use crate::metrics::Metrics;
 use crate::outbox::{Merger, Outbox};
@@ -34,19 +34,13 @@ use crate::writes::proposer::Proposer;
 /// Configuration of the request layer.
 #[derive(Debug)]
 pub struct RequestSettings {
-    /// Maximum size of a value, in bytes.
-    pub value_bytes_max: usize,
-    /// Storage quota, in bytes.
-    pub quota_bytes: u64,
-    /// How long past its timeout a client waits for an undecided write; see [`RequestLimits::doubt`].
-    pub doubt: Duration,
-    /// How much MVCC history the group keeps if no client compacts it.
-    pub retention: Retention,
-    /// Conflict policies for offline writes, by key prefix. The longest matching prefix applies.
-    pub policies: Vec<(String, Policy)>,
+    /// The options that may change while the member runs.
+    pub live: LiveSettings,
+    /// How much MVCC history the group keeps if no client compacts it; `None` derives that from the quota.
+    pub retention: Option<Retention>,
     /// File in which offline writes are queued.
     pub outbox_file: PathBuf,
-    /// Files with the tokens and the TLS certificate.
+    /// Files with the TLS certificate. The tokens are those of `live`.
     pub access: AccessFiles,
     /// Port on which this member serves clients, whether or not it is the leader.
     pub client_port: u16,
@@ -56,23 +50,8 @@ pub struct RequestSettings {
     pub status: StatusHandle,
 }
 
-/// Limits that the API servers (native and etcd) need while they read requests and write responses.
-#[derive(Clone)]
-pub struct RequestLimits {
-    /// Maximum size of a value, in bytes.
-    pub value_bytes_max: usize,
-    /// Storage quota, in bytes.
-    pub quota_bytes: u64,
-    /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
-    pub doubt: Duration,
-    /// Memory shared by all request bodies.
-    pub bodies: Budget,
-    /// Memory shared by all responses.
-    pub responses: Budget,
-}
-
-/// The request layer's components, bundled for the API servers (native and etcd). The bundle has no behaviour of its
-/// own, and no component refers to it.
+/// The request layer's components, bundled for the API servers (native and etcd). No component refers to the
+/// bundle.
 #[expect(missing_docs, reason = "each field's type is documented")]
 pub struct Handles {
     pub writes: Arc<Writes>,
@@ -87,6 +66,14 @@ pub struct Handles {
     pub authenticator: Authenticator,
     pub limits: RequestLimits,
     pub metrics: Metrics,
+}
+
+impl Handles {
+    /// Puts changed options into force. Streams whose tokens have lost their rights end.
+    pub fn reconfigure(&self, live: &LiveSettings, tasks: &TaskTracker) {
+        self.limits.set(live);
+        self.authenticator.set_tokens(live.tokens.clone(), tasks);
+    }
 }
 
 /// What a member does besides serving clients.
@@ -121,9 +108,14 @@ pub fn start(
     tasks: &TaskTracker,
 ) -> Result<(Handles, MemberTasks), ServeError> {
     let is_edge_cache = upstream.is_some();
-    let limits = limits(&settings, is_edge_cache);
+    let limits = RequestLimits::new(&settings.live, is_edge_cache, &settings.metrics);
     let responses = &limits.responses;
-    let authenticator = Authenticator::open(&settings.access, upstream.clone(), tasks)?;
+    let authenticator = Authenticator::open(
+        &settings.access,
+        settings.live.tokens.clone(),
+        upstream.clone(),
+        tasks,
+    )?;
 
     let parts = SharedParts::start(&settings, replica, upstream.clone(), responses, tasks)?;
     let (barrier, proposer, outbox) = (parts.barrier, parts.proposer, parts.outbox);
@@ -134,14 +126,14 @@ pub fn start(
         proposer.clone(),
         outbox.clone(),
         upstream,
-        settings.policies,
+        limits.clone(),
     );
     let writes = Writes::new(barrier.clone(), proposer.clone(), offline, limits.clone());
     let writes = Arc::new(writes);
     let history = Arc::new(MvccHistory::new(
         barrier.clone(),
         batcher.clone(),
-        settings.retention,
+        (settings.retention, limits.clone()),
     ));
     let bus = Bus::new(leader.clone(), responses.clone());
 
@@ -232,17 +224,5 @@ impl SharedParts {
             barrier,
             proposer,
         })
-    }
-}
-
-fn limits(settings: &RequestSettings, is_edge_cache: bool) -> RequestLimits {
-    // An edge cache has no quota and runs on a small machine, so it gets the smallest budgets.
-    let sized_for = if is_edge_cache { 0 } else { settings.quota_bytes };
-    RequestLimits {
-        value_bytes_max: settings.value_bytes_max,
-        quota_bytes: settings.quota_bytes,
-        doubt: settings.doubt,
-        bodies: Budget::of_bodies(sized_for, settings.metrics.bodies.clone()),
-        responses: Budget::of_responses(sized_for, settings.metrics.responses.clone()),
     }
 }

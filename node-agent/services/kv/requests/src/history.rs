@@ -16,6 +16,7 @@ use crate::RequestError;
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::wait_before_retry;
 use crate::deadline::{Deadline, now, reached};
+use crate::limits::RequestLimits;
 use crate::peer::{self, PeerRequest};
 use crate::reads::ReadBarrier;
 
@@ -71,17 +72,29 @@ pub struct MvccHistory {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
     batcher: Batcher,
-    retention: Retention,
+    /// A fixed retention; `None` derives it from the quota.
+    retention: Option<Retention>,
+    limits: RequestLimits,
 }
 
 impl MvccHistory {
-    pub(crate) fn new(barrier: Arc<ReadBarrier>, batcher: Batcher, retention: Retention) -> Self {
+    pub(crate) fn new(
+        barrier: Arc<ReadBarrier>,
+        batcher: Batcher,
+        (retention, limits): (Option<Retention>, RequestLimits),
+    ) -> Self {
         Self {
             replica: barrier.replica.clone(),
             barrier,
             batcher,
             retention,
+            limits,
         }
+    }
+
+    fn retention(&self) -> Retention {
+        self.retention
+            .unwrap_or_else(|| Retention::of_quota(self.limits.quota_bytes()))
     }
 
     /// Prepares a serializable read: waits until this member has replayed its log, and tries briefly to enable the
@@ -123,7 +136,7 @@ impl MvccHistory {
                 Some(false) => {}
             }
             if self.quorum_supports_it().await? {
-                let bytes_max = self.retention.bytes_max;
+                let bytes_max = self.retention().bytes_max;
 
                 tokio::select! {
                     _ = self.batcher.propose_internal(Change::KeepPast { bytes_max }) => {}
@@ -162,11 +175,11 @@ impl MvccHistory {
     ///
     /// Followers sample their revisions too. Otherwise no revision would age in a group with frequent leader changes.
     pub(crate) async fn compact_periodically(&self) {
-        let Retention { bytes_max, kept_for } = self.retention;
         let mut leadership = self.replica.leadership();
         let mut samples: VecDeque<(Instant, u64)> = VecDeque::new();
         let (mut old, mut sample_at) = (0, now());
         loop {
+            let Retention { bytes_max, kept_for } = self.retention();
             let read = |state: &KvState| (state.past_bytes_max(), state.readable_from(), state.revision());
             let (kept, readable_from, revision) = self.replica.local(read);
             if now() >= sample_at {

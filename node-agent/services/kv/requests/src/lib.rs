@@ -28,6 +28,7 @@ pub mod events;
 mod handles;
 pub mod history;
 pub mod leases;
+mod limits;
 pub mod locks;
 pub mod metrics;
 pub mod outbox;
@@ -42,6 +43,7 @@ pub mod watches;
 pub mod writes;
 
 pub use error::RequestError;
-pub use handles::{Handles, MemberTasks, RequestLimits, RequestSettings, start};
+pub use handles::{Handles, MemberTasks, RequestSettings, start};
+pub use limits::{LiveSettings, RequestLimits};
 pub use requester::Requester;
 pub use upstream::Upstream;

@@ -89,7 +89,7 @@ impl Drop for QueueGuard<'_> {
             let member = Requester {
                 terms: &terms,
                 grant: &grant,
-                deadline: Deadline::new(CLEANUP_TIMEOUT, locks.limits.doubt),
+                deadline: Deadline::new(CLEANUP_TIMEOUT, locks.limits.doubt()),
                 awaits_apply: false,
             };
             // If the resignation fails, the contender's key is removed when its lease expires.

@@ -86,7 +86,7 @@ impl Writes {
         let write = offline::KeyWrite { key, value };
         let change = write.change();
         self.check(&change, requester.grant)?;
-        let deadline = || offline::quorum_deadline(requester, self.limits.doubt);
+        let deadline = || offline::quorum_deadline(requester, self.limits.doubt());
         // Do not refuse a retry for the quota here: an earlier attempt may have been applied, and the client must then
         // get that outcome. An edge cache does not check the quota, because its group does.
         let is_edge_cache = self.offline.is_edge_cache();
@@ -192,7 +192,7 @@ impl Writes {
             true => Err(RequestError::TooLarge { bytes_max }),
             false => Ok(()),
         };
-        let value_bytes_max = self.limits.value_bytes_max;
+        let value_bytes_max = self.limits.value_bytes_max();
         match change {
             Change::Set { value, .. } | Change::SetFor { value, .. } => within(value.len(), value_bytes_max),
             Change::Txn(txn) => {
@@ -214,7 +214,7 @@ impl Writes {
     }
 
     async fn exceeds_quota(&self, change: &Change, deadline: Deadline) -> Option<String> {
-        let excess = |state: &KvState| quota::excess(state, change, self.limits.quota_bytes);
+        let excess = |state: &KvState| quota::excess(state, change, self.limits.quota_bytes());
         let local = self.replica.local(excess)?;
         // This member may not have applied a deletion that freed space yet, so check the quota again with a
         // linearizable read.

@@ -30,7 +30,7 @@ impl Layers {
         until: Shutdown,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let has_tokens_file = settings.access.tokens.is_some();
+        let has_tokens_file = settings.live.tokens.is_some();
         let edge =
             cache.map(|cache| Arc::new(EdgeCache::open(cache, &settings.outbox_file, has_tokens_file)));
         let upstream = edge.clone().map(|edge| edge as Arc<dyn Upstream>);

@@ -103,13 +103,16 @@ impl Front {
         retention: Option<Retention>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let quota_bytes = u64::MAX;
         let settings = RequestSettings {
-            value_bytes_max: 1 << 20,
-            quota_bytes,
-            doubt: DOUBT,
-            retention: retention.map_or(Retention::of_quota(quota_bytes), with_planted_bugs),
-            policies: Vec::new(),
+            live: kv_requests::LiveSettings {
+                value_bytes_max: 1 << 20,
+                quota_bytes: u64::MAX,
+                connections_max: usize::MAX,
+                doubt: DOUBT,
+                policies: Vec::new(),
+                tokens: None,
+            },
+            retention: retention.map(with_planted_bugs),
             outbox_file,
             access: AccessFiles::default(),
             client_port: 0,

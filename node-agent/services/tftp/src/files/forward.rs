@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::peer::{ContentResponse, Request, encode_request, next_response};
-use super::{ExpectedContent, FilesOf, Group, PutError, PutMode};
+use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError};
 use crate::content::ContentError;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion};
@@ -106,9 +106,24 @@ impl<G: Group> FilesOf<G> {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let mode = PutMode::unless_exists(overwrite);
+        let expected = ExpectedContent::size(declared);
+        self.put_anywhere(path, bytes, expected, (overwrite, None)).await
+    }
+
+    /// Like [`FilesOf::put_via_leader`]. With a `source`, the put is on its behalf.
+    pub(crate) async fn put_anywhere<S, E>(
+        &self,
+        path: FilePath,
+        bytes: S,
+        expected: ExpectedContent,
+        (overwrite, source): (bool, Option<&str>),
+    ) -> Result<FileVersion, Declined>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
         let kept = self
-            .stage(&path, bytes, ExpectedContent::size(declared), mode)
+            .stage(&path, bytes, expected, mode(overwrite, source))
             .await?;
         let (content, size) = kept.stored;
         let file = ForwardedPut {
@@ -122,8 +137,8 @@ impl<G: Group> FilesOf<G> {
         loop {
             let role = *leadership.borrow_and_update();
             let committed = match role {
-                Leadership::Leader { .. } => self.commit_forwarded(&file).await,
-                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file).await,
+                Leadership::Leader { .. } => self.commit_forwarded(&file, source).await,
+                Leadership::Follower { leader: Some(leader) } => self.commit_at(leader, &file, source).await,
                 Leadership::Follower { leader: None } => Err(Declined::no_leader()),
             };
             match committed {
@@ -137,14 +152,23 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    async fn commit_forwarded(&self, file: &ForwardedPut) -> Result<FileVersion, Declined> {
-        let mode = PutMode::unless_exists(file.overwrite);
+    async fn commit_forwarded(
+        &self,
+        file: &ForwardedPut,
+        source: Option<&str>,
+    ) -> Result<FileVersion, Declined> {
+        let mode = mode(file.overwrite, source);
         let stored = (file.content, file.size);
         Ok(self.commit_file(file.path.clone(), stored, mode).await?)
     }
 
     /// Requests that `leader` commit the file, and waits until this member has applied the entry.
-    async fn commit_at(&self, leader: NodeId, file: &ForwardedPut) -> Result<FileVersion, Declined> {
+    async fn commit_at(
+        &self,
+        leader: NodeId,
+        file: &ForwardedPut,
+        source: Option<&str>,
+    ) -> Result<FileVersion, Declined> {
         // Send the content first. That step is idempotent, so it can be retried safely if the leader fails.
         if let Err(reason) = self.request_hold(leader, file.content, file.size).await {
             tracing::debug!(
@@ -161,7 +185,10 @@ impl<G: Group> FilesOf<G> {
             let text = format!("it is unknown whether the file was stored ({reason}): upload it again");
             Declined::new(DeclineKind::Failed, text)
         };
-        let request = encode_request(&Request::Commit(file.clone()));
+        let request = encode_request(&match source {
+            Some(source) => Request::CommitFrom(source.to_owned(), file.clone()),
+            None => Request::Commit(file.clone()),
+        });
         let mut replies = self.ask(leader, request).await.map_err(outcome_unknown)?;
         loop {
             match next_response(&mut replies).await.map_err(outcome_unknown)? {
@@ -180,7 +207,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Handles [`Request::Commit`] on the leader.
-    pub(super) async fn handle_commit(&self, file: &ForwardedPut) -> ContentResponse {
+    pub(super) async fn handle_commit(&self, file: &ForwardedPut, source: Option<&str>) -> ContentResponse {
         let _pin = self.pin(file.content);
         if let Err(error) = self.check_leads() {
             return ContentResponse::Declined(error.into());
@@ -190,11 +217,45 @@ impl<G: Group> FilesOf<G> {
         if let Err(error) = self.obtain(file.content, Some(file.size), None).await {
             return ContentResponse::Declined(Declined::new(DeclineKind::Failed, error_chain(&error)));
         }
-        match self.commit_forwarded(file).await {
+        match self.commit_forwarded(file, source).await {
             Ok(version) => ContentResponse::Committed(version),
             Err(declined) => ContentResponse::Declined(declined),
         }
     }
+
+    /// Like [`FilesOf::remove_from`], on any member. A file that is already gone is no error.
+    pub(crate) async fn remove_anywhere(&self, source: &str, path: FilePath) -> Result<(), String> {
+        let role = *self.inner.group.leadership().borrow();
+        let mut response = ContentResponse::Working;
+        if let Leadership::Follower { leader: Some(leader) } = role {
+            let request = encode_request(&Request::RemoveFrom(source.to_owned(), path));
+            let mut replies = self.ask(leader, request).await?;
+            while response == ContentResponse::Working {
+                response = next_response(&mut replies).await?;
+            }
+        } else {
+            response = self.handle_remove(source, path).await;
+        }
+        match response {
+            ContentResponse::Removed => Ok(()),
+            ContentResponse::Failed { reason } => Err(reason),
+            other => Err(format!("unexpected response {other:?}")),
+        }
+    }
+
+    /// Handles [`Request::RemoveFrom`] on the leader.
+    pub(super) async fn handle_remove(&self, source: &str, path: FilePath) -> ContentResponse {
+        match self.remove_from(source, path).await {
+            Ok(()) | Err(RemoveError::NotFound(_)) => ContentResponse::Removed,
+            Err(error) => ContentResponse::Failed {
+                reason: error_chain(&error),
+            },
+        }
+    }
+}
+
+fn mode(overwrite: bool, source: Option<&str>) -> PutMode<'_> {
+    source.map_or(PutMode::unless_exists(overwrite), PutMode::Of)
 }
 
 #[cfg(test)]

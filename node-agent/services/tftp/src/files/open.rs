@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{FilesOf, GetError, Group, Pin};
+use super::{FetchError, FilesOf, GetError, Group, Pin};
 use crate::content::{BlobKey, CHUNK_BYTES, ContentError};
 use crate::path::FilePath;
-use crate::state::FileVersion;
+use crate::state::{ContentHash, FileVersion};
 
 /// An open file. Its content stays on this member's disk while this value exists, even if the file is replaced or
 /// removed.
@@ -30,6 +30,13 @@ impl<G: Group> FilesOf<G> {
         let pin = self.pin(version.content);
         self.ensure(version.content).await.map_err(GetError::Fetch)?;
         Ok(OpenFileOf { version, pin })
+    }
+
+    /// Keeps `content` on this member's disk while the result exists. Fetches it first if this member lacks it.
+    pub(crate) async fn keep(&self, content: ContentHash) -> Result<impl Send + Sync + use<G>, FetchError> {
+        let pin = self.pin(content);
+        self.ensure(content).await?;
+        Ok(pin)
     }
 }
 

@@ -72,6 +72,10 @@ pub(super) enum Request {
     },
     /// Commit this file to the log. Only the leader accepts it.
     Commit(ForwardedPut),
+    /// Like `Commit`, on behalf of this file source.
+    CommitFrom(String, ForwardedPut),
+    /// Remove this file on behalf of this file source. Only the leader accepts it.
+    RemoveFrom(String, FilePath),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +98,8 @@ pub(super) enum ContentResponse {
     Committed(FileVersion),
     /// The file was rejected, or its commit failed.
     Declined(Declined),
+    /// The file was removed, or did not exist.
+    Removed,
 }
 
 /// Why content could not be fetched.
@@ -228,7 +234,15 @@ impl<G: Group> FilesOf<G> {
             }) => self.handle_hold(content, size, source),
             Ok(Request::Commit(file)) => {
                 let files = self.clone();
-                with_keepalives(async move { files.handle_commit(&file).await })
+                with_keepalives(async move { files.handle_commit(&file, None).await })
+            }
+            Ok(Request::CommitFrom(source, file)) => {
+                let files = self.clone();
+                with_keepalives(async move { files.handle_commit(&file, Some(&source)).await })
+            }
+            Ok(Request::RemoveFrom(source, path)) => {
+                let files = self.clone();
+                with_keepalives(async move { files.handle_remove(&source, path).await })
             }
             Err(reason) => refused(&reason),
         }
@@ -281,7 +295,7 @@ impl<G: Group> FilesOf<G> {
         let group = &self.inner.group;
         let files_changed = || group.local(TftpState::files_changed);
         let mut applied = group.applied();
-        let mut wait = pin!(sleep(LIST_WAIT));
+        let (mut wait, mut sharing) = (pin!(sleep(LIST_WAIT)), self.inner.sharing.subscribe());
         // A member that is new, lagging or partitioned has a stale list, which would make the cache delete valid files.
         let outdated = || {
             vec![Err(AskError(
@@ -312,6 +326,7 @@ impl<G: Group> FilesOf<G> {
                         Err(_) => return vec![Err(AskError("the member is stopping".to_owned()))],
                     },
                     () = &mut wait => {}
+                    Ok(()) = sharing.changed() => break,
                     () = sleep(LEADER_CHECK_INTERVAL) => {}
                 }
             }
@@ -388,7 +403,7 @@ impl<G: Group> FilesOf<G> {
         size: Option<u64>,
         source: Option<NodeId>,
     ) -> Result<(), FetchError> {
-        let size_max = size.unwrap_or(self.inner.limits.content_bytes_max);
+        let size_max = size.unwrap_or(self.limits().content_bytes_max);
         let new_writer = || async {
             self.inner
                 .store
@@ -457,7 +472,7 @@ impl<G: Group> FilesOf<G> {
             Ok(other) => return Ok(PullOutcome::Stuck(format!("unexpected response {other:?}"))),
             Err(reason) => return Ok(PullOutcome::Stuck(reason)),
         };
-        let size_max = self.inner.limits.content_bytes_max;
+        let size_max = self.limits().content_bytes_max;
         if expected.map_or(size > size_max, |expected| size != expected) {
             return Ok(PullOutcome::Stuck(format!(
                 "its copy of the content has {size} bytes, expected {}",

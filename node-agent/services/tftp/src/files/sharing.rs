@@ -30,14 +30,14 @@ impl fmt::Debug for Sharing {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Sets the sharing rules. Later calls have no effect.
+    /// Sets the sharing rules. Waiting edge caches get a new list if it differs.
     pub(crate) fn share(&self, sharing: Sharing) {
-        self.inner.sharing.set(sharing).ok();
+        self.inner.sharing.send_replace(Some(sharing));
     }
 
     /// Appends [`WITHOUT_RULES`] to an encoded `List` request if this cache has no access rules.
     pub(super) fn marked(&self, request: Bytes) -> Bytes {
-        match self.inner.sharing.get() {
+        match &*self.inner.sharing.borrow() {
             Some(sharing) if !sharing.has_rules => [&request[..], &[WITHOUT_RULES]].concat().into(),
             _ => request,
         }
@@ -46,7 +46,7 @@ impl<G: Group> FilesOf<G> {
     /// Lists the files under `prefixes` that the requesting cache may have.
     pub(super) fn shared(&self, prefixes: &[String], cache_has_rules: bool) -> List {
         let mut list = self.listed(prefixes);
-        if let Some(sharing) = self.inner.sharing.get() {
+        if let Some(sharing) = &*self.inner.sharing.borrow() {
             list.retain(|path, _| !(sharing.withholds)(path, cache_has_rules));
         }
         list

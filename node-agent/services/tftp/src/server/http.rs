@@ -28,7 +28,7 @@ use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
 use super::templates::RenderError;
-use super::{ExplainCacheMiss, Metrics, Naming, Options, Uploads};
+use super::{Controls, ExplainCacheMiss, Metrics, Options};
 use crate::content::CHUNK_BYTES;
 use crate::files::{Files, GetError, OpenFile};
 use crate::http::{Body, HttpResponse, Method, Parsed, Request, Status, parse};
@@ -78,13 +78,11 @@ pub struct HttpOptions {
 /// Serves the group's files over HTTP or HTTPS.
 pub struct HttpServer {
     options: HttpOptions,
-    naming: Arc<Naming>,
+    controls: Controls,
     files: Files,
     replica: Replica<TftpState>,
     /// Set on an edge cache, to explain cache misses to clients.
     absent: Option<ExplainCacheMiss>,
-    /// Which files clients may upload.
-    uploads: Uploads,
     metrics: Metrics,
     uploading: UploadSlots,
 }
@@ -95,14 +93,30 @@ impl HttpServer {
     #[must_use]
     pub fn new(http: HttpOptions, options: &Options, replica: Replica<TftpState>) -> Self {
         Self {
+            controls: options.fixed_controls(Some(&http)),
             options: http,
-            naming: options.naming.clone(),
             files: options.files.clone(),
             replica,
             absent: options.absent.clone(),
-            uploads: options.uploads.clone(),
             metrics: options.metrics.clone(),
             uploading: UploadSlots::default(),
+        }
+    }
+
+    /// Uses the limits and rules of `controls` instead of those in the options.
+    #[must_use]
+    pub fn with_controls(self, controls: Controls) -> Self {
+        Self { controls, ..self }
+    }
+
+    /// Waits until this member has applied the log, or serves without a quorum. A member that has just started would
+    /// otherwise report existing files as missing.
+    async fn caught_up(&self) {
+        let mut read_only = self.controls.read_only.clone();
+        tokio::select! {
+            biased;
+            () = self.replica.caught_up() => {}
+            true = read_only.wait_for(|is_read_only| *is_read_only).map(|waited| waited.is_ok()) => {}
         }
     }
 
@@ -124,14 +138,21 @@ impl HttpServer {
             }
         };
         let port = Port::tcp("HTTP port", self.options.listen, self.replica.health());
-        let limit = ConnectionLimit::new(self.options.connections_max, 0);
+        let mut settings = self.controls.settings.clone();
+        let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max, 0);
+        let resize = async {
+            while settings.changed().await.is_ok() {
+                limit.set(settings.borrow_and_update().http_connections_max, 0);
+            }
+            std::future::pending().await
+        };
         let web = Arc::new(self);
         let handler = ConnectionHandler {
             web: web.clone(),
             certificate,
             until: until.clone(),
         };
-        let connections = Connections::new(limit, handler);
+        let connections = Connections::new(limit.clone(), handler);
         let accepting = async {
             let options = &web.options;
             let listener = port
@@ -143,6 +164,7 @@ impl HttpServer {
         tokio::select! {
             () = accepting => {}
             () = following => {}
+            () = resize => {}
             () = until.requested() => {}
         }
         connections.ended(DRAIN_TIMEOUT).await;
@@ -152,20 +174,22 @@ impl HttpServer {
     /// Handles any request but `PUT`. Returns the response and the source of its body.
     async fn respond(&self, request: &Request, client: IpAddr) -> (HttpResponse, Option<BodySource>) {
         if request.method == Method::Other {
-            return (HttpResponse::not_allowed(!self.uploads.rules.is_empty()), None);
+            return (
+                HttpResponse::not_allowed(!self.controls.settings().uploads.rules.is_empty()),
+                None,
+            );
         }
         let asked = NameRequest {
             name: &request.name,
             client,
             writes: false,
         };
-        // Wait for the log to be applied. A member that has just started would otherwise report existing files as
-        // missing.
-        self.replica.caught_up().await;
-        let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
+        self.caught_up().await;
+        let naming = self.controls.settings().naming.clone();
+        let resolve = |state: &TftpState| naming.resolve(state, asked, &mut |_| {});
         let path = match self.replica.local(resolve) {
             Resolution::File(path, terms) if terms.tables.is_some() => {
-                return match self.naming.render(&self.files, &path, &terms, client).await {
+                return match naming.render(&self.files, &path, &terms, client).await {
                     Ok(bytes) => (
                         request.respond(&version_of(&bytes)),
                         Some(BodySource::Memory(bytes)),

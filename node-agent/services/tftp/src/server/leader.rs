@@ -152,7 +152,8 @@ impl Leader {
         until: &Shutdown,
     ) {
         let address_moves = self.context.options.address_moves.is_some();
-        let mut batch = self.context.options.batch();
+        let mut settings = self.context.controls.settings.clone();
+        let mut batch = self.context.options.batch(&settings.borrow_and_update());
         self.start_upload_recovery();
         self.take_over(&mut batch);
         let timer = tokio::time::sleep_until(self.epoch);
@@ -195,7 +196,13 @@ impl Leader {
             match event {
                 Event::Stop => break,
                 Event::LeadershipChanged => {}
-                Event::Readable => self.receive(&mut batch),
+                Event::Readable => {
+                    // The buffers are sized by whether uploads are allowed.
+                    if settings.has_changed().unwrap_or(false) {
+                        batch = self.context.options.batch(&settings.borrow_and_update());
+                    }
+                    self.receive(&mut batch);
+                }
                 Event::Timer => {
                     if self.epoch.elapsed() > timer_due + LATE {
                         self.receive(&mut batch);

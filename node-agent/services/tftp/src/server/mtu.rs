@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use rustix::net::sockopt;
 
-use super::Options;
+use super::LiveSettings;
 
 /// Headers of IPv4 (RFC 791 §3.1, without options), UDP (RFC 768) and DATA (RFC 1350 §5).
 const IPV4_HEADERS: u32 = 20 + 8 + 4;
@@ -14,7 +14,7 @@ const IPV6_HEADERS: u32 = 40 + 8 + 4;
 
 /// The largest block that reaches `client` unfragmented, according to the kernel's path MTU. Unlimited if the options
 /// allow fragments. Firmware often reassembles fragments incorrectly, and one lost fragment costs a whole block.
-pub(super) fn unfragmented_block_max(options: &Options, client: SocketAddr) -> u16 {
+pub(super) fn unfragmented_block_max(options: &LiveSettings, client: SocketAddr) -> u16 {
     if options.fragments {
         return u16::MAX;
     }

@@ -14,8 +14,8 @@ use crate::packet::{self, ErrorCode, Mode, Request};
 use crate::path::FilePath;
 use crate::server::mtu::unfragmented_block_max;
 use crate::server::socket::is_broadcast_or_multicast;
-use crate::server::{Context, Options};
-use crate::state::{Command, NewSession, Outcome, SessionId, SessionKey, TransferMode};
+use crate::server::{Context, LiveSettings};
+use crate::state::{Command, ContentHash, NewSession, Outcome, SessionId, SessionKey, TransferMode};
 
 /// Source ports whose requests are ignored. Their services (echo, qotd, chargen, DNS, TFTP, NTP) respond to anything,
 /// so a forged request would start a packet loop (CVE-2024-2169). Port 0 cannot receive a response.
@@ -91,7 +91,7 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
         client: key.client(),
         writes: false,
     };
-    let naming = &context.options.naming;
+    let naming = &context.settings().naming;
     let named = context
         .replica
         .local(|state| naming.resolve(state, asked, &mut |_| {}));
@@ -112,7 +112,7 @@ fn not_found() -> Refusal {
 }
 
 /// The ERROR for a missing file. On an edge cache it explains the cache miss.
-fn missing(context: &Context, path: &FilePath) -> Refusal {
+pub(super) fn missing(context: &Context, path: &FilePath) -> Refusal {
     let absent = context.options.absent.as_ref();
     match absent.and_then(|absent| absent(path)) {
         Some(why) => Refusal::new(ErrorCode::NotDefined, why, "not_cached"),
@@ -143,8 +143,8 @@ pub(crate) async fn open(
             Ok(agreed) => agreed,
             Err(refusal) => return Opened::Refused(refusal),
         };
-        let (session, sessions_max) = (fixed.clone(), context.options.sessions_max);
-        let sessions_per_client_max = context.options.sessions_per_client_max;
+        let (session, sessions_max) = (fixed.clone(), context.settings().sessions_max);
+        let sessions_per_client_max = context.settings().sessions_per_client_max;
         let command = match &rendered {
             None => Command::Open {
                 session,
@@ -191,7 +191,7 @@ pub(crate) async fn open(
 }
 
 fn negotiate(
-    options: &Options,
+    options: &LiveSettings,
     key: SessionKey,
     request: &Request,
     terms: &RuleSettings,
@@ -207,7 +207,7 @@ fn negotiate(
 }
 
 /// The largest block, in bytes, and the largest window, in blocks, for a transfer in either direction.
-pub(crate) fn sizes_max(options: &Options, key: SessionKey, terms: &RuleSettings) -> (u16, u16) {
+pub(crate) fn sizes_max(options: &LiveSettings, key: SessionKey, terms: &RuleSettings) -> (u16, u16) {
     let block_size_max = terms.block_size_max.unwrap_or(options.block_size_max);
     (
         unfragmented_block_max(options, key.peer()).min(block_size_max),
@@ -228,7 +228,7 @@ pub(crate) fn without_ignored_options(request: &Request, terms: &RuleSettings) -
 /// port alone cannot tell: boot ROMs request first the size and then the file from the same port, and reject an OACK
 /// with options that they did not request.
 pub(crate) fn is_agreed(
-    options: &Options,
+    options: &LiveSettings,
     request: &Request,
     terms: &RuleSettings,
     fixed: &NewSession,
@@ -242,8 +242,9 @@ async fn agree(
     context: &Context,
     key: SessionKey,
     request: &Request,
-    ReadRequest { path, mode, terms }: &ReadRequest,
+    wanted: &ReadRequest,
 ) -> Result<(NewSession, Option<RenderedContent>), Refusal> {
+    let ReadRequest { path, mode, terms } = wanted;
     let file = context
         .replica
         .local(|state| state.lookup(path))
@@ -252,14 +253,7 @@ async fn agree(
     let (content, size) = rendered.as_ref().map_or((file.content, file.size), |rendered| {
         (rendered.content, rendered.size)
     });
-    let unreadable = |error: String| {
-        warn!(%path, error, "a file's content cannot be read; the TFTP client is told to try again later");
-        Refusal::new(
-            ErrorCode::NotDefined,
-            "the file cannot be read now: try again later",
-            "unreadable",
-        )
-    };
+    let unreadable = |error: String| unreadable(path, &error);
     let store = &context.options.store;
     if !store.contains(&content) {
         context
@@ -276,19 +270,42 @@ async fn agree(
             .await
             .map_err(|error| unreadable(error.to_string()))?,
     };
-    let agreed = negotiate(&context.options, key, request, terms, size);
-    let session = NewSession {
+    Ok((
+        new_session(context, key, request, wanted, (content, size)),
+        rendered,
+    ))
+}
+
+/// Negotiates the options for content that has `size` bytes on the wire.
+pub(super) fn new_session(
+    context: &Context,
+    key: SessionKey,
+    request: &Request,
+    wanted: &ReadRequest,
+    (content, size): (ContentHash, u64),
+) -> NewSession {
+    let agreed = negotiate(&context.settings(), key, request, &wanted.terms, size);
+    NewSession {
         key,
-        path: path.clone(),
+        path: wanted.path.clone(),
         content,
-        mode: *mode,
+        mode: wanted.mode,
         size,
         block_size: agreed.block_size,
         window_size: agreed.window_size,
         timeout_ms: agreed.timeout.map_or(0, |seconds| u32::from(seconds) * 1000),
         oack: agreed.oack.unwrap_or_default(),
-    };
-    Ok((session, rendered))
+    }
+}
+
+/// Logs why a file's content cannot be read, and returns the ERROR for the client.
+pub(super) fn unreadable(path: &FilePath, error: &str) -> Refusal {
+    warn!(%path, error, "a file's content cannot be read; the TFTP client is told to try again later");
+    Refusal::new(
+        ErrorCode::NotDefined,
+        "the file cannot be read now: try again later",
+        "unreadable",
+    )
 }
 
 /// Renders the file for this client and stores the result on a quorum, if the name rules mark it as a template.
@@ -306,7 +323,7 @@ async fn render_file(
         warn!(peer = %key.peer(), %path, reason, "could not render a template");
         Refusal::new(ErrorCode::NotDefined, reason, "not_made")
     };
-    let naming = &context.options.naming;
+    let naming = &context.settings().naming;
     let bytes = naming
         .render(files, path, terms, key.client().to_canonical())
         .await;

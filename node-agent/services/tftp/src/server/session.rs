@@ -177,7 +177,7 @@ impl Session {
     }
 }
 
-fn terms(fixed: &NewSession) -> DownloadParams {
+pub(super) fn terms(fixed: &NewSession) -> DownloadParams {
     DownloadParams {
         length: fixed.size,
         block_size: fixed.block_size,

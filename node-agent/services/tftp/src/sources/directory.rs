@@ -15,9 +15,9 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
+use super::file::SourceFile;
 use super::inotify::DirectoryWatch;
 use super::plan::SourceListing;
-use super::sync::SourceFile;
 use crate::files::{Import, ImportedFile, Skipped, import};
 use crate::path::FilePath;
 use crate::state::ContentHash;

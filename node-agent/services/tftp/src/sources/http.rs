@@ -10,8 +10,8 @@ use hyper::{Request, Response, StatusCode};
 use outbound::{Body, Client, Failure, Proxies, Timing, Trust, userinfo};
 use url::Url;
 
+use super::file::SourceFile;
 use super::plan::SourceListing;
-use super::sync::SourceFile;
 use crate::path::FilePath;
 use crate::state::ContentHash;
 

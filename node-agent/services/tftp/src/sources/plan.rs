@@ -19,6 +19,22 @@ pub(super) struct SourceListing {
     pub uncertainty: Option<String>,
 }
 
+impl SourceListing {
+    /// The hash of a file, or `Some(None)` if the source does not have it. `None` while that is not known.
+    #[expect(clippy::option_option, reason = "unknown differs from absent")]
+    pub(super) fn version_of(&self, path: &FilePath) -> Option<Option<ContentHash>> {
+        match self.files.get(path) {
+            Some(content) => content.map(Some),
+            None if self.uncertainty.is_some()
+                || self.unread.iter().any(|unread| is_within(path, unread)) =>
+            {
+                None
+            }
+            None => Some(None),
+        }
+    }
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub put: Vec<(FilePath, ContentHash)>,
@@ -51,7 +67,7 @@ pub(super) fn plan(
         }
     }
     for path in own.keys().filter(|path| !listing.files.contains_key(*path)) {
-        if listing.uncertainty.is_some() || listing.unread.iter().any(|unread| is_within(path, unread)) {
+        if listing.version_of(path).is_none() {
             plan.unverified += 1;
         } else {
             plan.remove.push(path.clone());

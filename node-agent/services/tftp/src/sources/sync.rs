@@ -1,25 +1,22 @@
 //! Syncs the group's files with one source. Files that cannot be read, or that the source does not own, are left alone.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::stream::BoxStream;
 use prometheus::IntGaugeVec;
 use replication::{ProposeError, Replica};
 use tokio::time::Instant;
 
+use super::baseline;
+use super::drift::{Drift, Hashes};
+use super::file::SourceFile;
 use super::plan::{Plan, SourceListing, plan};
-use super::{POLL_INTERVAL, Source};
-use crate::files::{ExpectedContent, Files, PutError, RemoveError};
+use super::source::{Copies, Source};
+use crate::files::{DeclineKind, Declined, ExpectedContent, Files, PutError};
 use crate::path::FilePath;
 use crate::state::{ContentHash, TftpState};
-
-/// An opened file of a source: its data, and its size if known.
-pub(super) struct SourceFile {
-    pub(super) bytes: BoxStream<'static, anyhow::Result<Bytes>>,
-    pub(super) size: Option<u64>,
-}
 
 /// Syncs one source: imports its new and changed files, and removes those that it no longer has.
 pub(super) struct SourceSync {
@@ -33,6 +30,18 @@ pub(super) struct SourceSync {
     conflict_warning: String,
     /// The value of [`TftpState::files_changed`] at the last scan, to detect changes of the group's files.
     seen: u64,
+    /// Set if the members' copies of the source can differ.
+    drift: Option<Drift>,
+    /// Where the baseline of `drift` is stored; `None` if the copies converge by themselves.
+    baseline_file: Option<PathBuf>,
+    /// Since when this member's copy has differed from the group's files.
+    differs_since: Option<Instant>,
+}
+
+impl Drop for SourceSync {
+    fn drop(&mut self) {
+        self.reset();
+    }
 }
 
 /// The retry state of a file whose import failed.
@@ -63,20 +72,120 @@ impl SourceSync {
             failures: BTreeMap::new(),
             conflict_warning: String::new(),
             seen: 0,
+            drift: None,
+            baseline_file: None,
+            differs_since: None,
         }
+    }
+
+    /// Starts tracking how this member's copy differs from the group's files, if it can.
+    pub(super) async fn track(&mut self, copies: &Copies) {
+        match copies {
+            Copies::Same => {}
+            Copies::Lagging => self.drift = Some(Drift::new(None, true)),
+            Copies::Independent(file) => {
+                self.drift = Some(Drift::new(baseline::load(file.clone()).await, false));
+                self.baseline_file = Some(file.clone());
+            }
+        }
+    }
+
+    /// Compares this member's copy with the group's files, and stores the baseline. Returns the files that differ.
+    async fn compare(&mut self, listing: &SourceListing, group: &Hashes) -> Vec<FilePath> {
+        let Some(drift) = &mut self.drift else {
+            return Vec::new();
+        };
+        let (differing, is_changed) = drift.compare(listing, group);
+        if let (true, Some(file), Some(agreed)) = (is_changed, &self.baseline_file, &drift.baseline)
+            && let Err(error) = baseline::store(file, agreed).await
+        {
+            tracing::warn!(source = self.name, %error, "cannot store which files of a source agree with the group");
+        }
+        differing
+    }
+
+    /// On a follower: compares `listing` with the group's files whenever they change, and raises an alarm about a
+    /// lasting difference.
+    pub(super) async fn keep_comparing(&mut self, listing: &SourceListing) -> Infallible {
+        let (mut seen, mut differing) = (None, Vec::new());
+        loop {
+            let changes = self.replica.local(TftpState::files_changed);
+            if seen != Some(changes) && self.replica.is_caught_up() {
+                differing = self.compare(listing, &self.group_files()).await;
+                self.replica
+                    .local(|state| differing.retain(|path| !self.has_other_owner(state, path)));
+                seen = Some(changes);
+            }
+            let trouble = listing.trouble.clone().or_else(|| outdated(differing.iter()));
+            self.differs_since = trouble
+                .as_ref()
+                .map(|_| self.differs_since.unwrap_or_else(Instant::now));
+            let lasts = self
+                .differs_since
+                .is_some_and(|since| since.elapsed() >= DIFFERS_ALARM_AFTER);
+            match trouble.filter(|_| lasts && self.baseline_file.is_some()) {
+                Some(why) => self
+                    .replica
+                    .health()
+                    .trouble(self.health_key(), format!("file source `{}`: {why}", self.name)),
+                None => self.replica.health().well(self.health_key()),
+            }
+            tokio::time::sleep(COMPARE_INTERVAL).await;
+        }
+    }
+
+    /// On the leader: removes from `plan` the steps that would undo another member's changes. Returns the alarm about
+    /// them.
+    async fn hold_back(&mut self, listing: &SourceListing, plan: &mut Plan) -> Option<String> {
+        self.drift.as_ref()?;
+        let group = self.group_files();
+        self.compare(listing, &group).await;
+        let is_overdue = self.is_lag_overdue();
+        let drift = self.drift.as_mut()?;
+        drift.decide(listing, &group);
+        if is_overdue {
+            drift.release();
+        }
+        plan.put.retain(|(path, _)| !drift.holds(path));
+        plan.remove.retain(|path| !drift.holds(path));
+        let held = drift.held().filter(|path| !plan.conflicts.contains(path));
+        let alarm = outdated(Vec::from_iter(held).into_iter());
+        self.differs_since = alarm
+            .as_ref()
+            .map(|_| self.differs_since.unwrap_or_else(Instant::now));
+        alarm.filter(|_| self.baseline_file.is_some())
+    }
+
+    /// Whether a pod's copy of a ConfigMap has differed for so long that it cannot be a delayed update.
+    fn is_lag_overdue(&self) -> bool {
+        self.baseline_file.is_none()
+            && self
+                .differs_since
+                .is_some_and(|since| since.elapsed() >= KUBELET_LAG_MAX)
+    }
+
+    /// Raises the alarm that no member has the name that the source is tied to.
+    pub(super) fn report_missing(&self, member: &str) {
+        let alarm = format!(
+            "file source `{}` is tied to {member}, which is not a member: set `member` to a name that `status` lists",
+            self.name
+        );
+        self.replica.health().trouble(self.health_key(), alarm);
     }
 
     /// Scans the source and applies the differences to the group. A file that fails does not block the others.
     pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
         let listing = source.scan().await;
         self.seen = self.replica.local(TftpState::files_changed);
+        let mut plan = self.plan(&listing);
+        let outdated = self.hold_back(&listing, &mut plan).await;
         let Plan {
             put,
             remove,
             conflicts,
             unverified,
             waits,
-        } = self.plan(&listing);
+        } = plan;
         self.failures
             .retain(|path, _| put.binary_search_by(|(listing, _)| listing.cmp(path)).is_ok());
         for (path, content) in put {
@@ -96,20 +205,20 @@ impl SourceSync {
             }
         }
         for path in remove {
-            match self.files.remove_from(&self.name, path.clone()).await {
-                Ok(()) => {
-                    tracing::info!(
-                        source = self.name, %path,
-                        "file removed: its source no longer has it (the directory, bucket or URL it was imported \
-                         from)"
-                    )
-                }
-                Err(RemoveError::NotFound(_)) => {}
-                Err(RemoveError::Propose(_)) => return SyncOutcome::Unavailable,
+            if self
+                .files
+                .remove_anywhere(&self.name, path.clone())
+                .await
+                .is_err()
+            {
+                return SyncOutcome::Unavailable;
             }
+            tracing::info!(source = self.name, %path, "file removed: its source no longer has it");
         }
+        self.compare(&listing, &self.group_files()).await;
         self.log_conflicts(&conflicts);
-        let trouble = self.trouble(&listing, unverified);
+        let outdated = outdated.map(|why| format!("file source `{}`: {why}", self.name));
+        let trouble = self.trouble(&listing, unverified).or(outdated);
         self.report(!waits && trouble.is_none() && self.failures.is_empty());
         let part = self.health_key();
         match trouble {
@@ -129,15 +238,19 @@ impl SourceSync {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let is_due = |failure: &Failure| failure.again_at <= Instant::now();
-            if self.replica.local(TftpState::files_changed) != self.seen || self.failures.values().any(is_due)
+            if self.replica.local(TftpState::files_changed) != self.seen
+                || self.is_lag_overdue()
+                || self.failures.values().any(is_due)
             {
                 return;
             }
         }
     }
 
-    /// Clears the source's metric and health report on this member, after it has lost leadership.
+    /// Clears the source's metric and health report on this member, after its duty has changed.
     pub(super) fn reset(&mut self) {
+        self.drift.iter_mut().for_each(Drift::step_down);
+        self.differs_since = None;
         self.failures.clear();
         self.same.remove_label_values(&[&self.name]).ok();
         self.replica.health().well(self.health_key());
@@ -148,16 +261,23 @@ impl SourceSync {
         format!("source {}", self.name)
     }
 
-    fn plan(&self, listing: &SourceListing) -> Plan {
+    /// The group's files that came from this source.
+    fn group_files(&self) -> Hashes {
         self.replica.local(|state| {
             let own = state.sourced().filter(|(_, _, source)| *source == self.name);
-            let own = own
-                .map(|(path, version, _)| (path.clone(), version.content))
-                .collect();
-            plan(listing, &own, |path| {
-                state.lookup(path).is_some() && state.origin(path) != Some(&self.name)
-            })
+            own.map(|(path, version, _)| (path.clone(), version.content))
+                .collect()
         })
+    }
+
+    fn has_other_owner(&self, state: &TftpState, path: &FilePath) -> bool {
+        state.lookup(path).is_some() && state.origin(path) != Some(&self.name)
+    }
+
+    fn plan(&self, listing: &SourceListing) -> Plan {
+        let own = self.group_files();
+        self.replica
+            .local(|state| plan(listing, &own, |path| self.has_other_owner(state, path)))
     }
 
     async fn put(&self, source: &Source, path: &FilePath, content: ContentHash) -> anyhow::Result<()> {
@@ -166,15 +286,24 @@ impl SourceSync {
             size,
             content: Some(content),
         };
-        match self.files.put_of(&self.name, path.clone(), bytes, expected).await {
-            Ok(version) => {
-                tracing::info!(source = self.name, %path, size = version.size, "file imported from its source");
-                Ok(())
+        // In both cases, a client or another source may just have put a file of that name. The next scan reports that.
+        let version = if source.member.is_some() {
+            match self
+                .files
+                .put_anywhere(path.clone(), bytes, expected, (true, Some(&self.name)))
+                .await
+            {
+                Err(declined) if declined.kind == DeclineKind::Exists => return Ok(()),
+                put => put.map_err(|Declined { reason, .. }| anyhow::anyhow!(reason))?,
             }
-            // A client or another source has just put a file of that name. The next scan reports the conflict.
-            Err(PutError::OfAnother) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        } else {
+            match self.files.put_of(&self.name, path.clone(), bytes, expected).await {
+                Err(PutError::OfAnother) => return Ok(()),
+                put => put?,
+            }
+        };
+        tracing::info!(source = self.name, %path, size = version.size, "file imported from its source");
+        Ok(())
     }
 
     fn is_backing_off(&self, path: &FilePath, content: ContentHash) -> bool {
@@ -243,6 +372,16 @@ impl SourceSync {
     }
 }
 
+/// Describes the files in which this member's copy differs from the group's; `None` if there are none.
+fn outdated<'a>(mut files: impl ExactSizeIterator<Item = &'a FilePath>) -> Option<String> {
+    let count = files.len();
+    Some(format!(
+        "this machine's directory differs from the group's files in {count} of them, including {}: make it equal to the \
+         others, or tie the source to one machine with `member`",
+        files.next()?
+    ))
+}
+
 /// Whether the error concerns the whole group, such as a lost quorum, and not this particular file.
 fn is_group_unavailable(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<PutError>() {
@@ -259,3 +398,16 @@ const UNHEALTHY_AFTER: u32 = 2;
 /// Initial and maximum backoff after a failed import. The backoff doubles with each failure.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// How often the member that syncs a source checks the group's files for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a follower checks the group's files for changes.
+const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a follower's directory may differ from the group's files without an alarm. Copying a change to all machines
+/// takes a moment.
+const DIFFERS_ALARM_AFTER: Duration = Duration::from_secs(5);
+
+/// The longest time that the kubelet takes to update a mounted ConfigMap: its sync period plus its cache's TTL.
+const KUBELET_LAG_MAX: Duration = Duration::from_secs(120);

@@ -42,7 +42,7 @@ const RECONCILE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Maintenance {
     link: Arc<PeerClient>,
     me: NodeId,
-    limits: Limits,
+    pub(super) limits: Limits,
     peers: BTreeMap<NodeId, PingState>,
     pulses: mpsc::Sender<(NodeId, bool)>,
     expire_at: Instant,

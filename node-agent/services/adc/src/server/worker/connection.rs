@@ -10,29 +10,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::Admitted;
 use super::socket::{self, Readiness, Sockets};
 use super::wire::Wire;
-use super::{Admitted, WorkerShared};
 use crate::message::{LineReader, ProxyHeader, Sid, feature_list, proxy_header, swap_shared_sids, swap_sids};
 use crate::peer::Proof;
 use crate::server::Tls;
 use crate::server::accept::{Accepted, Open};
 use crate::server::events::ToHub;
+use crate::server::settings::{Rules, WorkerShared};
 use crate::session::{Input, Origin, Output, Reach, Session, selects_among};
 use crate::state::{Event, LinkId};
 
 /// How long a closing connection is still read from. Closing a socket with unread bytes sends a TCP reset, which would
 /// discard the last lines in flight.
 const LINGER: Duration = Duration::from_secs(2);
-
-/// Limits that each connection keeps to.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::server) struct Rules {
-    pub(in crate::server) line_bytes_max: usize,
-    pub(in crate::server) queue_bytes_max: usize,
-    pub(in crate::server) slow_reader_max: Duration,
-    pub(in crate::server) keep_alive: Duration,
-}
 
 /// Why reading from a connection failed.
 pub(super) enum ReadError {
@@ -88,6 +80,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// Adopts changed options. The limit on a line's length stays as it was.
+    pub(super) fn reconfigure(&mut self, common: &WorkerShared) {
+        self.rules = common.rules;
+        self.session.reconfigure(common.settings.clone());
+    }
+
     pub(super) fn open(accepted: Accepted, common: &WorkerShared, sockets: &Sockets) -> io::Result<Self> {
         let (link, address) = (accepted.link, accepted.address);
         socket::prepare(&accepted.stream, common.rules.keep_alive)?;

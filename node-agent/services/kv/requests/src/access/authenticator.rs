@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Poll;
 
-use base::Reloadable;
+use base::{Reloadable, TextInput};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use front::Certificate;
@@ -47,7 +47,7 @@ pub struct AccessFiles {
 /// The current tokens and TLS certificate. Clones share them.
 #[derive(Clone)]
 pub struct Authenticator {
-    tokens: Option<Reloadable<Tokens>>,
+    tokens: watch::Sender<Option<Reloadable<Tokens>>>,
     certificate: Option<Certificate>,
     /// On an edge cache, the upstream group, whose tokens apply too; `None` on a member.
     upstream: Option<Arc<dyn Upstream>>,
@@ -59,48 +59,51 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Loads the files, and starts the tasks that reload them.
+    /// Loads the certificate in `files`, and starts the tasks that reload it and the `tokens`.
     pub(crate) fn open(
         files: &AccessFiles,
+        tokens: Option<Reloadable<Tokens>>,
         upstream: Option<Arc<dyn Upstream>>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let tokens = files.tokens.as_ref().map(|file| {
-            Reloadable::open("tokens", vec![file.clone()], |contents| {
-                Tokens::parse(&contents[0])
-            })
-        });
         let certificate = files
             .tls
             .as_ref()
             .map(|(cert, key)| Certificate::open_for(files.client_ca.as_deref(), cert, key, &PROTOCOLS));
-        let tokens = tokens.transpose().map_err(ServeError)?;
         let certificate = certificate.transpose().map_err(ServeError)?;
         let changed = upstream
             .as_ref()
             .map_or_else(|| watch::channel(()).0, |upstream| upstream.tokens_changed());
+        if let Some(certificate) = &certificate {
+            tasks.spawn(certificate.follow(log_change));
+        }
+        let authenticator = Self {
+            upstream,
+            proof: files.client_ca.as_ref().map(|_| random_proof()).transpose()?,
+            tokens: watch::Sender::new(None),
+            certificate,
+            changed,
+        };
+        authenticator.set_tokens(tokens, tasks);
+        Ok(authenticator)
+    }
+
+    /// Replaces the tokens, and starts the task that reloads them. The task of the former ones ends by itself.
+    pub(crate) fn set_tokens(&self, tokens: Option<Reloadable<Tokens>>, tasks: &TaskTracker) {
         if let Some(tokens) = &tokens {
-            let changed = changed.clone();
+            let changed = self.changed.clone();
             tasks.spawn(tokens.watch(move |alarm| {
                 changed.send_replace(());
                 log_change(alarm);
             }));
         }
-        if let Some(certificate) = &certificate {
-            tasks.spawn(certificate.follow(log_change));
-        }
-        Ok(Self {
-            upstream,
-            proof: files.client_ca.as_ref().map(|_| random_proof()).transpose()?,
-            tokens,
-            certificate,
-            changed,
-        })
+        self.tokens.send_replace(tokens);
+        self.changed.send_replace(());
     }
 
     /// Authenticates a request by its headers, and returns the client's rights.
     pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        if self.tokens.is_none() && self.upstream.is_none() {
+        if self.tokens.borrow().is_none() && self.upstream.is_none() {
             return Ok(Grant::EVERYTHING);
         }
         let credential = self.certified(headers).or_else(|| Credential::bearer(headers));
@@ -206,12 +209,10 @@ impl Authenticator {
 
     /// Waits until the client's token is removed or `check` refuses its current rights, and returns the refusal.
     pub async fn revoked(&self, grant: &Grant, check: impl Fn(&Grant) -> Result<(), Refusal>) -> Refusal {
-        if self.tokens.is_some() || self.upstream.is_some() {
-            let mut changes = self.changes();
-            while changes.changed().await.is_ok() {
-                if let Err(refusal) = self.renew(grant).and_then(|grant| check(&grant)) {
-                    return refusal;
-                }
+        let mut changes = self.changes();
+        while changes.changed().await.is_ok() {
+            if let Err(refusal) = self.renew(grant).and_then(|grant| check(&grant)) {
+                return refusal;
             }
         }
         std::future::pending().await
@@ -248,7 +249,7 @@ impl Authenticator {
 
     /// Runs `read` on the current tokens; `None` if there is no tokens file.
     pub fn tokens<T>(&self, read: impl FnOnce(&Tokens) -> T) -> Option<T> {
-        self.tokens.as_ref().map(|tokens| tokens.read(read))
+        self.tokens.borrow().as_ref().map(|tokens| tokens.read(read))
     }
 
     /// The TLS configuration for new connections; `None` if clients use plain TCP.
@@ -258,7 +259,7 @@ impl Authenticator {
 
     /// Why a changed file was rejected, or why an edge cache lacks its group's tokens; `None` if there is no problem.
     pub(crate) fn alarm(&self) -> Option<String> {
-        let tokens = self.tokens.as_ref().and_then(Reloadable::alarm);
+        let tokens = self.tokens.borrow().as_ref().and_then(Reloadable::alarm);
         let own = tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm));
         own.or_else(|| self.upstream.as_ref()?.tokens_alarm())
     }
@@ -280,6 +281,14 @@ impl Authenticator {
             "alarm": self.alarm(),
         })
     }
+}
+
+/// Reads and validates a tokens file.
+///
+/// # Errors
+/// When it cannot be read, or is invalid. The message never contains a token.
+pub fn load_tokens(input: TextInput) -> Result<Reloadable<Tokens>, String> {
+    Reloadable::load("tokens", vec![input], |contents| Tokens::parse(&contents[0]))
 }
 
 /// Yields the items of a stream until `last` completes, then yields its result and ends. Items that the stream still

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_store::{Change, Item, KvState, Lifetime, Outcome, Owner, Policy, Value};
+use kv_store::{Change, Item, KvState, Lifetime, Outcome, Owner, Value};
 use replication::{NodeId, Replica};
 
 use super::proposer::{Proposer, accepted};
 use crate::consensus::session::WriteIdentity;
 use crate::deadline::{Deadline, reached};
+use crate::limits::RequestLimits;
 use crate::outbox::queue::{self, NewOfflineWrite};
 use crate::outbox::{Outbox, OutboxSlot};
 use crate::{RequestError, Requester, Upstream};
@@ -53,8 +54,7 @@ pub(crate) struct OfflineWrites {
     proposer: Arc<Proposer>,
     outbox: Outbox,
     upstream: Option<Arc<dyn Upstream>>,
-    /// Conflict policies by key prefix.
-    policies: Vec<(String, Policy)>,
+    limits: RequestLimits,
 }
 
 /// The time until which a write that starts now waits for a quorum.
@@ -68,14 +68,14 @@ impl OfflineWrites {
         proposer: Arc<Proposer>,
         outbox: Outbox,
         upstream: Option<Arc<dyn Upstream>>,
-        policies: Vec<(String, Policy)>,
+        limits: RequestLimits,
     ) -> Self {
         Self {
             replica,
             proposer,
             outbox,
             upstream,
-            policies,
+            limits,
         }
     }
 
@@ -127,7 +127,7 @@ impl OfflineWrites {
         };
         let draft = NewOfflineWrite {
             member,
-            policy: self.policy_of(&write.key),
+            policy: self.limits.policy_of(&write.key),
             key: write.key.clone(),
             value: write.value,
             request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
@@ -159,18 +159,6 @@ impl OfflineWrites {
                 true => OfflineOutcome::Dropped(state.get(&*write.key).cloned()),
                 false => OfflineOutcome::Merged,
             }))
-    }
-
-    /// The conflict policy of the longest prefix that matches `key`.
-    fn policy_of(&self, key: &str) -> Policy {
-        let fitting = self
-            .policies
-            .iter()
-            .filter(|(prefix, _)| key.starts_with(prefix.as_str()));
-        fitting
-            .max_by_key(|(prefix, _)| prefix.len())
-            .map(|(_, policy)| *policy)
-            .unwrap_or_default()
     }
 
     /// Waits until local reads on this member see a committed write, and would still see it after a restart without a

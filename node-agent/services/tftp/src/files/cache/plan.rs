@@ -40,7 +40,8 @@ pub(super) fn plan(
     let mut held = BTreeSet::new();
     let mut bytes = 0_u64;
     let mut files: Vec<_> = list.iter().collect();
-    files.sort_by_key(|(path, _)| rank(path, policy.prefixes));
+    // Within a prefix, the files that are served keep their room.
+    files.sort_by_key(|(path, _)| (rank(path, policy.prefixes), !own.contains_key(*path)));
     let mut urgent = Vec::new();
     for (path, file) in files {
         if !held.contains(&file.content) {

@@ -23,7 +23,8 @@ impl HttpServer {
         client: IpAddr,
         path: Option<&FilePath>,
     ) -> Option<(HttpResponse, Option<BodySource>)> {
-        if !self.options.lists_directories {
+        let settings = self.controls.settings();
+        if !settings.lists_directories {
             return None;
         }
         let is_root = request.name.trim_matches('/').is_empty();
@@ -40,7 +41,7 @@ impl HttpServer {
             };
             let named = self
                 .replica
-                .local(|state| self.naming.resolve(state, asked, &mut |_| {}));
+                .local(|state| settings.naming.resolve(state, asked, &mut |_| {}));
             matches!(named, Resolution::File(file, _) if file == *path)
         });
         if !is_root && entries.is_empty() {
@@ -51,7 +52,7 @@ impl HttpServer {
         }
         let page = listing(&name, entries, is_cut).into_bytes();
         let busy = "the server is busy with other directory listings: try again later";
-        Some(match self.naming.memory.try_hold(page) {
+        Some(match settings.naming.memory.try_hold(page) {
             Some(page) => (
                 HttpResponse::page(page.len() as u64),
                 Some(BodySource::Memory(page)),

@@ -145,7 +145,9 @@ impl HttpServer {
         };
         // Wait for the log to be applied. A member that has just started would otherwise treat an existing file as new.
         self.replica.caught_up().await;
-        let found = self.replica.local(|state| self.naming.find(state, &path));
+        let found = self
+            .replica
+            .local(|state| self.controls.settings().naming.find(state, &path));
         let is_new = found.as_ref() != Some(&path);
         if is_new && found.is_some() && !overwrite {
             let text = "a file whose name differs only in letter case already exists";
@@ -156,7 +158,7 @@ impl HttpServer {
             bytes,
             decoder: Decoder::new(framing),
             received: 0,
-            bytes_max: self.uploads.bytes_max,
+            bytes_max: self.controls.settings().uploads.bytes_max,
             metrics: &self.metrics,
             slots: &self.uploading,
             rate: UploadRate::default(),
@@ -198,31 +200,34 @@ impl HttpServer {
     /// Checks an upload against the rules. Returns the target path, the body framing, and whether it may overwrite a
     /// file.
     fn permit(&self, request: &Request, client: IpAddr) -> Result<(FilePath, Framing, bool), HttpResponse> {
+        let settings = self.controls.settings();
         let forbidden = |text: &str| HttpResponse::text(Status::Forbidden, text);
         if self.absent.is_some() {
             return Err(forbidden(
                 "this server is a cache: upload the file to its upstream group",
             ));
         }
-        if self.uploads.rules.is_empty() {
+        if settings.uploads.rules.is_empty() {
             return Err(HttpResponse::not_allowed(false));
         }
-        let name = self.naming.of_upload(&self.uploads, &request.name, client);
-        let permitted = name.map(|(name, _)| self.uploads.permit(&name, client));
+        let name = settings
+            .naming
+            .of_upload(&settings.uploads, &request.name, client);
+        let permitted = name.map(|(name, _)| settings.uploads.permit(&name, client));
         let (path, rule) = match permitted {
             Some(Ok(permitted)) => permitted,
             Some(Err(why)) => return Err(forbidden(&why)),
             None => return Err(forbidden("uploading a file with this name is not allowed")),
         };
         let (framing, overwrite) = request.upload()?;
-        if matches!(framing, Framing::Sized(length) if length > self.uploads.bytes_max) {
+        if matches!(framing, Framing::Sized(length) if length > settings.uploads.bytes_max) {
             return Err(self.too_large());
         }
         Ok((path, framing, overwrite && rule.overwrite))
     }
 
     fn too_large(&self) -> HttpResponse {
-        let bytes_max = self.uploads.bytes_max;
+        let bytes_max = self.controls.settings().uploads.bytes_max;
         let text = format!("the file is too large: the upload limit is {bytes_max} bytes");
         HttpResponse::text(Status::ContentTooLarge, &text)
     }

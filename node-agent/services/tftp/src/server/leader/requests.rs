@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use tracing::info;
 
 use super::{Done, Leader};
-use crate::packet::{self, ErrorCode, Request, RequestKind};
+use crate::packet::{self, ErrorCode, Mode, PROBE_MODE, Request, RequestKind};
 use crate::server::open::{self, Opened, ReadRequest, Refusal};
 use crate::server::session::Session;
 use crate::state::{SessionId, SessionKey};
@@ -40,6 +40,9 @@ impl Leader {
         if !open::may_respond(&key) {
             return self.context.options.metrics.request("ignored");
         }
+        if matches!(&request.mode, Mode::Unknown(mode) if mode == PROBE_MODE) {
+            return self.send_error(key, ErrorCode::IllegalOperation, "this port is reachable");
+        }
         if request.kind == RequestKind::Write {
             return self.handle_write(key, &request);
         }
@@ -56,7 +59,7 @@ impl Leader {
             && session.acked().is_none()
             && session.fixed.path == wanted.path
             && session.fixed.mode == wanted.mode
-            && open::is_agreed(&self.context.options, &request, &wanted.terms, &session.fixed)
+            && open::is_agreed(&self.context.settings(), &request, &wanted.terms, &session.fixed)
         {
             // The client retransmitted its request, because our first response was lost or delayed.
             session.wake(now);
@@ -97,7 +100,7 @@ impl Leader {
             let counts = !of_client || other.client() == key.client();
             counts.then(|| (session.silent_for(now), *other))
         });
-        let idle_min = self.context.options.limits.idle_max / EVICTION_IDLE_DIVISOR;
+        let idle_min = self.context.settings().limits.idle_max / EVICTION_IDLE_DIVISOR;
         let evicted = longest_idle(idle.collect(), idle_min);
         evicted
             .into_iter()
@@ -124,7 +127,7 @@ impl Leader {
                 let now = self.now();
                 metrics.request("opened");
                 metrics.opened_after((now - since).as_secs_f64());
-                self.admit(key, Session::open(id, fixed, self.context.options.limits, now));
+                self.admit(key, Session::open(id, fixed, self.context.settings().limits, now));
             }
             Opened::Full { of_client, refusal } => {
                 let evicted = if opening.has_evicted {

@@ -53,7 +53,7 @@ impl Leader {
                 None => turn,
             };
             turn += CLIENT_GAP;
-            let session = Session::resume(&record, known, until, self.context.options.limits, now);
+            let session = Session::resume(&record, known, until, self.context.settings().limits, now);
             self.context.options.metrics.resumed();
             self.enter(record.fixed.key, session);
         }
@@ -74,7 +74,7 @@ impl Leader {
         let silent_for = match told {
             Some(published) => Instant::now().saturating_duration_since(published.since),
             None => {
-                let idle_max = self.context.options.limits.idle_max;
+                let idle_max = self.context.settings().limits.idle_max;
                 let now = self.context.replica.unix_ms();
                 let since = Duration::from_millis(now.saturating_sub(record.heard_unix_ms));
                 since.min(idle_max.saturating_sub(RETAINED_MIN))

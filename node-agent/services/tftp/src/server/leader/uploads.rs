@@ -59,8 +59,8 @@ pub(super) enum UploadEvent {
 impl Leader {
     pub(super) fn handle_write(&mut self, key: SessionKey, request: &Request) {
         let now = self.now();
-        let options = &self.context.options;
-        if options.absent.is_some() {
+        let options = &self.context.settings();
+        if self.context.options.absent.is_some() {
             let message = "this server is a cache: upload the file to its upstream group";
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
@@ -131,7 +131,7 @@ impl Leader {
         if active.count() >= UPLOADS_MAX || running.len() >= LINGERING_MAX {
             return busy("too many uploads on this server: try again later");
         }
-        let (replica, naming) = (&self.context.replica, &self.context.options.naming);
+        let (replica, naming) = (&self.context.replica, &self.context.settings().naming);
         let exists = || replica.local(|state| naming.find(state, &wanted.path).is_some());
         (!wanted.overwrite && exists()).then(exists_already)
     }
@@ -159,7 +159,7 @@ impl Leader {
         match self.context.options.files.partial_upload(id, &spec) {
             Ok(partial) => {
                 self.context.options.metrics.request("upload_opened");
-                let upload = Upload::open(terms, self.context.options.limits, now);
+                let upload = Upload::open(terms, self.context.settings().limits, now);
                 self.enter_upload(partial, upload, false);
             }
             Err(reason) => {
@@ -194,7 +194,7 @@ impl Leader {
     /// Starts recovering the previous leader's uploads. Blocks from unknown clients are buffered until that has
     /// finished.
     pub(super) fn start_upload_recovery(&mut self) {
-        if self.context.options.uploads.rules.is_empty() {
+        if self.context.settings().uploads.rules.is_empty() {
             return;
         }
         self.incoming.early = Some(BTreeMap::new());
@@ -219,9 +219,9 @@ impl Leader {
                 window_size: spec.window_size,
                 timeout: (spec.timeout_ms > 0).then(|| Duration::from_millis(spec.timeout_ms.into())),
                 has_oack: !spec.oack.is_empty(),
-                bytes_max: self.context.options.uploads.bytes_max,
+                bytes_max: self.context.settings().uploads.bytes_max,
             };
-            let (limits, come) = (self.context.options.limits, (extent.bytes, extent.is_whole));
+            let (limits, come) = (self.context.settings().limits, (extent.bytes, extent.is_whole));
             let upload = Upload::resume(terms, limits, come, speaks, self.now());
             self.context.options.metrics.resumed();
             self.enter_upload(partial, upload, true);
@@ -261,7 +261,7 @@ impl Leader {
             return;
         }
         // Only uploads send DATA to a server, so this block belongs to an upload that was lost or has ended.
-        if !self.context.options.uploads.rules.is_empty() && open::may_respond(&key) {
+        if !self.context.settings().uploads.rules.is_empty() && open::may_respond(&key) {
             let message = "unknown or expired upload: send the file again";
             self.send_error(key, ErrorCode::UnknownTransferId, message);
         }

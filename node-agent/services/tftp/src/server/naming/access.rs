@@ -60,7 +60,7 @@ impl Naming {
     }
 
     /// Withholds from edge caches the files that they must not serve. Call this before `files` serves peers or connects
-    /// to an upstream group.
+    /// to an upstream group, and again when the rules change.
     pub fn restrict_caches(self: &Arc<Self>, files: &Files) {
         let naming = self.clone();
         files.share(Sharing {

@@ -11,8 +11,8 @@ use tracing::{debug, warn};
 use super::MovingAddress;
 use super::pause::PauseDetector;
 use super::relay::{self, RelayError};
-use crate::server::Options;
 use crate::server::socket::{ServerSocket, bind};
+use crate::server::{Controls, Options};
 use crate::state::TftpState;
 
 /// Delay before relaying to the leader is retried after a failure.
@@ -24,6 +24,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// leader for a while.
 pub(in crate::server) struct KeptPort<'a> {
     options: &'a Options,
+    controls: &'a Controls,
     moving: &'a MovingAddress,
     port: Port,
     socket: Option<UdpSocket>,
@@ -32,9 +33,10 @@ pub(in crate::server) struct KeptPort<'a> {
 
 impl<'a> KeptPort<'a> {
     /// Returns `None` without NAT, where only the leader opens the port.
-    pub(in crate::server) fn new(options: &'a Options, port: &Port) -> Option<Self> {
+    pub(in crate::server) fn new(options: &'a Options, controls: &'a Controls, port: &Port) -> Option<Self> {
         Some(Self {
             options,
+            controls,
             moving: options.address_moves.as_ref()?,
             port: port.clone(),
             socket: None,
@@ -80,7 +82,9 @@ impl<'a> KeptPort<'a> {
         leader: Option<NodeId>,
         socket: &mut ServerSocket,
     ) -> RelayError {
-        let mut batch = self.options.batch();
+        let mut settings = self.controls.settings.clone();
+        let mut batch = self.options.batch(&settings.borrow_and_update());
+        let took_uploads = !self.controls.settings().uploads.rules.is_empty();
         let passing = async {
             if let Some(leader) = leader {
                 let conditions = relay::Conditions {
@@ -98,9 +102,16 @@ impl<'a> KeptPort<'a> {
                 socket.try_receive(&mut batch)?;
             }
         };
-        match passing.await {
-            Ok(never) => match never {},
-            Err(broken) => broken,
+        let needs_larger_buffers = async {
+            let waited = settings.wait_for(|now| !took_uploads && !now.uploads.rules.is_empty());
+            waited.await.is_ok()
+        };
+        tokio::select! {
+            passed = passing => match passed {
+                Ok(never) => match never {},
+                Err(broken) => broken,
+            },
+            true = needs_larger_buffers => RelayError::Leader("uploads have been enabled".to_owned()),
         }
     }
 }

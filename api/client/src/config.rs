@@ -1,0 +1,40 @@
+//! Requests about the group's configuration and its backups' age.
+
+use hyper::Method;
+use operator_api::admin::RecordBackup;
+use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown};
+
+use crate::{AdminClient, Body, ClientError, MESSAGE_BYTES_MAX};
+
+/// Size limit for a configuration in a response. The group stores at most 4 MiB, but a member's own files may have more.
+const CONFIG_BYTES_MAX: usize = 64 << 20;
+
+impl AdminClient {
+    /// `GET /v1/config`, to any member: the configuration in force there, or an earlier `version`.
+    pub async fn config(&self, version: Option<u64>) -> Result<ConfigShown, ClientError> {
+        let query = version.map_or_else(String::new, |version| format!("?version={version}"));
+        let request = self.request_with(Method::GET, &["v1", "config"], &query)?;
+        self.json(self.send(request, Body::new("")).await?, CONFIG_BYTES_MAX)
+            .await
+    }
+
+    /// `GET /v1/config/history`, to any member.
+    pub async fn config_history(&self) -> Result<Vec<ConfigRevision>, ClientError> {
+        self.get(&["v1", "config", "history"], MESSAGE_BYTES_MAX).await
+    }
+
+    /// `POST /v1/config`, to the leader. Repeating a request makes no further version.
+    pub async fn apply_config(&self, body: &ApplyConfig) -> Result<ConfigApplied, ClientError> {
+        let applied = async {
+            self.json(self.post(&["v1", "config"], body).await?, MESSAGE_BYTES_MAX)
+                .await
+        };
+        self.within(self.timeouts.membership, applied).await
+    }
+
+    /// `POST /v1/backup/record`, to any member.
+    pub async fn record_backup(&self, body: &RecordBackup) -> Result<(), ClientError> {
+        let response = self.post(&["v1", "backup", "record"], body);
+        self.within(self.timeouts.membership, response).await.map(drop)
+    }
+}

@@ -1,0 +1,353 @@
+//! Derives a [`Verdict`] from members' reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Finding, GroupHealth, MemberReport, SeenMember, Verdict};
+
+/// The reason of the finding that a group has no leader.
+pub(super) const NO_LEADER: &str = "NoLeader";
+
+/// Failures are simulated among at most this many voters; a group has at most 7, and one more during a replacement.
+const SIMULATED_VOTERS_MAX: usize = 12;
+
+/// The reports that one member has.
+struct View<'a> {
+    own: &'a MemberReport,
+    others: &'a [MemberReport],
+}
+
+pub(super) fn judge(own: &MemberReport, others: &[MemberReport], now: u64) -> Verdict {
+    let view = View { own, others };
+    if own.leads {
+        return view.as_leader(now);
+    }
+    let Some(leader) = own
+        .members
+        .iter()
+        .find(|member| Some(member.node_id) == own.leader_id)
+    else {
+        return view.without_leader();
+    };
+    let stated = view
+        .report(leader.node_id)
+        .and_then(|report| report.verdict.clone());
+    stated.unwrap_or_else(|| {
+        let problem = format!("{} has not reported on the group yet", leader.name);
+        let mut findings = vec![Finding::new(
+            "LeaderNotReporting",
+            problem,
+            "if that lasts, check its log and its version",
+        )];
+        findings.extend(view.alarms());
+        Verdict {
+            health: GroupHealth::Degraded,
+            leader: Some(leader.name.clone()),
+            failures_tolerated: 0,
+            findings,
+        }
+    })
+}
+
+impl View<'_> {
+    fn reports(&self) -> impl Iterator<Item = &MemberReport> {
+        std::iter::once(self.own).chain(self.others)
+    }
+
+    /// `None` if the member is unreachable, or runs an older version.
+    fn report(&self, id: u64) -> Option<&MemberReport> {
+        self.reports().find(|report| report.node_id == Some(id))
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &SeenMember> {
+        self.own.members.iter().filter(|member| member.voter)
+    }
+
+    fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    fn without_leader(&self) -> Verdict {
+        let missing = self.voters().filter(|voter| voter.unreachable.is_some());
+        let missing: Vec<_> = missing.map(|voter| voter.name.as_str()).collect();
+        let (all, name) = (self.voters().count(), &self.own.name);
+        let reached = format!("{name} reaches {} of {all} voters", all - missing.len());
+        let mut findings = vec![if all == 0 {
+            Finding::new("NotJoined", format!("{name} has not joined a group yet"), "")
+        } else if all - missing.len() >= self.quorum() {
+            let problem = format!("{reached}, which is a quorum, but no leader is elected");
+            Finding::new(
+                NO_LEADER,
+                problem,
+                "if that lasts, check the network between them",
+            )
+        } else {
+            let advice = format!(
+                "bring back {}, or see the guide to disaster recovery",
+                missing.join(", ")
+            );
+            Finding::new(NO_LEADER, format!("there is no quorum: {reached}"), advice)
+        }];
+        findings.extend(
+            self.reports()
+                .filter(|report| report.serves_read_only)
+                .map(|report| {
+                    let problem = format!(
+                        "{} serves downloads read-only from its own disk, and its files may be stale",
+                        report.name
+                    );
+                    Finding::new("ReadOnly", problem, "")
+                }),
+        );
+        findings.extend(self.alarms());
+        Verdict::down(findings)
+    }
+
+    fn as_leader(&self, now: u64) -> Verdict {
+        let (mut findings, name) = (Vec::new(), &self.own.name);
+        if !self.own.serves {
+            findings.push(Finding::new(
+                "LeaderNotServing",
+                format!("the leader {name} does not serve clients"),
+                "",
+            ));
+        }
+        let storing = self.voters().filter(|voter| {
+            !self
+                .report(voter.node_id)
+                .is_some_and(|report| report.is_disk_full)
+        });
+        if self.own.is_disk_full || storing.count() < self.quorum() {
+            findings.push(Finding::new(
+                "DiskFull",
+                "full disks keep the group from storing changes",
+                "free some space",
+            ));
+        }
+        let is_down = !findings.is_empty();
+        findings.extend(self.client_port());
+        findings.extend(
+            self.own
+                .members
+                .iter()
+                .filter_map(|member| self.of_member(member)),
+        );
+        findings.extend(self.broken_links());
+        findings.extend(self.alarms());
+        findings.extend(self.voter_count());
+        findings.extend(self.pending_restarts());
+        findings.extend(self.stale_backup(now));
+        let failures_tolerated = if is_down { 0 } else { self.failures_tolerated() };
+        if findings.is_empty()
+            && failures_tolerated < self.voters().count() - self.quorum().min(self.voters().count())
+        {
+            let problem = "too few voters could take over as the leader";
+            findings.push(Finding::new("FewCandidates", problem, "make a witness a member"));
+        }
+        Verdict {
+            health: match findings.first() {
+                _ if is_down => GroupHealth::Down,
+                Some(_) => GroupHealth::Degraded,
+                None => GroupHealth::Healthy,
+            },
+            leader: Some(name.clone()),
+            failures_tolerated,
+            findings,
+        }
+    }
+
+    /// The worst problem that the leader has with a member.
+    fn of_member(&self, member: &SeenMember) -> Option<Finding> {
+        let name = &member.name;
+        let not_ready = self
+            .report(member.node_id)
+            .and_then(|report| report.not_ready.as_ref());
+        if let Some(why) = &member.unreachable {
+            let advice = match self.own.service.filter(|_| !self.own.is_pod) {
+                Some(service) => format!(
+                    "start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members \
+                     replace {name} --service {service}`"
+                ),
+                None => "check its pod and its node".to_owned(),
+            };
+            Some(Finding::new(
+                "MemberUnreachable",
+                format!("the leader has not reached {name}: {why}"),
+                advice,
+            ))
+        } else if member.is_behind {
+            let problem = format!("{name} does not catch up with the leader");
+            Some(Finding::new(
+                "MemberBehind",
+                problem,
+                "check its disk, its load and its network",
+            ))
+        } else if let Some(why) = not_ready {
+            Some(Finding::new(
+                "MemberNotReady",
+                format!("{name} is not ready: {why}"),
+                "",
+            ))
+        } else if member.is_gossip_missing {
+            let problem = format!("the leader reaches {name} over TCP, but gets no gossip from it");
+            Some(Finding::new(
+                "GossipBlocked",
+                problem,
+                "open the peer port for UDP too",
+            ))
+        } else {
+            None
+        }
+    }
+
+    /// Voters that the leader reaches, but that cannot reach each other. They could not elect the next leader.
+    fn broken_links(&self) -> Vec<Finding> {
+        let reached: Vec<_> = self
+            .voters()
+            .filter(|voter| voter.unreachable.is_none())
+            .collect();
+        let pairs = reached
+            .iter()
+            .flat_map(|one| reached.iter().map(move |other| (one, other)));
+        let broken = pairs.filter(|(one, other)| one.node_id < other.node_id && !self.are_linked(one, other));
+        let finding = |(one, other): (&&SeenMember, &&SeenMember)| {
+            let problem = format!("{} and {} cannot reach each other", one.name, other.name);
+            Finding::new("LinkBroken", problem, "open the peer port between them")
+        };
+        broken.map(finding).collect()
+    }
+
+    fn are_linked(&self, one: &SeenMember, other: &SeenMember) -> bool {
+        let misses = |from: &SeenMember, to: &SeenMember| {
+            let mut seen = self
+                .report(from.node_id)
+                .into_iter()
+                .flat_map(|report| &report.members);
+            seen.any(|seen| seen.node_id == to.node_id && seen.unreachable.is_some())
+        };
+        !misses(one, other) && !misses(other, one)
+    }
+
+    fn client_port(&self) -> Option<Finding> {
+        let misses =
+            |report: &&MemberReport| report.misses_client_port && report.leader_id == self.own.node_id;
+        let names: Vec<_> = self
+            .reports()
+            .filter(misses)
+            .map(|report| report.name.as_str())
+            .collect();
+        let problem = format!(
+            "{} cannot reach the leader's client port at the virtual IP",
+            names.join(", ")
+        );
+        let advice = format!(
+            "check the firewall of {}: clients may be blocked too",
+            self.own.name
+        );
+        (!names.is_empty()).then(|| Finding::new("ClientPortBlocked", problem, advice))
+    }
+
+    /// One finding for each distinct alarm, with the members that raise it.
+    fn alarms(&self) -> Vec<Finding> {
+        let mut raised: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for report in self.reports() {
+            for alarm in &report.alarms {
+                raised.entry(alarm).or_default().insert(&report.name);
+            }
+        }
+        let alarms = raised.into_iter().map(|(alarm, names)| {
+            let verb = if names.len() == 1 { "needs" } else { "need" };
+            Finding::new(
+                "MemberAlarm",
+                format!("{} {verb} help: {alarm}", Vec::from_iter(names).join(", ")),
+                "",
+            )
+        });
+        let troubles: BTreeSet<_> = self.reports().flat_map(|report| &report.troubles).collect();
+        let troubles = troubles
+            .into_iter()
+            .map(|trouble| Finding::new("MembersDisconnected", trouble, ""));
+        alarms.chain(troubles).collect()
+    }
+
+    fn voter_count(&self) -> Option<Finding> {
+        match self.voters().count() {
+            2 => Some(Finding::new(
+                "TwoVoters",
+                "the group has two voters, and stops when either one does",
+                "add a third member, or a witness (--role witness)",
+            )),
+            voters if voters > 0 && voters % 2 == 0 => Some(Finding::new(
+                "EvenVoters",
+                format!(
+                    "the group has {voters} voters, and survives no more failures than with {}",
+                    voters - 1
+                ),
+                "add or remove one",
+            )),
+            _ => None,
+        }
+    }
+
+    fn pending_restarts(&self) -> impl Iterator<Item = Finding> {
+        let pending = self.reports().filter(|report| !report.needs_restart.is_empty());
+        pending.map(|report| {
+            let problem = format!(
+                "{} has not put {} into force",
+                report.name,
+                report.needs_restart.join(", ")
+            );
+            Finding::new("RestartNeeded", problem, "restart it")
+        })
+    }
+
+    fn stale_backup(&self, now: u64) -> Option<Finding> {
+        let record = self.reports().filter_map(|report| report.backup).max()?;
+        let age = now.saturating_sub(record.completed.unwrap_or(record.expected_since));
+        let limit = match record.max_age_seconds {
+            seconds if seconds % 3600 == 0 => format!("{} h", seconds / 3600),
+            seconds => format!("{seconds} s"),
+        };
+        let advice = "see why the scheduled backup fails, or turn this check off with `quorate-agent backup --max-age 0`";
+        (record.max_age_seconds > 0 && age > record.max_age_seconds).then(|| {
+            Finding::new(
+                "BackupStale",
+                format!("no backup has been completed for more than {limit}"),
+                advice,
+            )
+        })
+    }
+
+    /// The largest number such that clients are still served after any that many voters fail.
+    fn failures_tolerated(&self) -> usize {
+        let is_sound = |voter: &&SeenMember| {
+            let report = self.report(voter.node_id);
+            voter.unreachable.is_none()
+                && !voter.is_behind
+                && report.is_none_or(|report| !report.is_disk_full && report.not_ready.is_none())
+        };
+        let sound: Vec<_> = self
+            .voters()
+            .filter(is_sound)
+            .take(SIMULATED_VOTERS_MAX)
+            .collect();
+        let is_fatal = |failed: &u32| {
+            let alive = (0..).zip(&sound).filter(|(place, _)| failed & (1 << place) == 0);
+            !self.can_serve(&Vec::from_iter(alive.map(|(_, voter)| *voter)))
+        };
+        let fewest = (0..1_u32 << sound.len())
+            .filter(is_fatal)
+            .map(u32::count_ones)
+            .min();
+        fewest.map_or(0, |fewest| fewest.saturating_sub(1) as usize)
+    }
+
+    /// Whether one of these voters is eligible, and reaches a quorum of them.
+    fn can_serve(&self, alive: &[&SeenMember]) -> bool {
+        alive.iter().any(|leader| {
+            let followers = alive.iter().filter(|voter| self.are_linked(leader, voter));
+            self.report(leader.node_id)
+                .is_none_or(|report| report.is_eligible)
+                && followers.count() >= self.quorum()
+        })
+    }
+}

@@ -1,0 +1,130 @@
+//! The versions of a group's configuration. They are replicated beside the service's state, and their bytes are opaque
+//! to this crate.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::contract::errors::ProposeError;
+
+/// Maximum size of one version, in bytes.
+pub const CONFIG_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of versions in the history. Older ones are dropped.
+const VERSIONS_MAX: usize = 20;
+/// Maximum total size of the history, in bytes. Every snapshot and backup holds all of it.
+pub(crate) const HISTORY_BYTES_MAX: usize = 4 * CONFIG_BYTES_MAX;
+
+/// One version of a group's configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigVersion {
+    /// Counts from 1. An edge cache stores version 0 when its group turns out to have no configuration.
+    pub version: u64,
+    /// When the leader accepted the version, in milliseconds since the Unix epoch.
+    pub unix_ms: u64,
+    /// The configuration, at most [`CONFIG_BYTES_MAX`] bytes.
+    pub bytes: Bytes,
+}
+
+/// The newest versions of a group's configuration, oldest first. Clones share them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConfigHistory(Arc<[ConfigVersion]>);
+
+/// Why a new version was not stored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    /// The group's newest version is not the one that the change was based on.
+    #[error("the configuration has changed meanwhile: it now has version {0}")]
+    Outdated(u64),
+    /// The configuration has this many bytes.
+    #[error("the configuration has {0} bytes, but the limit is {CONFIG_BYTES_MAX}")]
+    TooLarge(usize),
+    /// A member may be unable to read the log entry.
+    #[error(
+        "a member runs an older version, or has not responded since the leader started: upgrade all members first"
+    )]
+    Unsupported,
+    /// The log entry was not committed, or its outcome is unknown.
+    #[error(transparent)]
+    Propose(ProposeError),
+}
+
+/// Decides whether a restored group keeps the configuration in its backup, given the newest version. An error stops
+/// the restore.
+pub type KeepsConfig = Arc<dyn Fn(&ConfigVersion) -> Result<bool, String> + Send + Sync>;
+
+impl ConfigHistory {
+    pub(crate) fn new(versions: Vec<ConfigVersion>) -> Self {
+        Self(versions.into())
+    }
+
+    /// The versions, oldest first: at most 20, and fewer if they are large.
+    #[must_use]
+    pub fn versions(&self) -> &[ConfigVersion] {
+        &self.0
+    }
+
+    /// The version in force; `None` if the group has no configuration.
+    #[must_use]
+    pub fn newest(&self) -> Option<&ConfigVersion> {
+        self.0.last().filter(|newest| newest.version > 0)
+    }
+
+    /// The number of the version in force; 0 if there is none.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.newest().map_or(0, |newest| newest.version)
+    }
+
+    /// The history with `next` appended, if the version in force is `follows`.
+    pub(crate) fn with(&self, follows: u64, next: ConfigVersion) -> Result<Self, ConfigError> {
+        if follows != self.version() {
+            return Err(ConfigError::Outdated(self.version()));
+        }
+        let mut bytes = next.bytes.len();
+        let fits = |older: &&ConfigVersion| {
+            bytes += older.bytes.len();
+            bytes <= HISTORY_BYTES_MAX
+        };
+        let kept = self
+            .0
+            .iter()
+            .rev()
+            .take(VERSIONS_MAX - 1)
+            .take_while(fits)
+            .count();
+        let older = self.0[self.0.len() - kept..].iter().cloned();
+        Ok(Self(older.chain([next]).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(versions: u64, bytes: usize) -> ConfigHistory {
+        let bytes = Bytes::from(vec![0; bytes]);
+        (0..versions).fold(ConfigHistory::default(), |history, follows| {
+            let next = ConfigVersion {
+                version: follows + 1,
+                unix_ms: 0,
+                bytes: bytes.clone(),
+            };
+            history.with(follows, next).unwrap()
+        })
+    }
+
+    #[test]
+    fn the_history_is_bounded_by_count_and_by_size() {
+        let numbers =
+            |history: ConfigHistory| Vec::from_iter(history.versions().iter().map(|one| one.version));
+        assert_eq!(numbers(after(25, 1)), Vec::from_iter(6..=25));
+        assert_eq!(numbers(after(6, CONFIG_BYTES_MAX)), [3, 4, 5, 6]);
+    }
+
+    #[test]
+    fn a_change_of_an_older_version_is_refused() {
+        let refused = after(2, 1).with(1, ConfigVersion::default());
+        assert_eq!(refused, Err(ConfigError::Outdated(2)));
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads and changes the group's configuration, and copies it to edge caches.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::Node;
+use crate::contract::config::{CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, KeepsConfig};
+use crate::contract::errors::ProposeError;
+use crate::edge::upstream::UpstreamLink;
+use crate::member::commit::commit;
+use crate::raft::capabilities::CONFIG_FORMAT;
+use crate::storage::codec;
+
+/// Initial and maximum delay before an edge cache watches its group's configuration again. The delay doubles while
+/// watches fail at once, as they do at members of older versions.
+const WATCH_RETRY_MIN: Duration = Duration::from_millis(100);
+const WATCH_RETRY_MAX: Duration = Duration::from_secs(10);
+
+impl Node {
+    /// Watches the versions of the group's configuration that this member has applied.
+    #[must_use]
+    pub fn config(&self) -> watch::Receiver<ConfigHistory> {
+        self.member.applied.config()
+    }
+
+    /// Commits `bytes` as the next version of the group's configuration, if the version in force is still `follows`
+    /// (0 for none). Returns the new version. Only the leader can call this.
+    ///
+    /// # Errors
+    /// See [`ConfigError`].
+    pub async fn change_config(&self, follows: u64, bytes: Bytes) -> Result<u64, ConfigError> {
+        let next = ConfigVersion {
+            version: follows.saturating_add(1),
+            unix_ms: self.member.platform.unix_ms(),
+            bytes,
+        };
+        self.store_config(follows, &next).await.map(|()| next.version)
+    }
+
+    async fn store_config(&self, follows: u64, next: &ConfigVersion) -> Result<(), ConfigError> {
+        let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
+        let running = self.member.running().ok_or(not_joined)?;
+        if next.bytes.len() > CONFIG_BYTES_MAX {
+            return Err(ConfigError::TooLarge(next.bytes.len()));
+        }
+        // Once the log has a configuration, every member has to read it anyway.
+        if follows == 0 && running.group_format() < CONFIG_FORMAT {
+            return Err(ConfigError::Unsupported);
+        }
+        let stored = commit(&self.member, running, codec::config_proposal(follows, next)).await;
+        stored.map_err(ConfigError::Propose)?
+    }
+
+    /// Sets who decides whether a restored group keeps the configuration in its backup. By default it does. Call it
+    /// before the group is bootstrapped. Only the first call has an effect.
+    pub fn restore_config_if(&self, keeps: KeepsConfig) {
+        self.member.keeps_config.get_or_init(|| keeps);
+    }
+
+    /// On an edge cache: copies each version of the followed group's configuration into the cache's own log, where it
+    /// survives restarts. Never returns.
+    pub async fn copy_config(&self, upstream: &UpstreamLink) -> Infallible {
+        let (mut pause, mut attempt) = (WATCH_RETRY_MIN, 0);
+        loop {
+            let began = tokio::time::Instant::now();
+            let Err(why) = self.copy_config_from(upstream, attempt).await;
+            debug!(why, "the watch on the group's configuration ended; retrying");
+            if began.elapsed() > WATCH_RETRY_MAX {
+                pause = WATCH_RETRY_MIN;
+            }
+            sleep(pause).await;
+            (pause, attempt) = ((pause * 2).min(WATCH_RETRY_MAX), attempt.wrapping_add(1));
+        }
+    }
+
+    async fn copy_config_from(&self, upstream: &UpstreamLink, attempt: usize) -> Result<Infallible, String> {
+        let known = self.config().borrow().newest().cloned().unwrap_or_default();
+        let mut versions = upstream.watch_config(&known, attempt).await?;
+        loop {
+            let next = versions.next().await?;
+            let follows = self.config().borrow().version();
+            self.store_config(follows, &next)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Lets members fetch each other's health reports over the peer port. A report's bytes are opaque to this crate.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+use tonic::Code;
+
+use super::Node;
+use crate::contract::group::NodeId;
+use crate::transport::dial::{Lane, reason};
+use crate::transport::proto::Empty;
+
+/// Timeout for fetching a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a member's report could not be fetched.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReportError {
+    /// The member responds, but runs an older version that has no reports.
+    #[error("the member runs an older version")]
+    Unsupported,
+    /// The member did not respond within a second, or refused, for this reason.
+    #[error("{0}")]
+    Unreachable(String),
+}
+
+impl Node {
+    /// Replaces the report that other members get from this one.
+    pub fn publish_report(&self, report: Bytes) {
+        self.member.report.send_replace(report);
+    }
+
+    /// Fetches the report that the member `peer` has published last.
+    ///
+    /// # Errors
+    /// See [`ReportError`].
+    pub async fn fetch_report(&self, peer: NodeId) -> Result<Bytes, ReportError> {
+        let unreachable = ReportError::Unreachable;
+        let running = self.member.running();
+        let found = running.and_then(|running| Some((running, running.node(peer)?)));
+        let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
+        // File content and snapshots use other connections, so they cannot delay the response.
+        let client = running.peers.client(peer, &node.peer_address, Lane::Heartbeat);
+        let mut client = client.map_err(|error| unreachable(error.0))?;
+        match timeout(REPORT_TIMEOUT, client.report(Empty {})).await {
+            Ok(Ok(report)) => Ok(report.into_inner().bytes),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
+            Ok(Err(status)) => Err(unreachable(reason(&status))),
+            Err(_) => Err(unreachable("no response within 1 s".to_owned())),
+        }
+    }
+
+    /// Whether the data disk is too full for this member to store further entries for long. While it is, the member
+    /// leads only if no other can. Call it periodically: the result is recorded for elections.
+    #[must_use]
+    pub fn check_disk_full(&self) -> bool {
+        let running = self.member.running();
+        let is_full = running.is_some_and(|running| running.space.alarm().is_some());
+        self.member.eligibility.set_disk_full(is_full);
+        is_full
+    }
+
+    /// Whether this member could serve clients as the leader.
+    #[must_use]
+    pub fn is_eligible(&self) -> bool {
+        self.member.eligibility.rank().is_able()
+    }
+}

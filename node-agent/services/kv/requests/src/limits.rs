@@ -1,0 +1,83 @@
+//! The options of the request layer that may change while the member runs.
+
+use std::time::Duration;
+
+use base::Reloadable;
+use kv_store::Policy;
+use tokio::sync::watch;
+
+use crate::access::Tokens;
+use crate::budget::Budget;
+use crate::metrics::Metrics;
+
+/// The options that take effect without a restart.
+#[derive(Debug, Clone)]
+pub struct LiveSettings {
+    /// Maximum size of a value, in bytes.
+    pub value_bytes_max: usize,
+    /// Storage quota, in bytes.
+    pub quota_bytes: u64,
+    /// Maximum number of client connections.
+    pub connections_max: usize,
+    /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
+    pub doubt: Duration,
+    /// Conflict policies for offline writes, by key prefix. The longest matching prefix applies.
+    pub policies: Vec<(String, Policy)>,
+    /// The clients' tokens. Without them, every client has all rights.
+    pub tokens: Option<Reloadable<Tokens>>,
+}
+
+/// Limits that the API servers (native and etcd) need while they read requests and write responses. Clones share them.
+#[derive(Clone)]
+pub struct RequestLimits {
+    live: watch::Sender<LiveSettings>,
+    /// Memory shared by all request bodies. Its size follows from the quota at the start.
+    pub bodies: Budget,
+    /// Memory shared by all responses; sized likewise.
+    pub responses: Budget,
+}
+
+impl RequestLimits {
+    pub(crate) fn new(live: &LiveSettings, is_edge_cache: bool, metrics: &Metrics) -> Self {
+        // An edge cache has no quota and runs on a small machine, so it gets the smallest budgets.
+        let sized_for = if is_edge_cache { 0 } else { live.quota_bytes };
+        Self {
+            live: watch::Sender::new(live.clone()),
+            bodies: Budget::of_bodies(sized_for, metrics.bodies.clone()),
+            responses: Budget::of_responses(sized_for, metrics.responses.clone()),
+        }
+    }
+
+    pub(crate) fn set(&self, live: &LiveSettings) {
+        self.live.send_replace(live.clone());
+    }
+
+    /// Maximum size of a value, in bytes.
+    #[must_use]
+    pub fn value_bytes_max(&self) -> usize {
+        self.live.borrow().value_bytes_max
+    }
+
+    /// Storage quota, in bytes.
+    #[must_use]
+    pub fn quota_bytes(&self) -> u64 {
+        self.live.borrow().quota_bytes
+    }
+
+    /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
+    #[must_use]
+    pub fn doubt(&self) -> Duration {
+        self.live.borrow().doubt
+    }
+
+    /// The conflict policy of the longest prefix that matches `key`.
+    pub(crate) fn policy_of(&self, key: &str) -> Policy {
+        let live = self.live.borrow();
+        let fitting = live
+            .policies
+            .iter()
+            .filter(|(prefix, _)| key.starts_with(prefix.as_str()));
+        let longest = fitting.max_by_key(|(prefix, _)| prefix.len());
+        longest.map(|(_, policy)| *policy).unwrap_or_default()
+    }
+}

@@ -1,0 +1,163 @@
+//! Gathers the reports from which the group's verdict is judged: writes this member's, and fetches those of the others.
+
+mod backups;
+mod client_port;
+mod differences;
+mod metrics;
+mod own;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use operator_api::verdict::{MemberReport, Verdict};
+use replication::{Node, NodeId, ReportError};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::admin::Lacks;
+use crate::discovery::Discovery;
+use crate::group_config::LiveConfig;
+pub(crate) use backups::Backups;
+pub(crate) use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
+
+/// How often a member publishes its report, and fetches the others'.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// A member counts as unreachable after this many failed fetches in a row.
+const FAILURES_MAX: u32 = 2;
+
+/// What the monitor observes.
+pub(crate) struct Observed {
+    pub(crate) node: Node,
+    pub(crate) config: LiveConfig,
+    pub(crate) lacks: Lacks,
+    pub(crate) discovery: Discovery,
+    pub(crate) is_witness: bool,
+    /// Whether the member serves downloads without a quorum.
+    pub(crate) read_only: watch::Receiver<bool>,
+    pub(crate) backups: Backups,
+}
+
+/// The health monitor of one member. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Monitor(Arc<Shared>);
+
+struct Shared {
+    observed: Observed,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    recent: Mutex<own::Recent>,
+}
+
+/// What this member knows of another.
+#[derive(Debug, Clone)]
+enum Peer {
+    /// Its last report, and the number of fetches that have failed since.
+    Reported(Box<MemberReport>, u32),
+    /// It runs a version without reports.
+    Older,
+    Unreachable(String),
+}
+
+impl Monitor {
+    pub(crate) fn new(observed: Observed) -> Self {
+        Self(Arc::new(Shared {
+            observed,
+            peers: Mutex::default(),
+            recent: Mutex::default(),
+        }))
+    }
+
+    /// The group's verdict, from this member's state now and the others' last reports.
+    pub(crate) fn verdict(&self) -> Verdict {
+        Verdict::judge(&self.own_report(), &self.reports(), unix_seconds())
+    }
+
+    /// The last reports of the members that this one reaches.
+    pub(crate) fn reports(&self) -> Vec<MemberReport> {
+        let peers = lock(&self.0.peers);
+        let reports = peers.values().filter_map(|peer| match peer {
+            Peer::Reported(report, _) => Some((**report).clone()),
+            Peer::Older | Peer::Unreachable(_) => None,
+        });
+        reports.collect()
+    }
+
+    pub(crate) fn backups(&self) -> &Backups {
+        &self.0.observed.backups
+    }
+
+    /// Exchanges reports. `are_sources_agreed` receives whether all members are known to have the same file sources.
+    /// Never returns.
+    pub(crate) async fn run(self, are_sources_agreed: watch::Sender<bool>) {
+        tokio::join!(
+            self.publish(&are_sources_agreed),
+            self.fetch(),
+            self.probe_client_port()
+        );
+    }
+
+    async fn publish(&self, are_sources_agreed: &watch::Sender<bool>) {
+        let (observed, mut compared) = (&self.0.observed, differences::Comparison::default());
+        loop {
+            self.sample();
+            let (mut own, others) = (self.own_report(), self.reports());
+            self.backups()
+                .adopt(others.iter().filter_map(|report| report.backup))
+                .await;
+            compared.update(&own, &others, &observed.node.health());
+            let is_same_everywhere = observed.config.is_of_group()
+                || own.is_pod
+                || observed.config.effective().config.exit_with_stdin;
+            are_sources_agreed
+                .send_replace(is_same_everywhere || differences::are_sources_agreed(&own, &others));
+            own.verdict = own.leads.then(|| Verdict::judge(&own, &others, unix_seconds()));
+            observed
+                .node
+                .publish_report(serde_json::to_vec(&own).unwrap_or_default().into());
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    async fn fetch(&self) {
+        let node = &self.0.observed.node;
+        loop {
+            let status = node.status();
+            let others = Vec::from_iter(
+                status
+                    .members
+                    .iter()
+                    .map(|member| member.id)
+                    .filter(|id| Some(*id) != status.node_id),
+            );
+            lock(&self.0.peers).retain(|id, _| others.contains(id));
+            let fetches = others
+                .iter()
+                .map(async |id| self.record(*id, node.fetch_report(*id).await));
+            tokio::join!(join_all(fetches), sleep(REPORT_INTERVAL));
+        }
+    }
+
+    fn record(&self, id: NodeId, fetched: Result<bytes::Bytes, ReportError>) {
+        let mut peers = lock(&self.0.peers);
+        let peer = match (fetched, peers.remove(&id)) {
+            (Ok(bytes), _) => {
+                serde_json::from_slice(&bytes).map_or(Peer::Older, |report| Peer::Reported(report, 0))
+            }
+            (Err(ReportError::Unsupported), _) => Peer::Older,
+            (Err(_), Some(Peer::Reported(report, failures))) if failures + 1 < FAILURES_MAX => {
+                Peer::Reported(report, failures + 1)
+            }
+            (Err(ReportError::Unreachable(why)), _) => Peer::Unreachable(why),
+        };
+        peers.insert(id, peer);
+    }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn unix_seconds() -> u64 {
+    u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default()
+}

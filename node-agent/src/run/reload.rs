@@ -1,0 +1,52 @@
+//! Reads the member's configuration file again on SIGHUP.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use base::blocking;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use super::Args;
+use crate::machine::Machine;
+use crate::services::Started;
+
+const HEALTH_PART: &str = "reload";
+
+/// Catches SIGHUP, which would otherwise end the process.
+pub(super) fn catch() -> anyhow::Result<Signal> {
+    signal(SignalKind::hangup()).context("installing the handler of SIGHUP")
+}
+
+/// Reloads on each signal. An invalid file changes nothing, and raises an alarm. Never returns.
+pub(super) fn follow(
+    mut hangups: Signal,
+    args: Args,
+    machine: Option<&Machine>,
+    started: &Started,
+) -> impl Future<Output = ()> + use<> {
+    let (args, at_start) = (Arc::new(args), machine.map(Machine::fixed_settings));
+    let (node, live) = (started.node.clone(), started.config.clone());
+    async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("SIGHUP: reading the configuration again");
+            let args = args.clone();
+            match blocking(move || args.read()).await.context("reading").flatten() {
+                Ok((own, machine)) => {
+                    node.health().well(HEALTH_PART);
+                    node.health().well(crate::health::CLIENT_PORT_HEALTH_PART);
+                    let has_changed = machine.as_ref().map(Machine::fixed_settings) != at_start;
+                    if let Some(machine) = machine.filter(|_| !has_changed) {
+                        node.set_candidacy(machine.candidacy());
+                    }
+                    live.reload(own, has_changed);
+                }
+                Err(error) => {
+                    let alarm = format!(
+                        "the configuration cannot be reloaded, so the previous one stays in force: {error:#}"
+                    );
+                    node.health().trouble(HEALTH_PART, alarm);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Connects the group's files to the admin API (`/v1/files`).
+
+use std::io;
+use std::net::IpAddr;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use operator_api::admin::{FileInfo, NameExplained};
+use replication::{ProposeError, Replica};
+use tftp::Controls;
+use tftp::files::{ExpectedContent, Files, GetError, PutError, RemoveError};
+use tftp::names::Resolution;
+use tftp::names::map_file::NameRequest;
+use tftp::path::FilePath;
+use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
+
+use crate::admin::files::{ByteStream, FileError, FileStore};
+
+/// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
+const PAGE_FILES_MAX: usize = 256;
+
+/// Exposes the group's files to the admin API.
+pub(super) struct Adapter {
+    files: Files,
+    replica: Replica<TftpState>,
+    controls: Controls,
+    /// Whether this process is an edge cache, whose files are read-only.
+    is_cache: bool,
+}
+
+impl Adapter {
+    pub(super) const fn new(
+        files: Files,
+        replica: Replica<TftpState>,
+        controls: Controls,
+        is_cache: bool,
+    ) -> Self {
+        Self {
+            files,
+            replica,
+            controls,
+            is_cache,
+        }
+    }
+
+    fn check_own(&self) -> Result<(), FileError> {
+        if self.is_cache {
+            Err(FileError::OfGroup)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn info(path: &FilePath, version: &FileVersion, source: Option<&str>) -> FileInfo {
+    FileInfo {
+        path: path.as_str().to_owned(),
+        size: version.size,
+        sha256: version.content.to_string(),
+        version: version.version,
+        source: source.map(str::to_owned),
+    }
+}
+
+fn checked(path: &str) -> Result<FilePath, FileError> {
+    FilePath::try_new(path)
+        .map_err(|error| FileError::InvalidPath(format!("`{path}` is not a valid file name: {error}")))
+}
+
+fn propose_error(error: ProposeError) -> FileError {
+    match error {
+        ProposeError::NotLeader { leader } => FileError::NotLeader { leader },
+        ProposeError::OutcomeUnknown => FileError::OutcomeUnknown,
+        ProposeError::StorageFull => FileError::Full(error.to_string()),
+        ProposeError::Stopping => FileError::Stopping,
+    }
+}
+
+/// Formats an error and its source chain on one line.
+fn error_chain(error: impl std::error::Error + Send + Sync + 'static) -> String {
+    format!("{:#}", anyhow::Error::new(error))
+}
+
+fn put_error(error: PutError) -> FileError {
+    match error {
+        PutError::Propose(error) => propose_error(error),
+        PutError::Receive(_)
+        | PutError::SizeDiffers { .. }
+        | PutError::HashDiffers { .. }
+        | PutError::OfAnother
+        | PutError::Exists => FileError::BodyBroken(error_chain(error)),
+        PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => FileError::Full(error_chain(error)),
+        PutError::Store(tftp::content::ContentError::DiskFull { .. }) => FileError::Full(error_chain(error)),
+        PutError::Store(_) | PutError::NoQuorum { .. } => FileError::Unavailable(error_chain(error)),
+    }
+}
+
+impl FileStore for Adapter {
+    fn missing(&self) -> Vec<String> {
+        let (missing, files) = (self.files.missing(), self.files.list());
+        let files = files
+            .iter()
+            .filter(|(_, file)| missing.contains_key(&file.content));
+        files.map(|(path, _)| path.as_str().to_owned()).collect()
+    }
+
+    fn explain(&self, name: &str, client: IpAddr) -> NameExplained {
+        let asked = NameRequest {
+            name,
+            client,
+            writes: false,
+        };
+        let mut steps = Vec::new();
+        let mut note = |step: std::fmt::Arguments<'_>| steps.push(step.to_string());
+        let named = self
+            .replica
+            .local(|state| self.controls.settings().naming.resolve(state, asked, &mut note));
+        let file = match named {
+            Resolution::File(path, _) => Some(path.as_str().to_owned()),
+            Resolution::Missing(_) | Resolution::Refused => None,
+        };
+        NameExplained { steps, file }
+    }
+
+    fn has_access_rules(&self) -> bool {
+        self.controls.settings().naming.has_access_rules()
+    }
+
+    fn is_public(&self, path: &str, client: IpAddr) -> bool {
+        let Ok(path) = FilePath::try_new(path) else {
+            // No file can have an invalid name, so there is nothing to hide.
+            return true;
+        };
+        self.replica
+            .local(|state| self.controls.settings().naming.is_public(state, &path, client))
+    }
+
+    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
+        Box::pin(async move {
+            let page = |state: &TftpState| {
+                let files = state.files_after(after.as_deref().unwrap_or_default());
+                let files = files.map(|(path, version)| info(path, version, state.origin(path)));
+                files.take(PAGE_FILES_MAX).collect()
+            };
+            if after.is_some() {
+                return Ok(self.replica.local(page));
+            }
+            // Use a linearizable read, so that a file that was just uploaded is listed. A follower's copy may be stale,
+            // so a follower refuses the request and names the leader.
+            let listed = self.replica.read(page);
+            listed.await.map_err(|error| match error {
+                replication::ReadError::NotLeader { leader } => FileError::NotLeader { leader },
+                replication::ReadError::Stopping => FileError::Stopping,
+            })
+        })
+    }
+
+    fn put(
+        &self,
+        path: String,
+        source: Option<&'static str>,
+        length: Option<u64>,
+        body: ByteStream,
+    ) -> BoxFuture<'_, Result<FileInfo, FileError>> {
+        Box::pin(async move {
+            self.check_own()?;
+            let path = checked(&path)?;
+            let put = match source {
+                None => self.files.put(path.clone(), body, length).await,
+                Some(source) => {
+                    let expected = ExpectedContent {
+                        size: length,
+                        content: None,
+                    };
+                    self.files.put_of(source, path.clone(), body, expected).await
+                }
+            };
+            let version = put.map_err(|error| match error {
+                PutError::OfAnother => FileError::OfAnother(path.as_str().to_owned()),
+                error => put_error(error),
+            })?;
+            Ok(info(&path, &version, source))
+        })
+    }
+
+    fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {
+        Box::pin(async move {
+            let path = checked(&path)?;
+            // The client may have picked this member because it was the leader a moment ago, so catch up before
+            // reading.
+            self.replica.caught_up().await;
+            let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
+                GetError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),
+                GetError::Fetch(_) => FileError::Unavailable(error_chain(error)),
+            })?;
+            let bytes: ByteStream = bytes.map(|chunk| chunk.map_err(io::Error::other)).boxed();
+            let source = self.replica.local(|state| state.origin(&path).map(str::to_owned));
+            Ok((info(&path, &version, source.as_deref()), bytes))
+        })
+    }
+
+    fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {
+        Box::pin(async move {
+            let hash: ContentHash = sha256
+                .parse()
+                .map_err(|error: ParseHashError| FileError::InvalidPath(error.to_string()))?;
+            self.replica.caught_up().await;
+            let is_known = self.replica.local(|state| state.content_size(&hash).is_some());
+            if !is_known {
+                return Err(FileError::NotFound(sha256));
+            }
+            let found = self.files.content(hash).await;
+            let (size, bytes) = found.map_err(|error| FileError::Unavailable(error_chain(error)))?;
+            Ok((size, bytes.map(|chunk| chunk.map_err(io::Error::other)).boxed()))
+        })
+    }
+
+    fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async move {
+            self.check_own()?;
+            let path = checked(&path)?;
+            let removed = match source {
+                None => self.files.remove(path).await,
+                Some(source) => self.files.remove_from(source, path).await,
+            };
+            removed.map_err(|error| match error {
+                RemoveError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),
+                RemoveError::Propose(error) => propose_error(error),
+            })
+        })
+    }
+}

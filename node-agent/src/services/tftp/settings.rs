@@ -1,0 +1,130 @@
+//! Translates the TFTP options that may change while the member runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use operator_api::config::{FileSource, ServiceConfig, TftpConfig};
+use outbound::Proxies;
+use tftp::files::{FileLimits, Files};
+use tftp::sources::{HttpFile, Source, SourceUpdates};
+use tftp::transfer::Limits;
+use tftp::{LiveSettings, UploadRule, Uploads};
+use tokio::sync::watch;
+
+use super::naming;
+use crate::group_config::{Effective, Reconfigure};
+use crate::services::Inputs;
+
+pub(super) fn of(effective: &Effective) -> anyhow::Result<&TftpConfig> {
+    match &effective.config.service {
+        ServiceConfig::Tftp(tftp) => Ok(tftp),
+        other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
+    }
+}
+
+/// Returns the function that passes a changed configuration to the server, its files and its sources.
+pub(super) fn reconfigure(
+    settings: watch::Sender<Arc<LiveSettings>>,
+    files: Files,
+    updates: SourceUpdates,
+) -> Reconfigure {
+    Arc::new(move |effective| {
+        let (live, sources) = (live(Inputs::all(effective))?, sources(Inputs::all(effective))?);
+        files.set_limits(file_limits(of(effective)?));
+        live.naming.restrict_caches(&files);
+        settings.send_replace(Arc::new(live));
+        updates.set(sources);
+        Ok(())
+    })
+}
+
+pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
+    let tftp = of(inputs.effective)?;
+    let (limits, http) = (&tftp.limits, tftp.http.as_ref().map(|http| &http.limits));
+    Ok(LiveSettings {
+        sessions_max: limits.sessions_max,
+        sessions_per_client_max: limits.sessions_per_client_max,
+        limits: Limits {
+            retransmissions_max: limits.retransmissions_max,
+            idle_max: Duration::from_secs(limits.idle_seconds_max.into()),
+        },
+        block_size_max: limits.block_size_max,
+        fragments: limits.fragments,
+        window_size_max: limits.window_size_max,
+        naming: Arc::new(naming::naming(
+            tftp,
+            inputs.get("service.mapFile", tftp.map_file.as_ref()),
+        )?),
+        uploads: uploads(tftp)?,
+        lists_directories: http.is_some_and(|http| http.list_directories),
+        http_connections_max: http.map_or(0, |http| http.connections_max as usize),
+    })
+}
+
+pub(super) const fn file_limits(tftp: &TftpConfig) -> FileLimits {
+    FileLimits {
+        files_max: tftp.limits.files_max,
+        content_bytes_max: tftp.limits.content_bytes_max.0,
+    }
+}
+
+pub(super) fn sources(inputs: Inputs<'_>) -> anyhow::Result<BTreeMap<String, Source>> {
+    let config = &inputs.effective.config;
+    // Pods mount the same volumes, and the members of `local` share one machine.
+    let shares_directories = config.kubernetes.is_some() || config.exit_with_stdin;
+    let sources = of(inputs.effective)?.sources.iter().map(|configured| {
+        let name = configured.name();
+        let source = match configured {
+            FileSource::Directory {
+                directory,
+                prefix,
+                member,
+                ..
+            } => {
+                let source = Source::directory(directory, prefix);
+                match member {
+                    Some(member) => source.tied_to(member),
+                    None if shares_directories => source,
+                    None => source.on_each_machine(config.data_dir.join("sources").join(name)),
+                }
+            }
+            FileSource::Http {
+                url,
+                sha256,
+                path,
+                bytes_max,
+                ca_file,
+                ..
+            } => {
+                let file = HttpFile {
+                    url,
+                    sha256,
+                    path,
+                    bytes_max: bytes_max.0,
+                    ca_file: ca_file.as_deref().filter(|_| inputs.reads_files),
+                };
+                let proxies = Proxies::from_environment(&crate::config::environment);
+                Source::http(&file, proxies).with_context(|| format!("source {name}"))?
+            }
+        };
+        Ok((name.to_owned(), source))
+    });
+    sources.collect()
+}
+
+fn uploads(tftp: &TftpConfig) -> anyhow::Result<Uploads> {
+    let rules = tftp.uploads.iter().map(|rule| {
+        Ok(UploadRule {
+            prefix: rule.prefix.clone(),
+            overwrite: rule.overwrite,
+            from: naming::networks(&rule.from).context("tftp option uploads")?,
+            leader_only: rule.leader_only,
+        })
+    });
+    Ok(Uploads {
+        rules: rules.collect::<anyhow::Result<_>>()?,
+        bytes_max: tftp.limits.upload_bytes_max.0,
+    })
+}

@@ -1,0 +1,98 @@
+//! Sends the resource's options, and the files that they name, to the group's leader.
+
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::Api;
+use operator_api::admin::config::ApplyConfig;
+use operator_api::config::group::GroupConfig;
+
+use super::GroupReconciler;
+use crate::apply::Apply;
+use crate::kinds::{Group, StoredFile};
+use crate::memory::ResourceState;
+use crate::status::events;
+use crate::validate::hash;
+use crate::{observe, plan};
+
+impl<K: Group> GroupReconciler<'_, K> {
+    /// Sends the configuration, unless the group is known to have it.
+    pub(super) async fn send_config(&self, memory: &mut ResourceState, token: &str) -> Result<(), Apply> {
+        let Some(leader) = self
+            .observed
+            .leader()
+            .filter(|_| plan::live_config::must_send(self.group, self.observed, self.plan))
+        else {
+            return Ok(());
+        };
+        let mut config = GroupConfig::of(&self.group.agent, true);
+        for file in self.resource.stored_files() {
+            // If the object is gone, members keep the copy that the kubelet has mounted.
+            if let Some(content) = self.read(file).await? {
+                config.store(file.option, content);
+            }
+        }
+        let detail = leader.detail.as_ref();
+        let (group_id, content) = (
+            detail.and_then(|detail| detail.group_id.as_ref()),
+            serde_json::json!(config),
+        );
+        let sent = |version| Some(hash(&format!("{content} {token} {group_id:?} {version}")));
+        let version = detail
+            .and_then(|detail| detail.config.as_ref())
+            .map_or(0, |status| status.version);
+        let endpoints = observe::admin_endpoints(self.group, self.observed.pods.values());
+        let Some(endpoint) = endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == leader.name && memory.sent_config != sent(version))
+        else {
+            return Ok(());
+        };
+        let request = ApplyConfig {
+            config: Some(config),
+            if_version: None,
+            comment: format!("generation {}", self.group.generation.unwrap_or_default()),
+        };
+        let applied = self
+            .context
+            .shared
+            .members
+            .apply_config(endpoint, &request, token)
+            .await;
+        let applied = applied.map_err(Apply::Config)?;
+        memory.sent_config = sent(applied.version);
+        if applied.is_new {
+            let note = format!(
+                "version {} of the configuration changes {}",
+                applied.version,
+                applied.changed.join(", ")
+            );
+            self.publish(&events::normal("Reconfigured", &note)).await;
+        }
+        Ok(())
+    }
+
+    /// Reads a file's text; `None` if its object or its key does not exist.
+    async fn read(&self, file: StoredFile<'_>) -> Result<Option<String>, Apply> {
+        let (client, namespace) = (self.context.shared.client.clone(), &self.group.names.namespace);
+        let failed = |source| Apply::Api {
+            what: format!("reading {} for {}", file.object, file.option),
+            source,
+        };
+        let bytes = if file.is_secret {
+            let secret = Api::<Secret>::namespaced(client, namespace)
+                .get_opt(file.object)
+                .await
+                .map_err(failed)?;
+            secret
+                .and_then(|secret| secret.data?.remove(file.key))
+                .map(|bytes| bytes.0)
+        } else {
+            let map = Api::<ConfigMap>::namespaced(client, namespace)
+                .get_opt(file.object)
+                .await
+                .map_err(failed)?;
+            map.and_then(|map| map.data?.remove(file.key))
+                .map(String::into_bytes)
+        };
+        Ok(bytes.and_then(|bytes| String::from_utf8(base::strip_bom(bytes)).ok()))
+    }
+}

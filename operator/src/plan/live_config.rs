@@ -1,0 +1,56 @@
+//! Decides whether a changed configuration reaches the members through their Raft log, instead of through new pods.
+//!
+//! The pod template names a ConfigMap. While only options change that members can adopt while they run, the template keeps
+//! its ConfigMap, and the operator commits the options to the log, where they override the file.
+
+use super::{Observed, Plan, Progress, StatefulSet};
+use crate::validate::{Validated, hash};
+
+/// Makes each set of pods keep its ConfigMap if no restart is needed. `restart_hash` covers everything about a set whose
+/// change needs one.
+pub(crate) fn keep_config_maps(
+    group: &mut Validated,
+    observed: &Observed,
+    restart_hash: fn(&Validated) -> String,
+) {
+    let is_supported = is_supported(observed);
+    let keep = |pods: &mut Validated, standing: Option<&StatefulSet>| {
+        let standing =
+            standing.filter(|standing| standing.config_hash.as_ref() != Some(&pods.config_hash))?;
+        let (fixed, whole) = standing.live_config.as_ref()?.split_once(' ')?;
+        // A change that was accepted earlier stays so, even while no member responds.
+        if fixed == restart_hash(pods) && (is_supported || whole == hash(&pods.config_text)) {
+            pods.config_hash = standing.config_hash.clone()?;
+        }
+        Some(())
+    };
+    keep(group, observed.stateful_set.as_ref());
+    for caches in &mut group.caches {
+        let standing = observed.caches.get(&caches.names.stateful_set());
+        keep(caches, standing.map(|set| &set.stateful_set));
+    }
+}
+
+/// Whether to send the configuration to the leader now. The leader ignores one that changes nothing.
+pub(crate) fn must_send(group: &Validated, observed: &Observed, plan: &Plan) -> bool {
+    let Some(status) = observed
+        .leader()
+        .and_then(|leader| leader.detail.as_ref()?.config.as_ref())
+    else {
+        return false;
+    };
+    let is_kept = group.config_hash != hash(&group.config_text);
+    // New pods get the configuration from their file, unless the log has one that overrides it.
+    is_supported(observed) && (status.version > 0 || is_kept || plan.progress == Progress::Complete)
+}
+
+/// Whether some member responds, and all that do can read a configuration in the log.
+fn is_supported(observed: &Observed) -> bool {
+    let mut details = observed
+        .answers
+        .values()
+        .flatten()
+        .filter_map(|status| status.detail.as_ref())
+        .peekable();
+    details.peek().is_some() && details.all(|detail| detail.config.is_some())
+}
