@@ -182,8 +182,10 @@ impl Machines {
         Ok(command)
     }
 
-    /// Starts the agent of a machine.
+    /// Starts the agent of a machine, after killing one that runs there.
     pub fn start(&mut self, number: usize, words: &[&str]) -> anyhow::Result<()> {
+        // Otherwise the new agent may find the data directory still locked, and exit.
+        self.kill(number);
         let command = self.command(number, words)?;
         let name = format!("the agent of machine {number}");
         let log = self.place.join(format!("m{number}.log"));
