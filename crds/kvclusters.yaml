@@ -584,16 +584,54 @@ spec:
               limits:
                 default:
                   connectionsMax: 10000
+                  historyBytesMax: '0'
+                  historySeconds: 3600
+                  progressNotifySeconds: 1
                   storageBytesMax: 256Mi
+                  transactionOpsMax: 128
                   unknownAfterSeconds: 30
                   valueBytesMax: 1536Ki
                 description: Limits for values, clients and storage.
                 properties:
+                  advertisedClientUrl:
+                    description: Each member's URL in etcd's `member list`, such as `https://{name}.example.com:2379`. `{name}` is the member's name, and `{host}` and `{port}` are those of its own client port. Like etcd's `--advertise-client-urls`.
+                    maxLength: 256
+                    pattern: ^https?://
+                    type: string
                   connectionsMax:
                     default: 10000
                     description: 'Maximum concurrent client connections per member, counting the leader''s port and the member''s own port together. Further clients get status 503 after a second. From 1 to 1000000. Default: 10000.'
                     format: int32
                     maximum: 1000000
+                    minimum: 1
+                    type: integer
+                  corsOrigins:
+                    description: Origins of web pages that may call etcd's JSON gateway, such as `https://app.example.com`, or `*` for all; at most 32. Like etcd's `--cors`.
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 32
+                    type: array
+                  historyBytesMax:
+                    default: '0'
+                    description: 'Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of `storageBytesMax`. Capped at 8Gi. Default: 0.'
+                    maxLength: 12
+                    minimum: 0
+                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    x-kubernetes-int-or-string: true
+                  historySeconds:
+                    default: 3600
+                    description: 'Seconds for which old revisions stay readable and watchable; 0 until a client compacts them. Like etcd''s `--auto-compaction-retention`. From 0 to 31536000. Default: 3600.'
+                    format: int32
+                    maximum: 31536000
+                    minimum: 0
+                    type: integer
+                  progressNotifySeconds:
+                    default: 1
+                    description: 'Seconds between progress notifications on an idle etcd watch that asks for them. From 1 to 86400. Default: 1.'
+                    format: int32
+                    maximum: 86400
                     minimum: 1
                     type: integer
                   storageBytesMax:
@@ -606,6 +644,13 @@ spec:
                     x-kubernetes-validations:
                     - message: '`limits.storageBytesMax` must be at least 1'
                       rule: quantity(string(self)).compareTo(quantity('1')) >= 0
+                  transactionOpsMax:
+                    default: 128
+                    description: 'Maximum number of comparisons, and of operations in each branch, of a transaction in etcd''s API. Like etcd''s `--max-txn-ops`. From 1 to 10000. Default: 128.'
+                    format: int32
+                    maximum: 10000
+                    minimum: 1
+                    type: integer
                   unknownAfterSeconds:
                     default: 30
                     description: 'Seconds that a request with an uncertain outcome waits beyond its timeout before it fails with `unknown`. From 0 to 3600. Default: 30.'

@@ -125,6 +125,7 @@ impl Verdict {
             let others = statuses.iter().filter(|other| other.node_id != best.node_id);
             let others: Vec<_> = others.map(|status| MemberReport::from(*status)).collect();
             let mut own = MemberReport::from(*best);
+            own.is_pod = recover.starts_with("kubectl");
             own.leader_id = own.leader_id.filter(|_| own.leads);
             for member in &mut own.members {
                 if !statuses

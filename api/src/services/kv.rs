@@ -47,6 +47,33 @@ options! {
         // Unlike the custom resource, a member's configuration file also accepts 0, which refuses all new data.
         #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1)))]
         storage_bytes_max: Bytes = Bytes::mebi(256);
+
+        /// Seconds for which old revisions stay readable and watchable; 0 until a client compacts them. Like etcd's
+        /// `--auto-compaction-retention`.
+        history_seconds: u32 = 3600, 0..=31_536_000;
+
+        /// Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0
+        /// means a quarter of `storageBytesMax`. Capped at 8Gi.
+        history_bytes_max: Bytes = Bytes(0);
+
+        /// Maximum number of comparisons, and of operations in each branch, of a transaction in etcd's API. Like etcd's
+        /// `--max-txn-ops`.
+        transaction_ops_max: u32 = 128, 1..=10_000, "the check for duplicate keys is quadratic";
+
+        /// Seconds between progress notifications on an idle etcd watch that asks for them.
+        progress_notify_seconds: u32 = 1, 1..=86_400;
+
+        /// Each member's URL in etcd's `member list`, such as `https://{name}.example.com:2379`. `{name}` is the member's
+        /// name, and `{host}` and `{port}` are those of its own client port. Like etcd's `--advertise-client-urls`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "resources", schemars(length(max = 256), pattern(r"^https?://")))]
+        advertised_client_url: Option<String> = None;
+
+        /// Origins of web pages that may call etcd's JSON gateway, such as `https://app.example.com`, or `*` for all; at
+        /// most 32. Like etcd's `--cors`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[cfg_attr(feature = "resources", schemars(length(max = 32), inner(length(min = 1, max = 256)), extend("x-kubernetes-list-type" = "set")))]
+        cors_origins: Vec<String> = Vec::new();
     }
 }
 
@@ -141,6 +168,17 @@ impl KvConfig {
             return Err(
                 "kv option clientCaFile: client certificates require TLS, so set `tls`, too".to_owned(),
             );
+        }
+        let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
+        if !self.limits.advertised_client_url.iter().all(is_url) {
+            return Err("kv option advertisedClientUrl must start with http:// or https://".to_owned());
+        }
+        let is_origin =
+            |origin: &&String| *origin == "*" || is_url(origin) && origin.matches('/').count() == 2;
+        if let Some(wrong) = self.limits.cors_origins.iter().find(|origin| !is_origin(origin)) {
+            return Err(format!(
+                "kv option corsOrigins: {wrong:?} must be `*`, or a scheme and a host without a path"
+            ));
         }
         self.limits.validate(DESCRIPTION.name)
     }

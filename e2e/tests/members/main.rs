@@ -27,6 +27,7 @@ mod kv_caches;
 mod kv_command;
 mod kv_etcd;
 mod kv_etcd_access;
+mod kv_etcd_operations;
 mod kv_faults;
 mod kv_from_etcd;
 mod kv_last_log;

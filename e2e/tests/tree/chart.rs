@@ -466,8 +466,11 @@ fn every_alert_has_a_case() {
 /// The Debian package's rules.
 const MACHINE_ALERTS: &str = "packaging/debian/usr/share/quorate-agent/alerts.yaml";
 
-#[test]
-fn each_alert_for_machines_fires_on_what_it_names() {
+/// Series that differ from those of a healthy group, and the alerts that must fire.
+type MachineCase = (Vec<(String, &'static str)>, &'static [&'static str]);
+
+/// The series of a healthy group on machines, and the cases.
+fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 11]) {
     let of = |metric: &str, member: usize, labels: &str| {
         format!("{metric}{{job=\"quorate-boot\", instance=\"m{member}\", service=\"tftp\"{labels}}}")
     };
@@ -482,7 +485,7 @@ fn each_alert_for_machines_fires_on_what_it_names() {
             (health(member, "degraded"), no),
         ]
     });
-    let cases: [(Vec<(String, &str)>, &[&str]); 11] = [
+    let cases: [MachineCase; 11] = [
         (vec![], &[]),
         (vec![(health(1, "down"), yes), (finding(1), yes)], &[]),
         (
@@ -525,13 +528,19 @@ fn each_alert_for_machines_fires_on_what_it_names() {
             &["QuorateCacheTooSmall"],
         ),
     ];
+    (healthy.concat(), cases)
+}
+
+#[test]
+fn each_alert_for_machines_fires_on_what_it_names() {
+    let (healthy, cases) = machine_cases();
     let rules = source_root().join(MACHINE_ALERTS);
     let mut text = format!(
         "rule_files: [{}]\nevaluation_interval: 30s\ntests:\n",
         rules.display()
     );
     for (number, (changed, firing)) in cases.iter().enumerate() {
-        let series = healthy.iter().flatten().chain(changed);
+        let series = healthy.iter().chain(changed);
         let series = series.map(|(name, values)| (name.clone(), (*values).to_owned()));
         add_series(&mut text, &format!("case {number}"), &series.collect());
         add_expected(&mut text, "95m", firing);

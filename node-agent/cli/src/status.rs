@@ -563,13 +563,14 @@ mod tests {
         let shown = |members: &[MemberStatus]| verdicts::render(&verdicts::of_groups(members));
         expect![[r#"
             tftp is degraded: tftp-0 leads, and one more failure or restart stops the group
+              the leader has not reached tftp-1: it does not respond; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace tftp-1 --service tftp`
               the leader has not reached tftp-2: no route to host; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
               tftp-0 needs help: UDP port 69 cannot be opened
         "#]].assert_eq(&shown(&members));
         members[0].detail.as_mut().unwrap().serving = false;
         expect![[r#"
-            tftp is degraded: tftp-0 leads, and one more failure or restart stops the group
-              tftp-0 has not reported on the group yet; if that lasts, check its log and its version
+            tftp is down: there is no leader
+              there is no quorum: 1 of 3 voters are reachable and have their data. Bring back tftp-1, tftp-2. If that is impossible, keep the data of tftp-0 and run `quorate-agent recover tftp --force`
               tftp-0 needs help: UDP port 69 cannot be opened
         "#]]
         .assert_eq(&shown(&members));

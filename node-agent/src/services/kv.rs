@@ -113,6 +113,16 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
             .map(|some| (some.prefix.clone(), policy(some.policy)))
             .collect(),
         tokens: tokens.map(load_tokens).transpose().map_err(|why| anyhow!(why))?,
+        etcd: Arc::new(kv::server::EtcdSettings {
+            history_kept_for: (limits.history_seconds > 0)
+                .then(|| Duration::from_secs(limits.history_seconds.into())),
+            history_bytes_max: Some(limits.history_bytes_max.0.min(KV_STORAGE_BYTES_MAX.0))
+                .filter(|bytes| *bytes > 0),
+            transaction_ops_max: limits.transaction_ops_max as usize,
+            progress_interval: Duration::from_secs(limits.progress_notify_seconds.into()),
+            client_url: limits.advertised_client_url.clone(),
+            cors_origins: limits.cors_origins.clone(),
+        }),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Starts the service, and serves clients on the member's own port and on the leader's port.
 
+mod authority;
 mod http2;
 mod layers;
 mod listener;
@@ -19,10 +20,10 @@ use tokio_util::task::TaskTracker;
 
 pub use crate::compat::server::*;
 pub use kv_cache::{KvCacheLink, KvCacheOptions};
-pub use kv_requests::LiveSettings;
 pub use kv_requests::access::{AccessFiles, load_tokens};
 pub use kv_requests::metrics::Metrics;
 pub use kv_requests::status::{StatusHandle, alarm_at, detail};
+pub use kv_requests::{EtcdSettings, LiveSettings};
 use layers::Layers;
 use listener::ClientConnection;
 
@@ -70,6 +71,7 @@ impl Options {
             doubt: self.doubt,
             policies: self.policies.clone(),
             tokens: tokens.transpose().map_err(ServeError)?,
+            etcd: std::sync::Arc::default(),
         })
     }
 

@@ -194,7 +194,6 @@ async fn what_a_serializable_read_showed_first_can_be_watched_after_further_writ
 async fn transactions_and_elections_store_nothing_larger_than_a_put() {
     let group = Group::of_three().await;
     let large = "dnZ2".repeat(support::VALUE_BYTES_MAX / 3 + 1);
-    let long = "a2tr".repeat(342);
     for (path, body) in [
         (
             "kv/txn",
@@ -202,7 +201,7 @@ async fn transactions_and_elections_store_nothing_larger_than_a_put() {
         ),
         (
             "election/proclaim",
-            format!(r#"{{"leader":{{"key":"{long}"}},"value":"YQ=="}}"#),
+            format!(r#"{{"leader":{{"key":"{large}"}},"value":"YQ=="}}"#),
         ),
     ] {
         let refused = group.ask(0, "POST", &format!("/v3/{path}"), &body).await;

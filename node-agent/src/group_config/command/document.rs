@@ -117,7 +117,8 @@ fn is_machine_field(name: &str, value: &Value, kind: ServiceKind) -> bool {
     machine::OWN_FIELDS.contains(&name) || config::typed::<AgentConfig>(whole).is_ok()
 }
 
-#[cfg(all(test, feature = "tftp"))]
+#[cfg(test)]
+#[cfg(feature = "tftp")]
 mod tests {
     use super::*;
 

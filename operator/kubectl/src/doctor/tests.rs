@@ -258,7 +258,7 @@ fn one_member_is_gone_and_another_unwell() {
               warning  member    boot-2 has not caught up (follower, applied 90 of 120)
                                  -> wait while the applied index grows; if it does not, see the member's log
               warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
-                                 -> boot-2 is not ready: it has not caught up
+                                 -> the leader has not reached boot-0: it does not respond; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace boot-0 --service tftp`. boot-2 is not ready: it has not caught up
               warning  budget    no pod may be evicted now, so that draining a node of this group waits
                                  -> evictions are allowed again once every member is ready
               PROBLEM  storage   the volume data-boot-0 is Pending
@@ -284,9 +284,9 @@ fn no_leader_and_a_deposed_leader() {
             lab/TftpCluster/boot
               PROBLEM  leader    there is no leader with a quorum: consistent requests fail
                                  -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect a leader
-              warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
-                                 -> boot-1 has not reported on the group yet; if that lasts, check its log and its version
-            15 checks, 1 group: 1 problem, 1 warning, 0 unknown
+              PROBLEM  verdict   down: there is no leader
+                                 -> boot-2 reaches 3 of 3 voters, which is a quorum, but no leader is elected; if that lasts, check the network between them
+            15 checks, 1 group: 2 problems, 0 warnings, 0 unknown
         "#]],
     );
     edit_status(&mut group, "boot-0", |status| {
@@ -457,7 +457,7 @@ fn lost_disks_name_the_recovery_and_the_last_copy() {
               warning  member    boot-2 has an empty disk, and has no leader
                                  -> fix the problem reported by the `leader` check first
               PROBLEM  verdict   down: there is no leader
-                                 -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate recover boot` to create a new group from it
+                                 -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
             15 checks, 1 group: 2 problems, 3 warnings, 0 unknown
         "#]],
     );
@@ -483,7 +483,9 @@ fn pod_without_a_node_has_no_log_and_can_be_replaced() {
             lab/TftpCluster/boot
               PROBLEM  member    boot-2 is unreachable: the pod is unschedulable: volume node affinity conflict
                                  -> `kubectl describe pod` shows the pod's events; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
-            16 checks, 1 group: 1 problem, 0 warnings, 0 unknown
+              warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
+                                 -> the leader has not reached boot-2: it does not respond; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace boot-2 --service tftp`
+            16 checks, 1 group: 1 problem, 1 warning, 0 unknown
         "#]],
     );
 }

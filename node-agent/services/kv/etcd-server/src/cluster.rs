@@ -67,21 +67,27 @@ impl Cluster for EtcdService {
     }
 }
 
-/// A member as etcd lists it. An unreachable one has no client URL.
+/// A member as etcd lists it.
 async fn describe(service: &EtcdService, member: Peer) -> Member {
     let scheme = |tls| if tls { "https" } else { "http" };
-    let endpoint = service.handles.cluster.endpoint(&member).await;
+    let ClientEndpoint { port, tls } = service.handles.cluster.listed_endpoint(&member).await;
     let host = member
         .address
         .rsplit_once(':')
         .map_or(&*member.address, |(host, _)| host);
-    let client_url = endpoint.map(|ClientEndpoint { port, tls }| format!("{}://{host}:{port}", scheme(tls)));
+    let client_url = match &service.handles.limits.etcd().client_url {
+        Some(template) => template
+            .replace("{name}", &member.name)
+            .replace("{host}", host)
+            .replace("{port}", &port.to_string()),
+        None => format!("{}://{host}:{port}", scheme(tls)),
+    };
     let peer_scheme = scheme(service.replica().has_peer_tls());
     Member {
         id: member.id,
         peer_urls: vec![format!("{peer_scheme}://{}", member.address)],
         name: member.name,
-        client_urls: client_url.into_iter().collect(),
+        client_urls: vec![client_url],
         is_learner: !member.voter,
     }
 }

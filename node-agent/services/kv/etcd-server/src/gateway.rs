@@ -1,4 +1,4 @@
-//! etcd's JSON gateway under `/v3/`, and its version and health endpoints.
+//! etcd's JSON gateway under `/v3/`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -8,54 +8,67 @@ use etcd_api::{Method, gateway, json};
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use hyper::{Request, Response, StatusCode};
 use kv_requests::{Handles, access};
 use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::{ConnectionSignals, HEAD_BYTES, HttpResponse, JSON, complete};
-use replication::Leadership;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::cors::Origin;
 use crate::keys::QUEUED;
 use crate::service::EtcdService;
-use crate::{COMMON_VERSION, VERSION, route};
+use crate::{probes, route, websocket};
 
 /// Whether an HTTP path belongs to etcd's API.
 #[must_use]
 pub fn is_json_path(path: &str) -> bool {
-    path.starts_with("/v3/") || matches!(path, "/version" | "/health" | "/readyz" | "/livez" | "/metrics")
+    path.starts_with("/v3/") || path.starts_with("/v3beta/") || probes::is_path(path)
 }
 
-/// Serves a request to a path that [`is_json_path`] accepts.
+/// Serves a request to a path that [`is_json_path`] accepts. If the response has the extension
+/// [`WebSocketSession`](crate::WebSocketSession), the caller must run that.
 pub async fn serve_json(
     handles: &Arc<Handles>,
     signals: &ConnectionSignals,
     request: Request<Incoming>,
 ) -> HttpResponse {
+    let origin = Origin::of(request.headers(), &handles.limits.etcd().cors_origins);
+    let mut response = match &origin {
+        Origin::Allowed(_) if request.method() == hyper::Method::OPTIONS => {
+            complete(StatusCode::OK, JSON, "")
+        }
+        _ => respond(handles, signals, request, &origin).await,
+    };
+    origin.permit(response.headers_mut());
+    response
+}
+
+async fn respond(
+    handles: &Arc<Handles>,
+    signals: &ConnectionSignals,
+    request: Request<Incoming>,
+    origin: &Origin,
+) -> HttpResponse {
     let service = EtcdService::new(handles.clone(), signals.clone());
     let path = request.uri().path();
-    match path {
-        "/version" => {
-            return complete(
-                StatusCode::OK,
-                JSON,
-                format!(
-                    r#"{{"etcdserver":"{VERSION}","etcdcluster":"{COMMON_VERSION}","storage":"{COMMON_VERSION}"}}"#
-                ),
-            );
-        }
-        "/health" | "/readyz" | "/livez" => return health(&service, request.uri()),
-        "/metrics" => return text(StatusCode::OK, metrics()),
-        _ => {}
+    if probes::is_path(path) {
+        return probes::serve(&service, request.uri()).await;
     }
-    let Some(method) = Method::of_path(path) else {
+    let method = match path.strip_prefix("/v3beta/") {
+        Some(rest) => Method::of_path(&format!("/v3/{rest}")),
+        None => Method::of_path(path),
+    };
+    let Some(method) = method else {
         return refused(&Status::not_found("Not Found"));
     };
+    if method.streams_requests() && websocket::is_upgrade(&request) {
+        return websocket::accept(service, method, request, origin).unwrap_or_else(|status| refused(&status));
+    }
     if request.method() != hyper::Method::POST {
         return refused(&Status::unimplemented("Method Not Allowed"));
     }
-
     let mut incoming = IncomingRequest::new(request, &handles.limits.bodies);
     match call(service, method, &mut incoming).await {
         Ok(reply) => reply,
@@ -63,14 +76,9 @@ pub async fn serve_json(
     }
 }
 
-/// Calls the gRPC service in-process, converting the request from JSON and the response to JSON.
-async fn call(
-    service: EtcdService,
-    method: Method,
-    incoming: &mut IncomingRequest<'_>,
-) -> Result<HttpResponse, Status> {
-    let body = service.body(incoming).await?;
-    let (mut body, mut messages) = (&body[..], BytesMut::new());
+/// Converts one or more JSON requests to gRPC messages.
+pub(crate) fn to_messages(method: Method, mut body: &[u8]) -> Result<Bytes, Status> {
+    let mut messages = BytesMut::new();
     let bad = |error: serde_json::Error| Status::invalid_argument(error.to_string());
     loop {
         match json::to_protobuf(method.request(), &mut body).map_err(bad)? {
@@ -82,27 +90,47 @@ async fn call(
             break;
         }
     }
-    let mut request = Request::post(method.grpc_path()).body(Body::new(Full::new(messages.freeze())));
-    if let Ok(request) = &mut request {
-        *request.headers_mut() = incoming.request.headers().clone();
-        request
-            .headers_mut()
-            .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    }
-    let request = request.map_err(|error| Status::internal(error.to_string()))?;
-    let answer = route(service, request).await;
-    if let Some(status) = Status::from_header_map(answer.headers())
-        && status.code() != Code::Ok
-    {
+    Ok(messages.freeze())
+}
+
+/// Calls the gRPC service in-process. Returns the response's headers, and its messages.
+pub(crate) async fn call_grpc(
+    service: EtcdService,
+    method: Method,
+    mut headers: HeaderMap,
+    messages: Body,
+) -> Result<(HeaderMap, JsonResponses), Status> {
+    let mut request = Request::post(method.grpc_path())
+        .body(messages)
+        .map_err(|error| Status::internal(error.to_string()))?;
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    *request.headers_mut() = headers;
+    let (head, body) = route(service, request).await.into_parts();
+    if let Some(status) = Status::from_header_map(&head.headers).filter(|status| status.code() != Code::Ok) {
         return Err(status);
     }
-    let remembered = answer.headers().get(QUEUED).cloned();
-    let mut answers = JsonResponses {
-        body: answer.into_body(),
-        arrived: BytesMut::new(),
-        method,
-        writer: None,
-    };
+    Ok((
+        head.headers,
+        JsonResponses {
+            body,
+            arrived: BytesMut::new(),
+            method,
+            writer: None,
+        },
+    ))
+}
+
+/// Serves a POST: converts the request from JSON, and the response to JSON.
+async fn call(
+    service: EtcdService,
+    method: Method,
+    incoming: &mut IncomingRequest<'_>,
+) -> Result<HttpResponse, Status> {
+    let body = service.body(incoming).await?;
+    let messages = Body::new(Full::new(to_messages(method, &body)?));
+    let (headers, mut answers) =
+        call_grpc(service, method, incoming.request.headers().clone(), messages).await?;
+    let remembered = headers.get(QUEUED).cloned();
     if method.streams_responses() {
         return Ok(streamed(None, answers));
     }
@@ -126,7 +154,7 @@ fn put(messages: &mut BytesMut, message: &[u8]) {
 }
 
 /// Converts the messages of a gRPC response to JSON as they arrive.
-struct JsonResponses {
+pub(crate) struct JsonResponses {
     body: Body,
     arrived: BytesMut,
     method: Method,
@@ -136,7 +164,7 @@ struct JsonResponses {
 
 impl JsonResponses {
     /// The JSON for the next bytes of the gRPC response.
-    async fn next(&mut self) -> Option<Result<String, Status>> {
+    pub(crate) async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
             match self.translate() {
                 None => {
@@ -212,23 +240,6 @@ fn streamed(first: Option<String>, answers: JsonResponses) -> HttpResponse {
     response
 }
 
-fn text(status: StatusCode, body: impl Into<Bytes>) -> HttpResponse {
-    complete(status, "text/plain; charset=utf-8", body)
-}
-
-/// The one metric that `etcdctl check datascale` reads. All others are on the admin port.
-fn metrics() -> String {
-    // proc(5): `VmRSS:     1234 kB`.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = resident.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-    format!(
-        "# TYPE process_resident_memory_bytes gauge\nprocess_resident_memory_bytes {}\n\
-         # All other metrics are on the admin port.\n",
-        kib.unwrap_or_default() * 1024
-    )
-}
-
 fn refused(status: &Status) -> HttpResponse {
     let code = StatusCode::from_u16(gateway::http_status(status.code()));
     let mut reply = complete(
@@ -243,29 +254,4 @@ fn refused(status: &Status) -> HttpResponse {
             .insert(WWW_AUTHENTICATE, HeaderValue::from_static(access::SCHEME));
     }
     reply
-}
-
-/// The health endpoints. A member without a leader is not healthy, but it is live, because it still serves local reads.
-fn health(service: &EtcdService, uri: &Uri) -> HttpResponse {
-    let (path, mut query) = (uri.path(), uri.query().unwrap_or_default().split('&'));
-    // Liveness probes that were written before etcd had `/livez` use `/health?serializable=true` instead.
-    let asks_for_life =
-        path == "/livez" || path == "/health" && query.any(|pair| pair == "serializable=true");
-    let replica = service.replica();
-    let has_leader = match *replica.leadership().borrow() {
-        Leadership::Leader { .. } => true,
-        Leadership::Follower { leader } => leader.is_some() && replica.is_current(),
-    };
-    let is_well = has_leader || asks_for_life;
-    let status = match is_well {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    let body = match (path, is_well) {
-        ("/health", true) => r#"{"health":"true","reason":""}"#,
-        ("/health", false) => r#"{"health":"false","reason":"RAFT NO LEADER"}"#,
-        (_, true) => "ok\n",
-        (_, false) => "no leader\n",
-    };
-    text(status, body)
 }

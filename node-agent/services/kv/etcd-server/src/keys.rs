@@ -103,7 +103,7 @@ impl Kv for EtcdService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let txn = requests::txn(request.get_ref())?;
+        let txn = requests::txn(request.get_ref(), self.handles.limits.etcd().transaction_ops_max)?;
         let is_serializable = requests::is_serializable(request.get_ref());
         let caller = self.begin_read(request.metadata(), is_serializable).await?;
         let (done, revision, reserved) = if is_serializable || txn.only_reads() {
@@ -188,14 +188,15 @@ async fn put_or_queue(
     put: Put,
 ) -> Result<Response<PutResponse>, Status> {
     let caller = service.caller(metadata)?.local();
-    let (Some(key), Some(value), Some(0), false) = (put.key.text(), put.value, put.lease, put.previous)
+    let (Some(key), Some(value), Some(0), false) =
+        (native_key(&put), put.value.clone(), put.lease, put.previous)
     else {
         caller
             .grant
             .check_span(Level::Write, &Span::one(put.key.clone()))
             .map_err(refused)?;
         return Err(Status::invalid_argument(
-            "a put with `quorate-consistent: false` needs a UTF-8 key and a value, and supports neither leases \
+            "a put with `quorate-consistent: false` needs a short UTF-8 key and a value, and supports neither leases \
              nor `prev_kv`",
         ));
     };
@@ -225,7 +226,8 @@ async fn put_or_queue(
 /// Converts a put to the change that enters the Raft log. A put without options becomes the native API's `Set`, whose
 /// log entry is shorter.
 fn put_change(put: Put) -> Change {
-    let (Some(value), Some(lease), false, Some(key)) = (&put.value, put.lease, put.previous, put.key.text())
+    let (Some(value), Some(lease), false, Some(key)) =
+        (&put.value, put.lease, put.previous, native_key(&put))
     else {
         return alone(Step::Put(put));
     };
@@ -234,6 +236,11 @@ fn put_change(put: Put) -> Change {
         lease => Lifetime::Lease(lease),
     };
     Change::set(key.into(), value.clone(), lifetime)
+}
+
+/// The key of a put, if the native API could name it too.
+fn native_key(put: &Put) -> Option<&str> {
+    put.key.text().filter(|key| key.len() <= kv_api::KEY_BYTES_MAX)
 }
 
 /// A transaction with a single step.

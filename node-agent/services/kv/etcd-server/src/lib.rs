@@ -5,11 +5,13 @@
 //! - `requests`, `messages`, `large`: conversion from and to etcd's messages
 //! - `keys`, `watch`, `leases`, `locks`, `auth`, `cluster`, `maintenance`: the gRPC services
 //! - `unary`: the fast path for calls of the `KV` service
-//! - `gateway`: the same calls in JSON
+//! - `range_stream`: the one call that etcd 3.7 adds
+//! - `gateway`, `websocket`, `cors`: the same calls in JSON, also for browsers
+//! - `probes`: the version, health checks and metrics
 
 mod auth;
-
 mod cluster;
+mod cors;
 mod errors;
 mod gateway;
 mod keys;
@@ -18,14 +20,16 @@ mod leases;
 mod locks;
 mod maintenance;
 mod messages;
+mod probes;
+mod range_stream;
 mod requests;
 mod service;
 mod unary;
 mod watch;
+mod websocket;
 
 use std::sync::Arc;
 
-use etcd_api::Error;
 use etcd_api::etcdserverpb::auth_server::AuthServer;
 use etcd_api::etcdserverpb::cluster_server::ClusterServer;
 use etcd_api::etcdserverpb::kv_server::KvServer;
@@ -34,22 +38,24 @@ use etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use etcd_api::etcdserverpb::watch_server::WatchServer;
 use etcd_api::v3electionpb::election_server::ElectionServer;
 use etcd_api::v3lockpb::lock_server::LockServer;
+use etcd_api::{Error, Method};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use kv_requests::Handles;
 use kv_requests::deadline::now;
-use kv_requests::metrics::Metrics;
 use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
 use kv_transport::outgoing::protobuf::with_streamed_body;
 use tokio::time::Instant;
 use tonic::body::Body;
+use tonic::codec::CompressionEncoding;
 use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
 pub use gateway::{is_json_path, serve_json};
 use service::EtcdService;
+pub use websocket::WebSocketSession;
 
 /// Maximum size of a message on a request stream. Such messages carry no values, and reserve no memory.
 const STREAMED_BYTES_MAX: usize = kv_requests::budget::FREE_BODY_BYTES;
@@ -61,9 +67,14 @@ const COMMON_VERSION: &str = "3.6.0";
 /// Whether a gRPC path belongs to one of etcd's services.
 #[must_use]
 pub fn is_grpc_path(path: &str) -> bool {
-    ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."]
-        .iter()
-        .any(|service| path.starts_with(service))
+    [
+        "/etcdserverpb.",
+        "/v3lockpb.",
+        "/v3electionpb.",
+        "/grpc.health.v1.",
+    ]
+    .iter()
+    .any(|service| path.starts_with(service))
 }
 
 /// Whether a call is client-streaming.
@@ -89,12 +100,7 @@ pub async fn serve_grpc(
         Ok(message) => {
             let (mut request, began) = (incoming.request.map(|_| message), now());
             if let Some(response) = unary::answer(&service, &mut request).await {
-                count(
-                    &handles.metrics,
-                    operation(request.uri().path()),
-                    &response,
-                    began,
-                );
+                count(&handles, request.uri().path(), &response, began);
                 return response;
             }
             Box::pin(route(
@@ -119,14 +125,13 @@ pub async fn serve_in_process(handles: Arc<Handles>, request: Request<Body>) -> 
 
 /// Passes a call to the service that its path names, and records it in the metrics.
 async fn route(service: EtcdService, request: Request<Body>) -> Response<Body> {
-    let (metrics, began) = (service.handles.metrics.clone(), now());
-    let operation = operation(request.uri().path());
+    let (handles, uri, began) = (service.handles.clone(), request.uri().clone(), now());
     let response = served(service, request).await;
-    count(&metrics, operation, &response, began);
+    count(&handles, uri.path(), &response, began);
     response
 }
 
-fn count(metrics: &Metrics, operation: &str, response: &Response<Body>, began: Instant) {
+fn count(handles: &Handles, path: &str, response: &Response<Body>, began: Instant) {
     // An immediate error has its status in the headers; any other response has it in the trailers.
     let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
     let outcome = match refused.as_ref().map(Status::message) {
@@ -135,13 +140,60 @@ fn count(metrics: &Metrics, operation: &str, response: &Response<Body>, began: I
         Some(text) if text == Error::TimeoutDueToLeaderFail.text() => "unknown",
         Some(_) => "refused",
     };
-    metrics.record(operation, outcome, began.elapsed());
+    let took = began.elapsed();
+    handles.metrics.record(operation(path), outcome, took);
+    // Only known methods, so that clients cannot create series. The end of a stream is not seen here.
+    if let Some(method) = Method::ALL
+        .iter()
+        .find(|method| method.grpc_path() == path && !method.streams_responses())
+    {
+        let code = refused.as_ref().map_or(Code::Ok, Status::code);
+        handles
+            .etcd_metrics
+            .record_call(method.grpc_path(), code_name(code), took);
+        let proposes = matches!(
+            method,
+            Method::Put
+                | Method::DeleteRange
+                | Method::Txn
+                | Method::Compact
+                | Method::LeaseGrant
+                | Method::LeaseRevoke
+        );
+        if proposes && matches!(outcome, "timeout" | "unknown") {
+            handles.etcd_metrics.record_failed_proposal();
+        }
+    }
+}
+
+/// A gRPC code as Go spells it in the label `grpc_code`.
+fn code_name(code: Code) -> &'static str {
+    const NAMES: [&str; 17] = [
+        "OK",
+        "Canceled",
+        "Unknown",
+        "InvalidArgument",
+        "DeadlineExceeded",
+        "NotFound",
+        "AlreadyExists",
+        "PermissionDenied",
+        "ResourceExhausted",
+        "FailedPrecondition",
+        "Aborted",
+        "OutOfRange",
+        "Unimplemented",
+        "Internal",
+        "Unavailable",
+        "DataLoss",
+        "Unauthenticated",
+    ];
+    NAMES[code as usize]
 }
 
 /// The `operation` label of a call in the metrics, shared with the native API.
 fn operation(path: &str) -> &'static str {
     match path {
-        "/etcdserverpb.KV/Range" => "range",
+        "/etcdserverpb.KV/Range" | range_stream::PATH => "range",
         "/etcdserverpb.KV/Put" => "set",
         "/etcdserverpb.KV/DeleteRange" => "delete",
         "/etcdserverpb.KV/Txn" => "txn",
@@ -160,6 +212,7 @@ async fn served(service: EtcdService, request: Request<Body>) -> Response<Body> 
     macro_rules! serve {
         ($server:ident) => {
             $server::new(service)
+                .accept_compressed(CompressionEncoding::Gzip)
                 .max_decoding_message_size(bytes_max)
                 .call(request)
                 .await
@@ -167,6 +220,8 @@ async fn served(service: EtcdService, request: Request<Body>) -> Response<Body> 
     }
     let name = request.uri().path().split('/').nth(1).unwrap_or_default();
     let answered = match name {
+        _ if request.uri().path() == range_stream::PATH => range_stream::serve(service, request).await,
+        "grpc.health.v1.Health" => probes::grpc_health(request).await,
         "etcdserverpb.KV" => serve!(KvServer),
         "etcdserverpb.Watch" => serve!(WatchServer),
         "etcdserverpb.Lease" => serve!(LeaseServer),

@@ -8,14 +8,11 @@ use etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion}
 use etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use etcd_api::etcdserverpb::request_op::Request;
 use etcd_api::etcdserverpb::{self as messages, RequestOp};
-use kv_api::KEY_BYTES_MAX;
 use kv_store::etcd::{Compare, Delete, End, Field, Order, Put, Range, Relation, Span, Step, Target, Txn};
 use kv_store::{Key, Value};
 
-/// Maximum number of comparisons, and of operations per branch, in one transaction. This is etcd's default.
-const OPS_MAX: usize = 128;
-/// Maximum total number of comparisons and operations, including nested transactions. The duplicate-key check is
-/// quadratic in it.
+/// A transaction may have this many comparisons and operations in total, including nested transactions, or three full lists
+/// of them if that is more. The duplicate-key check is quadratic in it.
 const ALL_OPS_MAX: usize = 1024;
 /// Maximum nesting depth below the outermost transaction.
 const DEPTH_MAX: usize = 8;
@@ -71,9 +68,6 @@ pub(crate) fn put(message: &messages::PutRequest) -> Result<Put, Error> {
     if message.key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    if message.key.len() > KEY_BYTES_MAX {
-        return Err(Error::RequestTooLarge);
-    }
     if message.ignore_value && !message.value.is_empty() {
         return Err(Error::ValueProvided);
     }
@@ -95,9 +89,10 @@ pub(crate) fn delete(message: &messages::DeleteRangeRequest) -> Result<Delete, E
     })
 }
 
-pub(crate) fn txn(message: &messages::TxnRequest) -> Result<Txn, Error> {
-    let txn = txn_within(message, 1 + DEPTH_MAX)?;
-    if ops(&txn) > ALL_OPS_MAX {
+/// `ops_max` limits the comparisons, and the operations of each branch.
+pub(crate) fn txn(message: &messages::TxnRequest, ops_max: usize) -> Result<Txn, Error> {
+    let txn = txn_within(message, 1 + DEPTH_MAX, ops_max)?;
+    if ops(&txn) > ALL_OPS_MAX.max(3 * ops_max) {
         return Err(Error::TooManyOps);
     }
     WrittenKeys::by(&txn.then)?;
@@ -120,15 +115,19 @@ fn ops(txn: &Txn) -> usize {
     txn.compare.len() + steps.sum::<usize>()
 }
 
-fn txn_within(message: &messages::TxnRequest, depth: usize) -> Result<Txn, Error> {
+fn txn_within(message: &messages::TxnRequest, depth: usize, ops_max: usize) -> Result<Txn, Error> {
     let most = message
         .compare
         .len()
         .max(message.success.len())
         .max(message.failure.len());
-    let depth = depth.checked_sub(1).filter(|_| most <= OPS_MAX);
+    let depth = depth.checked_sub(1).filter(|_| most <= ops_max);
     let depth = depth.ok_or(Error::TooManyOps)?;
-    let steps = |ops: &[RequestOp]| ops.iter().map(|op| step(op, depth)).collect::<Result<_, _>>();
+    let steps = |ops: &[RequestOp]| {
+        ops.iter()
+            .map(|op| step(op, depth, ops_max))
+            .collect::<Result<_, _>>()
+    };
     Ok(Txn {
         compare: message.compare.iter().map(compare).collect::<Result<_, _>>()?,
         then: steps(&message.success)?,
@@ -136,12 +135,12 @@ fn txn_within(message: &messages::TxnRequest, depth: usize) -> Result<Txn, Error
     })
 }
 
-fn step(op: &RequestOp, depth: usize) -> Result<Step, Error> {
+fn step(op: &RequestOp, depth: usize, ops_max: usize) -> Result<Step, Error> {
     Ok(match &op.request {
         Some(Request::RequestRange(message)) => Step::Range(range(message)?),
         Some(Request::RequestPut(message)) => Step::Put(put(message)?),
         Some(Request::RequestDeleteRange(message)) => Step::Delete(delete(message)?),
-        Some(Request::RequestTxn(message)) => Step::Txn(Box::new(txn_within(message, depth)?)),
+        Some(Request::RequestTxn(message)) => Step::Txn(Box::new(txn_within(message, depth, ops_max)?)),
         // etcd returns the same error for an unknown operation.
         None => return Err(Error::KeyNotFound),
     })
@@ -269,12 +268,14 @@ mod tests {
         }))
     }
 
+    const OPS_MAX: usize = 128;
+
     fn read(success: Vec<RequestOp>) -> Result<(), Error> {
         let message = messages::TxnRequest {
             success,
             ..Default::default()
         };
-        txn(&message).map(drop)
+        txn(&message, OPS_MAX).map(drop)
     }
 
     #[test]
@@ -339,14 +340,6 @@ mod tests {
     fn keys_are_required_and_ends_have_their_meaning() {
         let span = |key: &'static str, end: &'static str| span(&key.into(), &end.into());
         assert_eq!(span("", ""), Err(Error::EmptyKey));
-        let named = |bytes| {
-            put(&messages::PutRequest {
-                key: vec![b'k'; bytes].into(),
-                ..Default::default()
-            })
-        };
-        assert!(named(KEY_BYTES_MAX).is_ok());
-        assert_eq!(named(KEY_BYTES_MAX + 1), Err(Error::RequestTooLarge));
         assert_eq!(span("a", "").unwrap().end, End::Here);
         assert_eq!(span("a", "\0").unwrap().end, End::Nowhere);
         assert_eq!(span("a", "b").unwrap().end, End::Before("b".into()));

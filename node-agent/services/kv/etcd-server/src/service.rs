@@ -32,6 +32,10 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 /// How much earlier than the client's timeout a request gives up, so that the error still reaches the client. The
 /// margin is capped at a tenth of the timeout.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
+/// Request metadata with which a client asks for an error, or for the end of its stream, when the member has no leader.
+pub(crate) const NEEDS_LEADER: &str = "hasleader";
+/// The timeout of such a request on a member without a leader. It is not 0, so that a normal failover fails no request.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Bytes that a request may have in addition to its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 
@@ -218,7 +222,13 @@ impl EtcdService {
     /// The deadline for a call, which leaves time to send the response.
     fn deadline(&self, headers: &HeaderMap) -> Deadline {
         let given = headers.get("grpc-timeout").and_then(timeout);
-        Deadline::new(given.map_or(TIMEOUT, usable), self.handles.limits.doubt())
+        let mut timeout = given.map_or(TIMEOUT, usable);
+        if headers.get(NEEDS_LEADER).is_some_and(|needs| needs == "true")
+            && self.handles.cluster.leader().is_none()
+        {
+            timeout = timeout.min(LEADERLESS_TIMEOUT);
+        }
+        Deadline::new(timeout, self.handles.limits.doubt())
     }
 
     /// The header of a response that shows the store at `revision`.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::errors::status;
-use crate::service::EtcdService;
+use crate::service::{EtcdService, NEEDS_LEADER};
 use crate::{large, messages, requests};
 
 /// Maximum number of watches on one stream.
@@ -33,12 +33,8 @@ const WATCHES_MAX: usize = 65_536;
 const RESPONSES_MAX: usize = 4;
 /// Maximum bytes of events in one fragment. A single larger event gets a fragment of its own.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
-/// Interval of progress notifications on an idle watch that requested them.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The watch ID in a progress response for the whole stream, and in the response to a refused watch.
 const NO_WATCH: i64 = -1;
-/// Request metadata with which a client asks for the stream to end when the member has no leader.
-const NEEDS_LEADER: &str = "hasleader";
 /// How often a watch stream that requires a leader checks that this member has one.
 const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A watch stream that requires a leader ends after this many consecutive checks find none. One check is not enough,
@@ -78,6 +74,7 @@ impl Watch for EtcdService {
             check_leader_at: needs_leader.then(|| now() + LEADER_CHECK_EVERY),
             watches,
             next_id: 0,
+            progress_interval: self.handles.limits.etcd().progress_interval,
             wants_progress: false,
             responses: responses.clone(),
             transfer: self.eviction.transfer(),
@@ -112,6 +109,8 @@ struct StreamDriver {
     check_leader_at: Option<Instant>,
     watches: WatchSet<WatchOptions>,
     next_id: i64,
+    /// Interval of progress notifications on an idle watch that requested them.
+    progress_interval: Duration,
     /// Whether a progress request waits for all watches to catch up.
     wants_progress: bool,
     responses: mpsc::Sender<Result<Outgoing, Status>>,
@@ -158,7 +157,7 @@ impl StreamDriver {
                     }
                     Err(_) => return,
                 },
-                is_running = self.watches.changed() => match is_running {
+                is_running = self.watches.changed_or(self.wants_progress) => match is_running {
                     true => self.catch_up().await,
                     false => return,
                 },
@@ -269,7 +268,7 @@ impl StreamDriver {
         let options = WatchOptions {
             previous: request.prev_kv,
             fragments: request.fragment,
-            progress_at: request.progress_notify.then(|| now() + PROGRESS_EVERY),
+            progress_at: request.progress_notify.then(|| now() + self.progress_interval),
         };
         self.watches.insert(id, cursor.clone(), options);
         let created = WatchResponse {
@@ -386,7 +385,7 @@ impl StreamDriver {
         let Some((cursor, options)) = self.watches.get_mut(id) else {
             return Ok(());
         };
-        options.progress_at = options.progress_at.map(|_| now() + PROGRESS_EVERY);
+        options.progress_at = options.progress_at.map(|_| now() + self.progress_interval);
         let previous_from = if options.previous { previous_from } else { u64::MAX };
         let bytes_max = if options.fragments {
             FRAGMENT_BYTES_MAX
@@ -421,7 +420,7 @@ impl StreamDriver {
         let (revision, now) = (self.revision(), now());
         let is_due = |(id, cursor, options): (i64, &WatchCursor, &mut WatchOptions)| {
             let due = options.progress_at.filter(|at| *at <= now)?;
-            options.progress_at = Some(due.max(now) + PROGRESS_EVERY);
+            options.progress_at = Some(due.max(now) + self.progress_interval);
             cursor.is_at(revision).then_some(id)
         };
         let due: Vec<i64> = self.watches.iter_mut().filter_map(is_due).collect();

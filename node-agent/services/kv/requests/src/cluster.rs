@@ -2,11 +2,13 @@
 
 mod peer_server;
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use kv_store::KvState;
-use replication::{Peer, Replica};
+use replication::{Leadership, NodeId, Peer, Replica};
 use tokio::time::timeout;
 
 use crate::access::Authenticator;
@@ -22,6 +24,8 @@ pub struct Cluster {
     authenticator: Authenticator,
     client_port: u16,
     is_edge_cache: bool,
+    /// The endpoint that each current member has reported last.
+    known: Mutex<BTreeMap<NodeId, ClientEndpoint>>,
 }
 
 /// Where a member serves clients.
@@ -45,6 +49,7 @@ impl Cluster {
             authenticator,
             client_port,
             is_edge_cache,
+            known: Mutex::new(BTreeMap::new()),
         }
     }
 
@@ -60,6 +65,15 @@ impl Cluster {
         self.is_edge_cache
     }
 
+    /// The leader, if this member leads or is in contact with the one that does.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        match *self.replica.leadership().borrow() {
+            Leadership::Leader { .. } => Some(self.replica.id()),
+            Leadership::Follower { leader } => leader.filter(|_| self.replica.is_current()),
+        }
+    }
+
     /// This member's client endpoint.
     #[must_use]
     pub fn own_endpoint(&self) -> ClientEndpoint {
@@ -67,6 +81,26 @@ impl Cluster {
             port: self.client_port,
             tls: self.authenticator.tls().is_some(),
         }
+    }
+
+    /// The client endpoint of a member, even of an unreachable one: health checks must find that one, and fail.
+    pub async fn listed_endpoint(&self, member: &Peer) -> ClientEndpoint {
+        let (reported, members) = (self.endpoint(member).await, self.replica.members());
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.extend(reported.map(|reported| (member.id, reported)));
+        known.retain(|id, _| members.iter().any(|member| member.id == *id));
+        known.get(&member.id).copied().unwrap_or_else(|| {
+            // Members on different machines use the same ports. On one machine, all their ports differ by the same step.
+            let port = |peer: &Peer| peer.address.rsplit(':').next()?.parse::<u16>().ok();
+            let own = members.iter().find(|member| member.id == self.replica.id());
+            let step = port(member)
+                .zip(own.and_then(port))
+                .map_or(0, |(other, own)| other.wrapping_sub(own));
+            ClientEndpoint {
+                port: self.client_port.wrapping_add(step),
+                ..self.own_endpoint()
+            }
+        })
     }
 
     /// The client endpoint of a member; `None` if that member is unreachable.

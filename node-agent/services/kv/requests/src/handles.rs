@@ -21,7 +21,7 @@ use crate::leases::Leases;
 use crate::leases::expiry::Expiry;
 use crate::limits::{LiveSettings, RequestLimits};
 use crate::locks::Locks;
-use crate::metrics::Metrics;
+use crate::metrics::{EtcdMetrics, Metrics};
 use crate::outbox::{Merger, Outbox};
 use crate::reads::{ReadBarrier, Reads};
 use crate::sessions::Sessions;
@@ -66,6 +66,7 @@ pub struct Handles {
     pub authenticator: Authenticator,
     pub limits: RequestLimits,
     pub metrics: Metrics,
+    pub etcd_metrics: EtcdMetrics,
 }
 
 impl Handles {
@@ -83,6 +84,8 @@ pub struct MemberTasks {
     session: Arc<MemberSession>,
     expiry: Expiry,
     history: Arc<MvccHistory>,
+    etcd_metrics: EtcdMetrics,
+    replica: Replica<KvState>,
 }
 
 impl MemberTasks {
@@ -92,7 +95,8 @@ impl MemberTasks {
         tokio::join!(
             self.session.keep_open(),
             self.expiry.run(),
-            self.history.compact_periodically()
+            self.history.compact_periodically(),
+            self.etcd_metrics.count_leader_changes(&self.replica)
         );
     }
 }
@@ -110,12 +114,8 @@ pub fn start(
     let is_edge_cache = upstream.is_some();
     let limits = RequestLimits::new(&settings.live, is_edge_cache, &settings.metrics);
     let responses = &limits.responses;
-    let authenticator = Authenticator::open(
-        &settings.access,
-        settings.live.tokens.clone(),
-        upstream.clone(),
-        tasks,
-    )?;
+    let tokens = settings.live.tokens.clone();
+    let authenticator = Authenticator::open(&settings.access, tokens, upstream.clone(), tasks)?;
 
     let parts = SharedParts::start(&settings, replica, upstream.clone(), responses, tasks)?;
     let (barrier, proposer, outbox) = (parts.barrier, parts.proposer, parts.outbox);
@@ -149,6 +149,8 @@ pub fn start(
         session: parts.session,
         expiry: Expiry::new(leader, batcher),
         history: history.clone(),
+        etcd_metrics: EtcdMetrics::new().map_err(|error| ServeError(error.to_string()))?,
+        replica: replica.clone(),
     };
     let handles = Handles {
         reads: Reads::new(barrier.clone(), outbox),
@@ -168,6 +170,7 @@ pub fn start(
         authenticator,
         limits,
         metrics: settings.metrics,
+        etcd_metrics: background.etcd_metrics.clone(),
     };
     Ok((handles, background))
 }

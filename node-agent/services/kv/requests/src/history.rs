@@ -25,7 +25,7 @@ const QUOTA_PART: u64 = 4;
 /// Minimum size limit of the history, for stores with a small quota.
 const BYTES_MIN: u64 = 1 << 20;
 /// How long a revision stays readable if no client compacts it.
-const KEPT_FOR: Duration = Duration::from_secs(3600);
+pub(crate) const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// How many times per retention period a member samples its revision, to estimate the age of revisions.
 const SAMPLES: u32 = 60;
 /// Timeout for a member to report that it supports the history.
@@ -93,8 +93,11 @@ impl MvccHistory {
     }
 
     fn retention(&self) -> Retention {
-        self.retention
-            .unwrap_or_else(|| Retention::of_quota(self.limits.quota_bytes()))
+        let (etcd, default) = (self.limits.etcd(), Retention::of_quota(self.limits.quota_bytes()));
+        self.retention.unwrap_or(Retention {
+            bytes_max: etcd.history_bytes_max.unwrap_or(default.bytes_max),
+            kept_for: etcd.history_kept_for.unwrap_or(default.kept_for),
+        })
     }
 
     /// Prepares a serializable read: waits until this member has replayed its log, and tries briefly to enable the
@@ -175,7 +178,7 @@ impl MvccHistory {
     ///
     /// Followers sample their revisions too. Otherwise no revision would age in a group with frequent leader changes.
     pub(crate) async fn compact_periodically(&self) {
-        let mut leadership = self.replica.leadership();
+        let (mut leadership, mut settings) = (self.replica.leadership(), self.limits.changes());
         let mut samples: VecDeque<(Instant, u64)> = VecDeque::new();
         let (mut old, mut sample_at) = (0, now());
         loop {
@@ -197,7 +200,8 @@ impl MvccHistory {
                     .await
                     .ok();
             }
-            if leads && kept.is_some() && old > readable_from {
+            let expires = self.limits.etcd().history_kept_for.is_some();
+            if leads && expires && kept.is_some() && old > readable_from {
                 self.batcher
                     .propose_internal(Change::Compact { revision: old })
                     .await
@@ -205,6 +209,8 @@ impl MvccHistory {
             }
             tokio::select! {
                 Ok(()) = leadership.changed() => {}
+                // `old` may have been chosen for a shorter retention.
+                Ok(()) = settings.changed() => (old, sample_at) = (0, now()),
                 () = sleep_until(sample_at) => {}
             }
         }

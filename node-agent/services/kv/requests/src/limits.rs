@@ -1,5 +1,6 @@
 //! The options of the request layer that may change while the member runs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::Reloadable;
@@ -25,6 +26,38 @@ pub struct LiveSettings {
     pub policies: Vec<(String, Policy)>,
     /// The clients' tokens. Without them, every client has all rights.
     pub tokens: Option<Reloadable<Tokens>>,
+    /// The options of etcd's API.
+    pub etcd: Arc<EtcdSettings>,
+}
+
+/// The options for which etcd has flags.
+#[derive(Debug, Clone)]
+pub struct EtcdSettings {
+    /// How long a revision stays readable after the next one was written; `None` until a client compacts it.
+    pub history_kept_for: Option<Duration>,
+    /// Maximum size of the old revisions, in bytes; `None` derives it from the quota.
+    pub history_bytes_max: Option<u64>,
+    /// Maximum number of comparisons, and of operations per branch, in one transaction.
+    pub transaction_ops_max: usize,
+    /// Interval of progress notifications on an idle watch that requested them.
+    pub progress_interval: Duration,
+    /// The template of each member's client URL, with `{name}`, `{host}` and `{port}`.
+    pub client_url: Option<String>,
+    /// The origins that browsers may call the JSON gateway from; `*` stands for all.
+    pub cors_origins: Vec<String>,
+}
+
+impl Default for EtcdSettings {
+    fn default() -> Self {
+        Self {
+            history_kept_for: Some(crate::history::KEPT_FOR),
+            history_bytes_max: None,
+            transaction_ops_max: 128,
+            progress_interval: Duration::from_secs(1),
+            client_url: None,
+            cors_origins: Vec::new(),
+        }
+    }
 }
 
 /// Limits that the API servers (native and etcd) need while they read requests and write responses. Clones share them.
@@ -68,6 +101,17 @@ impl RequestLimits {
     #[must_use]
     pub fn doubt(&self) -> Duration {
         self.live.borrow().doubt
+    }
+
+    /// The options of etcd's API.
+    #[must_use]
+    pub fn etcd(&self) -> Arc<EtcdSettings> {
+        self.live.borrow().etcd.clone()
+    }
+
+    /// Signals each change of the options.
+    pub(crate) fn changes(&self) -> watch::Receiver<LiveSettings> {
+        self.live.subscribe()
     }
 
     /// The conflict policy of the longest prefix that matches `key`.

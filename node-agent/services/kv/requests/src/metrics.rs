@@ -1,5 +1,7 @@
 //! The Prometheus metrics of the service.
 
+mod etcd;
+
 use std::time::Duration;
 
 use kv_api::{ApiResponse, Operation};
@@ -9,6 +11,7 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaug
 
 use crate::access::Authenticator;
 use crate::status::StatusHandle;
+pub use etcd::EtcdMetrics;
 
 /// The service's counters. Clones share them.
 #[derive(Clone)]

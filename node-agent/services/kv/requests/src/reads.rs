@@ -177,6 +177,30 @@ impl Reads {
         fetched.transpose().map_err(RequestError::Declined)
     }
 
+    /// Reads one page of a key range; see [`KvState::page`]. A local read does not see queued offline writes.
+    ///
+    /// # Errors
+    /// Those of [`Reads::range`].
+    pub async fn page(
+        &self,
+        range: &Range,
+        requester: Requester<'_>,
+    ) -> Result<Fetched<Found>, RequestError> {
+        requester
+            .grant
+            .check_span(Level::Read, &range.span)
+            .map_err(RequestError::Denied)?;
+        let read = |state: &KvState| state.page(range, PAGE_BYTES_MAX);
+        let memory = |found: &Result<Found, Declined>| found.as_ref().map_or(0, Found::memory);
+        let fetched = if requester.terms.local {
+            let read = || self.replica.local(|state| (read(state), state.revision()));
+            self.barrier.fetch_local(requester.deadline, read, memory).await?
+        } else {
+            self.barrier.fetch(requester.deadline, read, memory).await?
+        };
+        fetched.transpose().map_err(RequestError::Declined)
+    }
+
     /// Evaluates a transaction that only reads.
     ///
     /// # Errors

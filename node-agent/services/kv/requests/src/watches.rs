@@ -4,6 +4,7 @@
 //! not taken stay in the history. If they are compacted away first, the watch is cancelled.
 
 pub(crate) mod batch;
+mod index;
 mod set;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::events::{EventStream, StreamEvent};
 use crate::reads::ReadBarrier;
 use batch::EventSource;
 pub use batch::{Changes, EventBatch};
+use index::WatchIndex;
 use set::ScanPolicy;
 pub use set::{WatchCursor, WatchScan, WatchSet};
 
@@ -51,6 +53,7 @@ pub struct Watches {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
     source: Arc<EventSource>,
+    index: Arc<WatchIndex>,
     tasks: TaskTracker,
 }
 
@@ -58,10 +61,13 @@ impl Watches {
     pub(crate) fn new(barrier: Arc<ReadBarrier>, responses: Budget, tasks: TaskTracker) -> Self {
         let replica = barrier.replica.clone();
         let source = Arc::new(EventSource::new(replica.clone(), responses));
+        let (index, waking) = WatchIndex::new(replica.clone());
+        tasks.spawn(waking);
         Self {
             replica,
             barrier,
             source,
+            index,
             tasks,
         }
     }
@@ -85,7 +91,7 @@ impl Watches {
                 ..Refusal::new(StatusCode::GATEWAY_TIMEOUT, RequestError::Recovering.to_string())
             });
         }
-        let mut set = WatchSet::new(self.source.clone(), EVENTS);
+        let mut set = WatchSet::new(self.source.clone(), &self.index, EVENTS);
         let next = match from {
             Some(from) => from.max(1),
             None => self.replica.local(KvState::revision) + 1,
@@ -125,7 +131,7 @@ impl Watches {
     /// When this member has not replayed its log by the deadline.
     pub async fn multiplexed<T>(&self, deadline: Deadline) -> Result<WatchSet<T>, RequestError> {
         match self.barrier.recovered(deadline).await {
-            true => Ok(WatchSet::new(self.source.clone(), MVCC)),
+            true => Ok(WatchSet::new(self.source.clone(), &self.index, MVCC)),
             false => Err(RequestError::Recovering),
         }
     }
@@ -177,15 +183,17 @@ impl SingleWatch {
                 tokio::task::yield_now().await;
                 continue;
             }
+            // The scan has just moved the cursor past the revisions that concern other keys.
+            if now() >= self.heartbeat_at {
+                self.heartbeat_at = now() + HEARTBEAT;
+                let (cursor, ()) = self.set.get(0)?;
+                return Some(StreamEvent::Watching { next: cursor.next });
+            }
             tokio::select! {
                 is_running = self.set.changed() => if !is_running {
                     return None;
                 },
-                () = sleep_until(self.heartbeat_at) => {
-                    self.heartbeat_at = now() + HEARTBEAT;
-                    let (cursor, ()) = self.set.get(0)?;
-                    return Some(StreamEvent::Watching { next: cursor.next });
-                }
+                () = sleep_until(self.heartbeat_at) => {}
                 () = self.until.requested() => return None,
             }
         }

@@ -199,8 +199,8 @@ impl Writes {
                 let mut checked = Ok(());
                 txn.puts(&mut |put| {
                     let value_bytes = put.value.as_ref().map_or(0, Value::len);
-                    let sizes =
-                        within(put.key.len(), KEY_BYTES_MAX).and(within(value_bytes, value_bytes_max));
+                    let sizes = within(put.key.len(), value_bytes_max.max(KEY_BYTES_MAX))
+                        .and(within(value_bytes, value_bytes_max));
                     if put.key.is_empty() {
                         checked = Err(RequestError::EmptyKey);
                     } else if sizes.is_err() {

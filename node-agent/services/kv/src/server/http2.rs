@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tracing::debug;
 
+use super::authority::AnyAuthority;
 use super::listener::ClientConnection;
 
 /// The start of the connection preface. No HTTP/1.1 method starts like this.
@@ -93,7 +94,7 @@ pub(super) async fn serve(
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(AnyAuthority::new(stream)), service);
     tokio::pin!(connection);
     let outcome = tokio::select! {
         outcome = &mut connection => outcome,

@@ -1,7 +1,7 @@
 //! Client connections: the TLS handshake, HTTP/1.1, and the choice of front end for each request.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use front::{Serve, common_name};
@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kv_api::Refusal;
+use kv_etcd_server::WebSocketSession;
 use kv_native::NativeApi;
 use kv_requests::Handles;
 use kv_requests::budget::EvictionSignal;
@@ -139,14 +140,17 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
 }
 
 /// Serves the requests of an HTTP/1.1 connection, one at a time.
-async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client: ClientConnection) {
-    let until = client.signals.until.clone();
+async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, client: ClientConnection) {
+    let (until, upgraded) = (client.signals.until.clone(), Mutex::new(None::<WebSocketSession>));
+    let upgraded = || upgraded.lock().unwrap_or_else(PoisonError::into_inner);
     let service = service_fn(move |mut request| {
         let client = client.clone();
         async move {
             client.identify(&mut request);
             let mut reply = client.serve_http(request).await;
-            if client.is_full || client.signals.until.is_requested() {
+            if let Some(session) = reply.extensions_mut().remove() {
+                *upgraded() = Some(session);
+            } else if client.is_full || client.signals.until.is_requested() {
                 // RFC 9112 §9.6: announce the close, so that the client sends no further request on this connection.
                 let headers = reply.headers_mut();
                 headers.insert(CONNECTION, HeaderValue::from_static("close"));
@@ -159,7 +163,8 @@ async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client:
         .header_read_timeout(HEADER_TIMEOUT)
         .max_headers(HEADERS_MAX)
         .max_buf_size(BUFFER_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
     tokio::pin!(connection);
     let lingered = async {
         until.requested().await;
@@ -174,5 +179,9 @@ async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client:
     };
     if let Err(error) = outcome {
         debug!(%error, "a client connection failed");
+    }
+    let session = upgraded().take();
+    if let Some(session) = session {
+        session.run().await;
     }
 }

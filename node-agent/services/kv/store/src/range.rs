@@ -167,6 +167,42 @@ impl KvState {
         Some(range.finish(pairs, count + scan.count() as u64))
     }
 
+    /// The first keys of a range request in key order, up to its limit or until they have `bytes_max` bytes. Filters and the
+    /// sort order are ignored. The time is linear in the result, because `count` covers the rest of the span only when
+    /// the limit is reached.
+    ///
+    /// # Errors
+    /// If the revision is compacted or in the future.
+    pub fn page(&self, range: &Range, bytes_max: usize) -> Result<Found, Declined> {
+        self.check_revision(range.revision)?;
+        let (mut scan, mut found, mut bytes) =
+            (self.scan_at(&range.span, range.revision), Found::default(), 0);
+        let limit = if range.count_only { 0 } else { range.pairs_max() };
+        while found.pairs.len() < limit
+            && bytes < bytes_max
+            && let Some(pair) = scan.next()
+        {
+            let mut pair = Pair {
+                key: pair.key.clone(),
+                record: pair.record(),
+            };
+            if range.keys_only {
+                pair.record.value = Value::empty();
+            }
+            bytes += pair.memory();
+            found.pairs.push(pair);
+        }
+        let is_full = found.pairs.len() == limit;
+        let rest = if is_full {
+            scan.count()
+        } else {
+            usize::from(scan.next().is_some())
+        };
+        found.more = rest > 0 && !range.count_only;
+        found.count = (found.pairs.len() + if is_full { rest } else { 0 }) as u64;
+        Ok(found)
+    }
+
     /// All keys at a revision; 0 means the current one. The result shares its keys and values with the store.
     ///
     /// # Errors

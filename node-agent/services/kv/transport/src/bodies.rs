@@ -1,9 +1,11 @@
 //! Reads request bodies, with limits on their size, their duration, and the total memory of large ones.
 
+use std::io::Read as _;
 use std::time::Duration;
 
 use base::strip_bom;
 use bytes::{Bytes, BytesMut};
+use flate2::bufread::GzDecoder;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING};
@@ -82,9 +84,54 @@ impl<'a> IncomingRequest<'a> {
                 self.reserve(bytes.min(bytes_max), &mut whole).await?;
             }
         }
-        let read = self.read(whole, bytes_max, admit).await;
+        let read = match self.read(whole, bytes_max, &admit).await {
+            Ok(body) if self.is_gzip_message(&body) => Box::pin(self.inflate(body, bytes_max, &admit)).await,
+            read => read,
+        };
         self.paced = None;
         read
+    }
+
+    fn is_gzip_message(&self, body: &[u8]) -> bool {
+        let encoding = || self.request.headers().get("grpc-encoding");
+        body.first() == Some(&1)
+            && is_grpc(&self.request)
+            && encoding().is_some_and(|encoding| encoding == "gzip")
+    }
+
+    /// Decompresses a gRPC message. Its full size counts against `bytes_max` and the memory budget.
+    async fn inflate(
+        &mut self,
+        body: Bytes,
+        bytes_max: usize,
+        admit: impl Fn(&HeaderMap) -> Result<(), Refusal>,
+    ) -> Result<Bytes, Refusal> {
+        let damaged = || Refusal::bad("the request is not valid gzip");
+        let compressed = body.get(HEAD_BYTES..).ok_or_else(damaged)?;
+        // RFC 1952 §2.3.1: the last four bytes state the original size.
+        let size = u32::from_le_bytes(*compressed.last_chunk().ok_or_else(damaged)?);
+        let bytes = (size as usize).saturating_add(HEAD_BYTES);
+        if bytes > bytes_max {
+            return Err(Refusal::too_large(bytes_max));
+        }
+        if bytes > FREE_BODY_BYTES {
+            admit(self.request.headers())?;
+            // Requests that hold memory while they wait for more could deadlock.
+            self.reserved = match self.reserved.take() {
+                Some(_held) => self.budget.overdraw(bytes),
+                None => self.budget.take_by(bytes, None).await?,
+            };
+        }
+        let (mut whole, mut decoder) = (vec![0; bytes], GzDecoder::new(compressed));
+        whole[1..HEAD_BYTES].copy_from_slice(&size.to_be_bytes());
+        // The read at the end verifies the checksum.
+        match decoder
+            .read_exact(&mut whole[HEAD_BYTES..])
+            .and_then(|()| decoder.read(&mut [0]))
+        {
+            Ok(0) => Ok(whole.into()),
+            _ => Err(damaged()),
+        }
     }
 
     /// Makes the body's reservation evictable, for a request that may wait indefinitely for other clients. Its

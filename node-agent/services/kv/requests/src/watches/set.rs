@@ -8,6 +8,7 @@ use kv_store::{Event, KvState};
 use tokio::sync::watch;
 
 use super::batch::{self, EventBatch, EventSource, SearchResult};
+use super::index::{Subscription, WatchIndex};
 use crate::access::{Grant, Level};
 
 /// The position and filter of one watch.
@@ -59,6 +60,15 @@ pub struct WatchSet<T> {
     policy: ScanPolicy,
     watches: BTreeMap<i64, (WatchCursor, T)>,
     applied: watch::Receiver<u64>,
+    subscription: Subscription,
+}
+
+impl<T> Drop for WatchSet<T> {
+    fn drop(&mut self) {
+        for (id, (cursor, _)) in &self.watches {
+            self.subscription.remove(*id, &cursor.span);
+        }
+    }
 }
 
 /// The result of [`WatchSet::scan`].
@@ -79,7 +89,7 @@ pub struct WatchScan {
 }
 
 impl<T> WatchSet<T> {
-    pub(super) fn new(source: Arc<EventSource>, policy: ScanPolicy) -> Self {
+    pub(super) fn new(source: Arc<EventSource>, index: &Arc<WatchIndex>, policy: ScanPolicy) -> Self {
         let mut applied = source.replica.applied();
         applied.mark_changed();
         Self {
@@ -87,6 +97,7 @@ impl<T> WatchSet<T> {
             policy,
             watches: BTreeMap::new(),
             applied,
+            subscription: index.subscribe(),
         }
     }
 
@@ -104,12 +115,32 @@ impl<T> WatchSet<T> {
 
     /// Adds a watch.
     pub fn insert(&mut self, id: i64, cursor: WatchCursor, data: T) {
+        self.remove(id);
+        let quiet = self.subscription.insert(id, &cursor.span);
+        self.skip(quiet);
         self.watches.insert(id, (cursor, data));
+    }
+
+    /// Moves the cursors past revisions that have no events for them.
+    fn skip(&mut self, quiet: std::ops::Range<u64>) {
+        if quiet.is_empty() {
+            return;
+        }
+        for (cursor, _) in self
+            .watches
+            .values_mut()
+            .filter(|(cursor, _)| quiet.contains(&cursor.next))
+        {
+            cursor.next = quiet.end;
+        }
     }
 
     /// Removes a watch. Returns whether it existed.
     pub fn remove(&mut self, id: i64) -> bool {
-        self.watches.remove(&id).is_some()
+        let removed = self.watches.remove(&id);
+        removed
+            .map(|(cursor, _)| self.subscription.remove(id, &cursor.span))
+            .is_some()
     }
 
     /// Removes the watches on keys that `grant` may not read, and returns their IDs.
@@ -117,7 +148,7 @@ impl<T> WatchSet<T> {
         let forbidden = self
             .watches
             .extract_if(.., |_, (cursor, _)| !grant.allows_span(Level::Read, &cursor.span));
-        forbidden.map(|(id, _)| id).collect()
+        unsubscribe(&self.subscription, forbidden)
     }
 
     /// The watch with this ID.
@@ -145,15 +176,26 @@ impl<T> WatchSet<T> {
             .map(|(id, (cursor, data))| (*id, &*cursor, data))
     }
 
-    /// Waits until the store has changed since the last scan. Returns `false` when the member stops. Cancel-safe.
+    /// Waits until a watched key may have changed since the last scan. Returns `false` when the member stops. Cancel-safe.
     pub async fn changed(&mut self) -> bool {
-        self.applied.changed().await.is_ok()
+        self.subscription.woken().await;
+        self.applied.has_changed().is_ok()
+    }
+
+    /// Like [`WatchSet::changed`], and with `for_any_key` also for keys that are not watched.
+    pub async fn changed_or(&mut self, for_any_key: bool) -> bool {
+        tokio::select! {
+            biased;
+            () = self.subscription.woken() => self.applied.has_changed().is_ok(),
+            changed = self.applied.changed(), if for_any_key => changed.is_ok(),
+        }
     }
 
     /// Finds the next events that any watch wants. For a large revision this waits for memory. Send the events, then
     /// call [`WatchSet::advance`].
     pub async fn scan(&mut self) -> WatchScan {
         self.applied.mark_unchanged();
+        self.skip(self.subscription.take_quiet());
         let (mut scan, found) = self.search();
         match found {
             Some(SearchResult::Small { events, next }) => {
@@ -196,11 +238,12 @@ impl<T> WatchSet<T> {
     /// The part of a scan that holds the state's lock.
     fn search(&mut self) -> (WatchScan, Option<SearchResult>) {
         let (watches, policy) = (&mut self.watches, self.policy);
-        self.source.replica.local(|state| {
+        let mut compacted = Vec::new();
+        let (mut scan, found) = self.source.replica.local(|state| {
             let oldest = (policy.oldest)(state);
-            let compacted = watches.extract_if(.., |_, (cursor, _)| cursor.next < oldest);
+            compacted.extend(watches.extract_if(.., |_, (cursor, _)| cursor.next < oldest));
             let scan = WatchScan {
-                compacted: compacted.map(|(id, _)| id).collect(),
+                compacted: Vec::new(),
                 revision: state.revision(),
                 batch: None,
                 oldest,
@@ -212,6 +255,18 @@ impl<T> WatchSet<T> {
             let search =
                 |first| batch::search(state, first, policy.comparisons_max / watches.len(), wants).ok();
             (scan, first.and_then(search))
-        })
+        });
+        // The index takes the state's lock while it holds its own, so it must not be called with the state locked.
+        scan.compacted = unsubscribe(&self.subscription, compacted.into_iter());
+        (scan, found)
     }
+}
+
+/// Removes these watches from the index, and returns their IDs.
+fn unsubscribe<T>(
+    subscription: &Subscription,
+    removed: impl Iterator<Item = (i64, (WatchCursor, T))>,
+) -> Vec<i64> {
+    let removed = removed.inspect(|(id, (cursor, _))| subscription.remove(*id, &cursor.span));
+    removed.map(|(id, _)| id).collect()
 }

@@ -1,6 +1,5 @@
 //! Builds a state from the contents of an etcd snapshot, so that a group can be restored from it.
 
-use kv_api::KEY_BYTES_MAX;
 use replication::RestoreError;
 
 use super::Pair;
@@ -18,7 +17,7 @@ impl KvState {
     /// of the values. As in etcd, a key whose lease is missing never expires.
     ///
     /// # Errors
-    /// If there are too many leases, two leases have the same ID, or a key is longer than [`KEY_BYTES_MAX`].
+    /// If there are too many leases, or two leases have the same ID.
     pub fn import(
         revision: u64,
         unix_ms: u64,
@@ -43,13 +42,6 @@ impl KvState {
             return Err(RestoreError { reason });
         }
         for Pair { key, record } in pairs {
-            if key.len() > KEY_BYTES_MAX {
-                let reason = format!(
-                    "a key has {} bytes, and at most {KEY_BYTES_MAX} are allowed",
-                    key.len()
-                );
-                return Err(RestoreError { reason });
-            }
             let lifetime = Lifetime::Lease(record.lease);
             if record.lease != 0 && state.leases.can_bind(lifetime) {
                 state.leases.bind(&key, lifetime, unix_ms);
@@ -153,8 +145,16 @@ mod tests {
         let leases = (1..=70_000).map(|id| (id, 1000));
         let error = KvState::import(1, 0, leases, []).unwrap_err();
         assert!(error.reason.contains("more leases than 65536"), "{error}");
-        let long = pair(&"k".repeat(KEY_BYTES_MAX + 1), 1, 1, 1, 0);
-        let error = KvState::import(1, 0, [], [long]).unwrap_err();
-        assert!(error.reason.contains("a key has 1025 bytes"), "{error}");
+    }
+
+    #[test]
+    fn a_long_key_is_kept() {
+        let long = "k".repeat(100_000);
+        assert!(
+            KvState::import(1, 0, [], [pair(&long, 1, 1, 1, 0)])
+                .unwrap()
+                .get(&long)
+                .is_some()
+        );
     }
 }
