@@ -79,7 +79,7 @@ async fn begin(
         service,
         metadata: request.into_parts().0,
         rest,
-        count: 0,
+        count: first.value.count,
     };
     let pieces = stream::try_unfold((Some(reader), Some(first)), |(reader, page)| async move {
         let Some(reader) = reader else { return Ok(None) };
@@ -100,6 +100,7 @@ struct Reader {
     header: ResponseHeader,
     /// The keys that have not been sent.
     rest: Range,
+    /// The number of keys in the whole range.
     count: u64,
 }
 
@@ -125,7 +126,6 @@ impl Reader {
             ..
         }: Fetched<Found>,
     ) -> (Outgoing, Option<Self>) {
-        self.count += page.count;
         let length = page.pairs.len() as u64;
         let continues_after = page
             .pairs

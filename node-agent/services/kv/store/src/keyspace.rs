@@ -2,13 +2,13 @@
 //!
 //! Only this file knows which map holds the items. Everything else goes through [`Keyspace`].
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::{self, Entry};
+mod tree;
 
 use replication::NodeId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Key, KvState, Span, Value};
+use crate::{End, Key, KvState, Span, Value};
+use tree::Tree;
 
 /// A stored value with its metadata. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,18 +87,18 @@ pub struct Record {
     pub lease: u64,
 }
 
-/// An ordered map from keys to items that tracks the total size of its keys and values.
-#[derive(Debug, Default)]
+/// An ordered map from keys to items that tracks the total size of its keys and values. A clone takes constant time.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Keyspace {
-    items: BTreeMap<Key, Item>,
+    items: Tree<Item>,
     bytes: u64,
 }
 
-/// Iterator over a part of a [`Keyspace`], in key order.
-pub(crate) type Items<'a> = btree_map::Range<'a, Key, Item>;
+/// Iterator over a part of a [`Keyspace`], in key order. It knows its length.
+pub(crate) type Items<'a> = tree::Iter<'a, Item>;
 
 impl Keyspace {
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.items.len()
     }
 
@@ -112,12 +112,16 @@ impl Keyspace {
     }
 
     pub(crate) fn range(&self, span: &Span) -> Items<'_> {
-        span.bounds()
-            .map_or_else(Items::default, |bounds| self.items.range::<[u8], _>(bounds))
+        let items = self.items.starting_at(&span.key);
+        match &span.end {
+            End::Here => items.only(&span.key),
+            End::Before(end) => items.before(end),
+            End::Nowhere => items,
+        }
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&Key, &Item)> {
-        self.items.iter()
+    pub(crate) fn iter(&self) -> Items<'_> {
+        self.items.starting_at(b"")
     }
 
     /// Stores the item that `build` derives from the previous one, with a single lookup.
@@ -128,43 +132,45 @@ impl Keyspace {
         key: Key,
         build: impl FnOnce(Option<&Item>) -> Item,
     ) -> (Key, Option<Item>) {
-        let entry = self.items.entry(key);
-        let key = entry.key().clone();
-        match entry {
-            Entry::Vacant(entry) => {
-                self.bytes += size(&key, entry.insert(build(None)));
-                (key, None)
-            }
-            Entry::Occupied(mut entry) => {
-                let item = build(Some(entry.get()));
-                self.bytes += size(&key, &item);
-                let previous = entry.insert(item);
-                self.bytes -= size(&key, &previous);
-                (key, Some(previous))
-            }
-        }
+        self.bytes += key.len() as u64;
+        let (key, previous) = self.items.upsert(key, |previous| {
+            let item = build(previous);
+            self.bytes += item.value.len() as u64;
+            item
+        });
+        self.bytes -= previous.as_ref().map_or(0, |previous| size(&key, previous));
+        (key, previous)
     }
 
     /// Removes a key and returns the map's own copy of it with its item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<(Key, Item)> {
-        let (key, item) = self.items.remove_entry(key)?;
+        let (key, item) = self.items.remove(key)?;
         self.bytes -= size(&key, &item);
         Some((key, item))
     }
 
     /// Restores the creation revision and version of every item from a snapshot, which lists them in key order.
     pub(crate) fn set_lineages(&mut self, lineages: Vec<Lineage>) {
-        for (item, lineage) in self.items.values_mut().zip(lineages) {
-            item.lineage = lineage;
-        }
+        let mut lineages = lineages.into_iter();
+        self.items
+            .for_each_mut(|item| item.lineage = lineages.next().unwrap_or_default());
     }
 }
 
-impl FromIterator<(Key, Item)> for Keyspace {
-    fn from_iter<I: IntoIterator<Item = (Key, Item)>>(items: I) -> Self {
-        let items = BTreeMap::from_iter(items);
-        let bytes = items.iter().map(|(key, item)| size(key, item)).sum();
-        Self { items, bytes }
+/// Stored as a list of keys with their items.
+impl Serialize for Keyspace {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for Keyspace {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut keyspace = Self::default();
+        for (key, item) in Vec::<(Key, Item)>::deserialize(deserializer)? {
+            keyspace.upsert(key, |_| item);
+        }
+        Ok(keyspace)
     }
 }
 

@@ -8,7 +8,7 @@ use std::iter::Peekable;
 
 use serde::{Deserialize, Serialize};
 
-use crate::keyspace::Items;
+use crate::keyspace::{Items, Keyspace};
 use crate::leases::Leases;
 use crate::{Declined, End, Item, Key, KvState, Record, Span, Value};
 
@@ -99,6 +99,7 @@ enum KeyVersion<'a> {
 #[derive(Debug)]
 pub struct Scan<'a> {
     leases: &'a Leases,
+    keyspace: &'a Keyspace,
     current: Peekable<Items<'a>>,
     /// The keys that changed after the revision, with their records at the revision. These override `current`.
     replaced: Peekable<btree_map::IntoIter<&'a Key, Option<&'a Record>>>,
@@ -120,6 +121,7 @@ impl KvState {
         };
         Scan {
             leases: &self.leases,
+            keyspace: &self.keyspace,
             current: self.keyspace.range(span).peekable(),
             replaced: replaced.peekable(),
         }
@@ -168,8 +170,7 @@ impl KvState {
     }
 
     /// The first keys of a range request in key order, up to its limit or until they have `bytes_max` bytes. Filters and the
-    /// sort order are ignored. The time is linear in the result, because `count` covers the rest of the span only when
-    /// the limit is reached.
+    /// sort order are ignored.
     ///
     /// # Errors
     /// If the revision is compacted or in the future.
@@ -192,14 +193,8 @@ impl KvState {
             bytes += pair.memory();
             found.pairs.push(pair);
         }
-        let is_full = found.pairs.len() == limit;
-        let rest = if is_full {
-            scan.count()
-        } else {
-            usize::from(scan.next().is_some())
-        };
-        found.more = rest > 0 && !range.count_only;
-        found.count = (found.pairs.len() + if is_full { rest } else { 0 }) as u64;
+        found.count = (found.pairs.len() + scan.count()) as u64;
+        found.more = found.count > found.pairs.len() as u64 && !range.count_only;
         Ok(found)
     }
 
@@ -256,13 +251,11 @@ impl<'a> Iterator for Scan<'a> {
         self.current.next().map(current)
     }
 
-    /// Counts the remaining keys, in time linear in their number.
-    fn count(mut self) -> usize {
-        let mut count = 0;
-        while self.replaced.peek().is_some() {
-            count += usize::from(self.next().is_some());
-        }
-        count + self.current.count()
+    /// Counts the remaining keys, in time linear in the number of those that changed after the revision.
+    fn count(self) -> usize {
+        self.replaced.fold(self.current.len(), |count, (key, record)| {
+            count + usize::from(record.is_some()) - usize::from(self.keyspace.get(key).is_some())
+        })
     }
 }
 

@@ -16,11 +16,12 @@ use serde::{Deserialize, Serialize};
 use mvcc::StoredMvcc;
 use stream::decode;
 
+use crate::KvState;
 use crate::history::History;
 use crate::journal::Journals;
+use crate::keyspace::Keyspace;
 use crate::offline::MergeProgress;
 use crate::session::{OwnedSessions, Sessions, StoredSessions};
-use crate::{Item, Key, KvState};
 
 const SNAPSHOT_VERSION: u8 = 2;
 
@@ -28,7 +29,7 @@ const SNAPSHOT_VERSION: u8 = 2;
 #[derive(Serialize, Deserialize)]
 struct BaseSection {
     revision: u64,
-    items: Vec<(Key, Item)>,
+    items: Keyspace,
     sessions: StoredSessions,
     merged: BTreeMap<NodeId, u64>,
     dropped: u64,
@@ -59,10 +60,6 @@ pub(crate) struct FrozenState {
 
 impl FrozenState {
     pub(crate) fn of(state: &KvState) -> Self {
-        let items = state
-            .keyspace
-            .iter()
-            .map(|(key, item)| (key.clone(), item.clone()));
         let (sessions, owned) = state.sessions.stored();
         let (mut before, mut after) = (Vec::new(), Vec::new());
         if !state.merges.dropped_last.is_empty() {
@@ -90,7 +87,7 @@ impl FrozenState {
         Self {
             store: BaseSection {
                 revision: state.revision,
-                items: items.collect(),
+                items: state.keyspace.clone(),
                 sessions,
                 merged: state.merges.merged.clone(),
                 dropped: state.merges.dropped,
@@ -136,7 +133,7 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
     let store: BaseSection = decode(from)?;
     let mut state = KvState {
         revision: store.revision,
-        keyspace: store.items.into_iter().collect(),
+        keyspace: store.items,
         merges: MergeProgress {
             merged: store.merged,
             dropped: store.dropped,

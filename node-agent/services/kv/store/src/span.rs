@@ -1,7 +1,5 @@
 //! Key ranges, as reads, deletes, comparisons and watches select them.
 
-use std::ops::Bound;
-
 use serde::{Deserialize, Serialize};
 
 use crate::Key;
@@ -25,8 +23,6 @@ pub enum End {
     /// The span has no upper bound.
     Nowhere,
 }
-
-type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 impl Span {
     /// The span of a single key.
@@ -77,16 +73,6 @@ impl Span {
                 (End::Before(end), Some(after)) => **end <= *after,
                 (End::Nowhere, Some(_)) => false,
             }
-    }
-
-    /// The span as bounds for an ordered map, or `None` if it is empty.
-    pub(crate) fn bounds(&self) -> Option<Bounds<'_>> {
-        let first = Bound::Included(&*self.key);
-        match &self.end {
-            End::Here => Some((first, Bound::Included(&*self.key))),
-            End::Before(end) => (*self.key < **end).then_some((first, Bound::Excluded(&**end))),
-            End::Nowhere => Some((first, Bound::Unbounded)),
-        }
     }
 
     /// Size of the first key and the end key in bytes.
