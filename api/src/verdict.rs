@@ -68,15 +68,19 @@ pub struct Finding {
     pub problem: String,
     /// What to do; empty if `problem` says that already.
     pub advice: String,
+    /// The name of the member that the leader cannot reach, if that is the problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable: Option<String>,
 }
 
 impl Finding {
-    /// Builds a finding from its three fields.
+    /// Builds a finding from its reason, problem and advice.
     pub fn new(reason: &str, problem: impl Into<String>, advice: impl Into<String>) -> Self {
         Self {
             reason: reason.to_owned(),
             problem: problem.into(),
             advice: advice.into(),
+            unreachable: None,
         }
     }
 }

@@ -239,9 +239,15 @@ pub fn check_removal(leader: &MemberStatus, member: &GroupMember) -> Result<(), 
     if leader.node_id == Some(member.node_id) {
         return Err(format!("{name} is the leader: transfer leadership first"));
     }
-    let live = stay().filter(|other| other.away.is_none()).count();
+    // The verdict notices a failure sooner than `away` does.
+    let is_away = |other: &&GroupMember| {
+        let verdict = leader.detail.as_ref().and_then(|detail| detail.verdict.as_ref());
+        let mut findings = verdict.into_iter().flat_map(|verdict| &verdict.findings);
+        other.away.is_some() || findings.any(|finding| finding.unreachable.as_ref() == Some(&other.name))
+    };
+    let live = stay().filter(|other| !is_away(other)).count();
     if member.voter && !is_quorum(live, stay().count()) {
-        let away = stay().filter(|other| other.away.is_some());
+        let away = stay().filter(is_away);
         return Err(format!(
             "without {name} only {live} of {} voters would be reachable, which is not a quorum: first bring back or replace {}",
             stay().count(),

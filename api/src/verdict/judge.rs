@@ -169,11 +169,11 @@ impl View<'_> {
                 ),
                 None => "check its pod and its node".to_owned(),
             };
-            Some(Finding::new(
-                "MemberUnreachable",
-                format!("the leader has not reached {name}: {why}"),
-                advice,
-            ))
+            let problem = format!("the leader has not reached {name}: {why}");
+            Some(Finding {
+                unreachable: Some(name.clone()),
+                ..Finding::new("MemberUnreachable", problem, advice)
+            })
         } else if member.is_behind {
             let problem = format!("{name} does not catch up with the leader");
             Some(Finding::new(

@@ -182,7 +182,7 @@ mod tests {
         leader.read_response(2, &response(&follower));
         assert_eq!(formats(), [2, 2]);
         leader.read_response(3, &response(&member(3, Timing::Lan)));
-        assert_eq!(formats(), [3, 3]);
+        assert_eq!(formats(), [LOG_FORMAT; 2]);
         assert_eq!(follower.common_format(1..=4), 2);
         // Member 3 was rolled back to a build that states nothing.
         leader.read_response(3, &MetadataMap::new());
@@ -204,7 +204,7 @@ mod tests {
     fn an_old_leader_holds_the_format_back() {
         let follower = member(2, Timing::Lan);
         follower.read_response(1, &response(&member(1, Timing::Lan)));
-        assert_eq!(follower.common_format(1..=2), 3);
+        assert_eq!(follower.common_format(1..=2), LOG_FORMAT);
         follower.read_heartbeat(1, &MetadataMap::new());
         assert_eq!(follower.common_format(1..=2), 2);
     }
