@@ -82,11 +82,21 @@ fn play(
     mishaps: &[(Mishap, usize)],
     random: &mut StdRng,
 ) -> anyhow::Result<Verdict> {
+    let mut blocks_leader = false;
+    if let [(Mishap::ClientPortBlocked, number)] = mishaps {
+        // A leader hands over only for followers that have reached the virtual IP before.
+        let before = observer.await_stable(|| site.restart_exited())?;
+        blocks_leader = site.leader(&before) == Some(*number);
+    }
     site.prepare(mishaps)?;
     for (mishap, number) in mishaps {
         site.cause(*mishap, *number, random)?;
     }
     let verdict = observer.await_stable(|| site.restart_exited())?;
+    ensure!(
+        !blocks_leader || verdict.health != GroupHealth::Healthy,
+        "the verdict hides the former leader's firewall"
+    );
     if verdict.health != GroupHealth::Down {
         await_served(site, observer).with_context(|| format!("the verdict was {verdict:?}"))?;
     }

@@ -5,6 +5,7 @@ mod client_port;
 mod differences;
 mod metrics;
 mod own;
+mod peer_port;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -99,6 +100,7 @@ impl Monitor {
 
     async fn publish(&self, are_sources_agreed: &watch::Sender<bool>) {
         let (observed, mut compared) = (&self.0.observed, differences::Comparison::default());
+        let mut peer_port = peer_port::PeerPort::default();
         loop {
             self.sample();
             let (mut own, others) = (self.own_report(), self.reports());
@@ -106,6 +108,7 @@ impl Monitor {
                 .adopt(others.iter().filter_map(|report| report.backup))
                 .await;
             compared.update(&own, &others, &observed.node.health());
+            peer_port.update(&own, &others, &observed.node.health());
             let is_same_everywhere = observed.config.is_of_group()
                 || own.is_pod
                 || observed.config.effective().config.exit_with_stdin;

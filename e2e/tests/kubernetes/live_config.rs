@@ -66,7 +66,14 @@ fn rule_token_and_message_of_the_day_change_without_new_pods() -> anyhow::Result
     let cluster = Cluster::share()?;
     Operator::define(&cluster)?;
     let space = Namespace::new(&cluster, "live-config")?;
-    let _operator = Operator::start_with(&space, &["--watch-secrets"])?;
+    let _operator = Operator::start_with(
+        &space,
+        &[
+            "--agent-image",
+            &e2e::kubernetes::image("agent")?,
+            "--watch-secrets",
+        ],
+    )?;
     let client = ClientPod::start(&space, "client", None)?;
     rule_changes(&space, &client)?;
     token_changes(&space, &client)?;

@@ -20,7 +20,7 @@ const FAILURES_MAX: u32 = 2;
 const BLOCKED_FOR: Duration = Duration::from_secs(600);
 
 /// The part of the member's health that says that its port was blocked. A reload clears it.
-pub(crate) const HEALTH_PART: &str = "client port";
+pub(crate) const HEALTH_PART: &str = "firewall";
 
 impl Monitor {
     /// Never returns.

@@ -1,0 +1,54 @@
+//! Finds a firewall in front of this member's peer port. A leader behind one keeps its lease, because it opens the
+//! connections for heartbeats, but followers can neither fetch files from it nor forward requests to it.
+
+use std::time::Duration;
+
+use operator_api::verdict::MemberReport;
+use replication::Health;
+use tokio::time::Instant;
+
+/// The others' reports on a member that has just started are outdated for about a second.
+const BLOCKED_AFTER: Duration = Duration::from_secs(2);
+
+const HEALTH_PART: &str = "peer port";
+
+/// Makes the member ineligible while too few voters reach it.
+#[derive(Debug, Default)]
+pub(super) struct PeerPort {
+    blocked_since: Option<Instant>,
+}
+
+impl PeerPort {
+    pub(super) fn update(&mut self, own: &MemberReport, others: &[MemberReport], health: &Health) {
+        // A new pod's address reaches the others' DNS caches late, which is no fault.
+        let is_blocked = !own.is_pod && is_blocked(own, others);
+        self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or_else(Instant::now));
+        match self
+            .blocked_since
+            .filter(|since| since.elapsed() >= BLOCKED_AFTER)
+        {
+            Some(_) => health.ineligible(
+                HEALTH_PART,
+                "most members cannot reach its peer port: open it in the firewall",
+            ),
+            None => health.well(HEALTH_PART),
+        }
+    }
+}
+
+/// Whether the voters that reach this member are no quorum, although others respond to it.
+fn is_blocked(own: &MemberReport, others: &[MemberReport]) -> bool {
+    let voters = || own.members.iter().filter(|member| member.voter);
+    let reports = others
+        .iter()
+        .filter(|other| voters().any(|voter| Some(voter.node_id) == other.node_id));
+    let missing = reports.filter(|other| {
+        let mut seen = other.members.iter();
+        seen.any(|seen| Some(seen.node_id) == own.node_id && seen.unreachable.is_some())
+    });
+    let (missing, silent) = (
+        missing.count(),
+        voters().filter(|voter| voter.unreachable.is_some()).count(),
+    );
+    missing > 0 && voters().count().saturating_sub(missing + silent) <= voters().count() / 2
+}
