@@ -613,6 +613,7 @@ spec:
                       type: string
                     maxItems: 32
                     type: array
+                    x-kubernetes-list-type: set
                   historyBytesMax:
                     default: '0'
                     description: 'Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of `storageBytesMax`. Capped at 8Gi. Default: 0.'

@@ -258,7 +258,7 @@ fn one_member_is_gone_and_another_unwell() {
               warning  member    boot-2 has not caught up (follower, applied 90 of 120)
                                  -> wait while the applied index grows; if it does not, see the member's log
               warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
-                                 -> the leader has not reached boot-0: it does not respond; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace boot-0 --service tftp`. boot-2 is not ready: it has not caught up
+                                 -> the leader has not reached boot-0: it does not respond; check its pod and its node. boot-2 is not ready: it has not caught up
               warning  budget    no pod may be evicted now, so that draining a node of this group waits
                                  -> evictions are allowed again once every member is ready
               PROBLEM  storage   the volume data-boot-0 is Pending
@@ -484,7 +484,7 @@ fn pod_without_a_node_has_no_log_and_can_be_replaced() {
               PROBLEM  member    boot-2 is unreachable: the pod is unschedulable: volume node affinity conflict
                                  -> `kubectl describe pod` shows the pod's events; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
               warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
-                                 -> the leader has not reached boot-2: it does not respond; start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members replace boot-2 --service tftp`
+                                 -> the leader has not reached boot-2: it does not respond; check its pod and its node
             16 checks, 1 group: 1 problem, 1 warning, 0 unknown
         "#]],
     );
