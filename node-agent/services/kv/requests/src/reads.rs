@@ -161,20 +161,9 @@ impl Reads {
         range: &Range,
         requester: Requester<'_>,
     ) -> Result<Fetched<Found>, RequestError> {
-        requester
-            .grant
-            .check_span(Level::Read, &range.span)
-            .map_err(RequestError::Denied)?;
-        let memory = |found: &Result<Found, Declined>| found.as_ref().map_or(0, Found::memory);
-        let fetched = if requester.terms.local {
-            let read = || overlay::range(&self.replica, &self.outbox, range);
-            self.barrier.fetch_local(requester.deadline, read, memory).await?
-        } else {
-            self.barrier
-                .fetch(requester.deadline, |state| state.find(range), memory)
-                .await?
-        };
-        fetched.transpose().map_err(RequestError::Declined)
+        let local = || overlay::range(&self.replica, &self.outbox, range);
+        self.fetch_keys(range, requester, |state| state.find(range), local)
+            .await
     }
 
     /// Reads one page of a key range; see [`KvState::page`]. A local read does not see queued offline writes.
@@ -186,15 +175,28 @@ impl Reads {
         range: &Range,
         requester: Requester<'_>,
     ) -> Result<Fetched<Found>, RequestError> {
+        let read = |state: &KvState| state.page(range, PAGE_BYTES_MAX);
+        let local = || self.replica.local(|state| (read(state), state.revision()));
+        self.fetch_keys(range, requester, read, local).await
+    }
+
+    /// Checks the client's rights to a range, and reads it with `read`, or with `local` if the client needs no quorum.
+    async fn fetch_keys(
+        &self,
+        range: &Range,
+        requester: Requester<'_>,
+        read: impl Fn(&KvState) -> Result<Found, Declined>,
+        local: impl Fn() -> (Result<Found, Declined>, u64),
+    ) -> Result<Fetched<Found>, RequestError> {
         requester
             .grant
             .check_span(Level::Read, &range.span)
             .map_err(RequestError::Denied)?;
-        let read = |state: &KvState| state.page(range, PAGE_BYTES_MAX);
         let memory = |found: &Result<Found, Declined>| found.as_ref().map_or(0, Found::memory);
         let fetched = if requester.terms.local {
-            let read = || self.replica.local(|state| (read(state), state.revision()));
-            self.barrier.fetch_local(requester.deadline, read, memory).await?
+            self.barrier
+                .fetch_local(requester.deadline, local, memory)
+                .await?
         } else {
             self.barrier.fetch(requester.deadline, read, memory).await?
         };

@@ -178,8 +178,7 @@ impl<T> WatchSet<T> {
 
     /// Waits until a watched key may have changed since the last scan. Returns `false` when the member stops. Cancel-safe.
     pub async fn changed(&mut self) -> bool {
-        self.subscription.woken().await;
-        self.applied.has_changed().is_ok()
+        self.changed_or(false).await
     }
 
     /// Like [`WatchSet::changed`], and with `for_any_key` also for keys that are not watched.
