@@ -8,6 +8,21 @@
 # same time, or somebody calls cargo without e2e/run, nobody knows which content was built when.
 built_of=$CARGO_TARGET_DIR/built-of
 
+# The builds of one run, and the gigabytes that its tests write.
+free_gib_min=12
+
+# Cargo never removes its incremental caches, and on a full disk unrelated tests fail without naming the cause.
+make_room() {
+    (($(free_gib) < free_gib_min)) || return 0
+    echo "only $(free_gib) GiB are free: removing cargo's incremental caches"
+    find "$CARGO_TARGET_DIR" -maxdepth 4 -type d -name incremental -prune -exec rm -rf {} +
+    (($(free_gib) >= free_gib_min)) || echo "warning: $(free_gib) GiB are free, and a whole run needs $free_gib_min" >&2
+}
+
+free_gib() {
+    df --block-size=1G --output=avail "$CARGO_TARGET_DIR" | tail -n 1 | tr -d ' '
+}
+
 # Call this before the first build.
 take_builds() {
     mkdir -p "$CARGO_TARGET_DIR"
@@ -16,6 +31,7 @@ take_builds() {
     local is_ours=
     [[ $(head -n 1 "$built_of") == "$(this_checkout)" ]] && is_ours=1
     if flock --exclusive --timeout 5 "$builds_lock"; then
+        make_room
         if ! built_by_hand; then
             take_times "$(cat "$built_of")"
         elif [[ ! $is_ours ]]; then
