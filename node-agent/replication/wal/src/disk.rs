@@ -37,6 +37,10 @@ pub(crate) trait File: Send + Sync + 'static {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all of `buffer` at `offset`.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()>;
+    /// Extends an empty file to `bytes` zeros, and reserves their blocks without writing them. Not every file system can.
+    fn allocate(&self, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Makes the file's bytes and length durable.
     fn sync(&self) -> io::Result<()>;
     /// Drops cached pages, so that the next read comes from the disk.
@@ -157,6 +161,15 @@ impl File for fs::File {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(buffer, offset)
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(
+            self,
+            rustix::fs::FallocateFlags::empty(),
+            0,
+            bytes,
+        )?)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -4,7 +4,8 @@
 //! # Few writes
 //!
 //! A commit of 300 bytes costs about one 4 KiB page. Segments are preallocated with zeros, so an append changes no
-//! metadata. All waiting callers share one write and one fsync (group commit), which also carries the commit index.
+//! metadata. (Large batches gain little from that, so their segments are only allocated.)
+//! All waiting callers share one write and one fsync (group commit), which also carries the commit index.
 //! Obsolete segments are recycled by renaming. `writer` is the only thread that writes batches, and `preparer` is the
 //! thread that has the next segment ready.
 //!

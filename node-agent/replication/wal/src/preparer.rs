@@ -4,17 +4,30 @@
 use std::io;
 use std::sync::{Arc, PoisonError};
 
-use crate::segment::{self, Segment, spare_name, used_name};
+use crate::segment::{self, Fill, Segment, spare_name, used_name};
 use crate::shared::{Shared, State};
+use crate::types::Stats;
 
 /// Maximum number of spare files kept for reuse; further ones are removed. A snapshot every 40 MiB of log frees this
 /// many.
 const SPARES_MAX: usize = 4;
+/// From this mean size of a batch on, writing a segment's zeros costs more than the metadata that they save each fsync.
+const LARGE_BATCH_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Preparer {
     shared: Arc<Shared>,
     /// Names of spare files.
     spares: Vec<String>,
+    /// The log's counters when the previous segment was prepared.
+    before: Stats,
+}
+
+/// Chooses how to fill the next segment, by the batches between two readings of the counters.
+fn fill(before: Stats, now: Stats) -> Fill {
+    match (now.bytes_written - before.bytes_written).checked_div(now.batches - before.batches) {
+        Some(LARGE_BATCH_BYTES..) => Fill::Allocated,
+        _ => Fill::Written,
+    }
 }
 
 /// One task of the preparer.
@@ -38,7 +51,11 @@ impl Job {
 
 impl Preparer {
     pub(crate) fn new(shared: Arc<Shared>, spares: Vec<String>) -> Self {
-        Self { shared, spares }
+        Self {
+            shared,
+            spares,
+            before: Stats::default(),
+        }
     }
 
     /// Works until the writer has stopped.
@@ -126,10 +143,11 @@ impl Preparer {
     fn prepare(&mut self, sequence: u64) -> io::Result<()> {
         let disk = &*self.shared.disk;
         let bytes = self.shared.options.segment_bytes_checked();
-        let spare = self.spares.pop();
+        let (spare, stats) = (self.spares.pop(), self.shared.lock().stats);
+        let fill = fill(std::mem::replace(&mut self.before, stats), stats);
         let made = match &spare {
             Some(spare) => segment::reuse(disk, spare, sequence, bytes),
-            None => segment::create(disk, sequence, bytes),
+            None => segment::create(disk, sequence, bytes, fill),
         };
         let mut state = self.shared.lock();
         let result = match made {
@@ -174,5 +192,34 @@ impl Drop for PanicGuard {
         if std::thread::panicking() {
             self.0.fail("the thread that prepares segments has panicked");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::Directory;
+
+    #[test]
+    fn only_recent_large_batches_skip_the_zeros() {
+        let stats = |batches, bytes_written| Stats {
+            batches,
+            bytes_written,
+            ..Stats::default()
+        };
+        let before = stats(1_000_000, 1 << 30);
+        assert_eq!(fill(before, before), Fill::Written);
+        assert_eq!(fill(before, stats(1_002_000, 1032 << 20)), Fill::Written);
+        assert_eq!(fill(before, stats(1_000_020, 1032 << 20)), Fill::Allocated);
+    }
+
+    #[test]
+    fn allocated_segment_has_its_length_and_only_zeros() {
+        let place = tempfile::tempdir().unwrap();
+        let disk = Directory::open(place.path()).unwrap();
+        segment::create(&disk, 1, 1 << 20, Fill::Allocated).unwrap();
+        let bytes = std::fs::read(place.path().join(used_name(1))).unwrap();
+        assert_eq!(bytes.len(), 1 << 20);
+        assert!(bytes[4096..].iter().all(|byte| *byte == 0));
     }
 }

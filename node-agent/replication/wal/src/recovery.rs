@@ -96,7 +96,7 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<RecoveredLog
     };
     if sequences.is_empty() {
         let bytes = options.segment_bytes_checked();
-        let first = segment::create(disk, FIRST_SEGMENT, bytes)
+        let first = segment::create(disk, FIRST_SEGMENT, bytes, segment::Fill::Written)
             .map_err(|e| io_error("create the log's first segment (is the disk full?)", e))?;
         let segments = BTreeMap::from([(FIRST_SEGMENT, first.clone())]);
         replay.number = Some(0);

@@ -110,11 +110,22 @@ pub(crate) fn decode_header(bytes: &[u8], sequence: u64) -> Result<Seed, BadHead
     Ok(Seed::new(u64_at(header, 24), sequence))
 }
 
-/// Creates a segment filled with `bytes` zeros, so that later appends change no file metadata.
-pub(crate) fn create(disk: &dyn Disk, sequence: u64, bytes: u64) -> io::Result<Arc<Segment>> {
+/// How a new segment gets its zeros.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fill {
+    /// They are written, so that later appends change no file metadata.
+    Written,
+    /// Their blocks are only reserved, if the file system can. Each fsync then writes metadata too.
+    Allocated,
+}
+
+/// Creates a segment of `bytes` zeros.
+pub(crate) fn create(disk: &dyn Disk, sequence: u64, bytes: u64, fill: Fill) -> io::Result<Arc<Segment>> {
     let name = new_name(sequence);
     let made = disk.create(&name).and_then(|file| {
-        write_zeros(&*file, SEGMENT_HEAD, bytes)?;
+        if fill == Fill::Written || file.allocate(bytes).is_err() {
+            write_zeros(&*file, SEGMENT_HEAD, bytes)?;
+        }
         Ok(file)
     });
     let finished = made.and_then(|file| finish(disk, &name, file, sequence));

@@ -79,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) prepared: Condvar,
     pub(crate) options: Options,
     pub(crate) disk: Arc<dyn Disk>,
+    /// Receives the duration of each fsync of a batch.
+    pub(crate) sync_observer: std::sync::OnceLock<Box<dyn Fn(std::time::Duration) + Send + Sync>>,
     /// A simulated log has no threads: this runs the writer and the preparer, step by step.
     #[cfg(simulation)]
     pub(crate) stepper: std::sync::OnceLock<crate::simulation::Stepper>,
@@ -121,6 +123,7 @@ impl Shared {
             prepared: Condvar::new(),
             options,
             disk,
+            sync_observer: std::sync::OnceLock::new(),
             #[cfg(simulation)]
             stepper: std::sync::OnceLock::new(),
         }

@@ -151,7 +151,7 @@ pub struct Stats {
     pub batches: u64,
     /// Segments in use now.
     pub segments: u64,
-    /// Segments prepared by writing zeros.
+    /// Segments prepared as new files.
     pub segments_created: u64,
     /// Segments prepared from spare files.
     pub segments_recycled: u64,

@@ -400,6 +400,11 @@ impl Wal {
         self.control(Op::Flush, done, |_| {})
     }
 
+    /// Installs a function that gets the duration of each fsync, on the writer's thread. Only the first call has an effect.
+    pub fn observe_syncs(&self, observer: Box<dyn Fn(std::time::Duration) + Send + Sync>) {
+        self.handle.shared.sync_observer.set(observer).ok();
+    }
+
     /// Counters since the log was opened, and present sizes.
     #[must_use]
     pub fn stats(&self) -> Stats {

@@ -405,7 +405,11 @@ impl Writer {
 
     fn sync(&mut self) -> Result<(), Refusal> {
         if self.synced < self.at {
-            let synced = self.segment.file.sync();
+            #[expect(clippy::disallowed_methods, reason = "the time is only reported")]
+            let (began, synced) = (std::time::Instant::now(), self.segment.file.sync());
+            if let Some(observer) = self.shared.sync_observer.get() {
+                observer(began.elapsed());
+            }
             synced.map_err(|e| Refusal::Failed(format!("syncing segment {}: {e}", self.segment.sequence)))?;
             self.synced = self.at;
             self.shared.lock().stats.syncs += 1;
