@@ -52,6 +52,8 @@ pub struct GroupOptions {
     pub adc_options: Option<Value>,
     /// Options of the TFTP server, as in the agent's configuration.
     pub tftp_options: Option<Value>,
+    /// Options of the key-value service.
+    pub kv_options: Option<Value>,
     /// Prefix of the names that clients may upload; `None` refuses all uploads.
     pub tftp_uploads: Option<&'static str>,
     /// First port; `None` chooses free ones. A directory that another run wrote needs the ports of that run.
@@ -73,6 +75,7 @@ impl Default for GroupOptions {
             restore_encrypted: None,
             adc_options: None,
             tftp_options: None,
+            kv_options: None,
             tftp_uploads: None,
             first_port: None,
             listen: None,
@@ -193,6 +196,7 @@ impl Group {
         let of_services = [
             ("adc", &self.options.adc_options),
             ("tftp", &self.options.tftp_options),
+            ("kv", &self.options.kv_options),
         ];
         for (service, options) in of_services {
             if let Some(options) = options {

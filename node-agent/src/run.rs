@@ -314,7 +314,7 @@ fn admin_of(
         hub: started.hub.clone(),
         archived,
         sent_backup: own.restore_from.clone().filter(|_| own.accepts_backup),
-        read_backup: backup::reader(&own),
+        read_backup: backup::read,
         discovery: background.discovery(),
         config: Some(started.config.clone()),
         monitor: background.monitor(),

@@ -222,7 +222,7 @@ fn node_options(config: &AgentConfig, timing: Timing) -> NodeOptions {
         restore: config.restore_from.as_ref().map(|file| replication::RestoreFrom {
             file: file.clone(),
             service: config.service.kind().name().to_owned(),
-            read: backup::reader(config),
+            read: backup::read,
         }),
     }
 }

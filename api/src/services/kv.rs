@@ -32,8 +32,8 @@ pub const KV_STORAGE_BYTES_MAX: Bytes = Bytes::gibi(8);
 options! {
     /// Limits of a key-value store.
     pub struct KvLimits {
-        /// Maximum size of a value.
-        value_bytes_max: Bytes = Bytes::kibi(1536), Bytes(1)..=Bytes::kibi(1536), "etcd's limit for a request";
+        /// Maximum size of a value, and of a key in etcd's API. Like etcd's `--max-request-bytes`.
+        value_bytes_max: Bytes = Bytes::kibi(1536), Bytes(1)..=Bytes::mebi(10), "a value must fit into one log entry";
 
         /// Maximum concurrent client connections per member, counting the leader's port and the member's own port
         /// together. Further clients get status 503 after a second.
@@ -180,6 +180,9 @@ impl KvConfig {
                 "kv option corsOrigins: {wrong:?} must be `*`, or a scheme and a host without a path"
             ));
         }
+        if self.limits.cors_origins.len() > 32 {
+            return Err("kv option corsOrigins may list at most 32 origins".to_owned());
+        }
         self.limits.validate(DESCRIPTION.name)
     }
 }
@@ -202,12 +205,12 @@ mod tests {
         assert_eq!(service, ServiceConfig::Kv(KvConfig::at(listen, member)));
         let mut config = KvConfig::at(listen, member);
         config.validate().unwrap();
-        config.limits.value_bytes_max.0 += 1;
+        config.limits.value_bytes_max.0 = Bytes::mebi(10).0 + 1;
         assert!(
             config
                 .validate()
                 .unwrap_err()
-                .contains("valueBytesMax is 1572865")
+                .contains("valueBytesMax is 10485761")
         );
         let mut config = KvConfig::at(listen, member);
         config.client_ca_file = Some("ca.pem".into());

@@ -6,12 +6,15 @@
 //!
 //! - `client`: the requests that each client generates
 //! - `messages`: their translation to and from etcd's messages
+//! - `holder`, `users`: clients that renew leases and change permissions, and check the results themselves
 
 mod client;
+mod holder;
 mod messages;
+mod users;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -72,6 +75,17 @@ pub struct Load {
     /// Numbers of acknowledged changes and of reads of old revisions.
     changed: AtomicU64,
     read_old: AtomicU64,
+    /// Root's token, once authentication is enabled.
+    token: OnceLock<String>,
+    /// Number of permissions that were used and then revoked.
+    revoked: AtomicU64,
+    /// The first violation that a client has found by itself.
+    broken: OnceLock<String>,
+}
+
+/// The response to a request; `None` after an error or a timeout.
+async fn answered<T>(request: impl Future<Output = Result<T, tonic::Status>>) -> Option<T> {
+    tokio::time::timeout(ANSWER_WITHIN, request).await.ok()?.ok()
 }
 
 /// The connection to one member.
@@ -79,6 +93,7 @@ pub struct Load {
 struct MemberConnection {
     members: Arc<dyn Members>,
     member: usize,
+    token: Option<String>,
 }
 
 impl Service<http::Request<Body>> for MemberConnection {
@@ -90,7 +105,10 @@ impl Service<http::Request<Body>> for MemberConnection {
         std::task::Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Sending {
+    fn call(&mut self, mut request: http::Request<Body>) -> Sending {
+        if let Some(token) = self.token.as_ref().and_then(|token| token.parse().ok()) {
+            request.headers_mut().insert("token", token);
+        }
         self.members.send(self.member, request)
     }
 }
@@ -110,10 +128,30 @@ impl Load {
             compacted: AtomicU64::new(0),
             changed: AtomicU64::new(0),
             read_old: AtomicU64::new(0),
+            token: OnceLock::new(),
+            revoked: AtomicU64::new(0),
+            broken: OnceLock::new(),
         })
     }
 
-    /// Returns `number` clients, plus one that watches all changes. They finish soon after [`Members::stopped`] becomes
+    /// Enables authentication before the clients start, and returns root's token, which they will use. Returns `None` if
+    /// they are stopped first.
+    pub async fn enable_authentication(&self) -> Option<&str> {
+        let token = users::enable(self).await?;
+        Some(self.token.get_or_init(|| token))
+    }
+
+    /// Number of permissions that were used, revoked, and then refused by all members.
+    pub fn revoked(&self) -> u64 {
+        self.revoked.load(Ordering::Relaxed)
+    }
+
+    fn broke(&self, how: String) {
+        self.broken.set(how).ok();
+    }
+
+    /// Returns `number` clients, plus one that watches all changes, one with leases, and with authentication one that changes
+    /// permissions. They finish soon after [`Members::stopped`] becomes
     /// true.
     pub fn clients(self: &Arc<Self>, number: u64) -> Vec<BoxFuture<'static, ()>> {
         let clients = (0..number).map(|number| -> BoxFuture<'static, ()> {
@@ -122,7 +160,12 @@ impl Load {
         });
         let load = self.clone();
         let follow: BoxFuture<'static, ()> = Box::pin(async move { load.follow().await });
-        clients.chain([follow]).collect()
+        let holder: BoxFuture<'static, ()> = Box::pin(holder::run(self.clone()));
+        let users = self
+            .token
+            .get()
+            .map(|_| -> BoxFuture<'static, ()> { Box::pin(users::run(self.clone())) });
+        clients.chain([follow, holder]).chain(users).collect()
     }
 
     /// Everything that clients asked for so far.
@@ -146,6 +189,7 @@ impl Load {
         MemberConnection {
             members: self.members.clone(),
             member,
+            token: self.token.get().cloned(),
         }
     }
 
@@ -221,8 +265,11 @@ impl Load {
     /// Reads the MVCC history from all members. Call it after all clients have finished and all members are up.
     ///
     /// # Errors
-    /// When members do not respond, or have different keys at the same revision.
+    /// When a client has found a violation, or members do not respond, or have different keys at the same revision.
     pub async fn end(&self) -> Result<(), String> {
+        if let Some(how) = self.broken.get() {
+            return Err(how.clone());
+        }
         let ending = async {
             let last = self.write_last().await;
             while self.known.load(Ordering::Relaxed) < last {

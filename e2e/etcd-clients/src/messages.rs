@@ -1,5 +1,6 @@
 //! Translates requests into etcd's messages, and interprets the responses.
 
+use std::future::ready;
 use std::time::Duration;
 
 use etcd_api::Error;
@@ -15,9 +16,11 @@ use etcd_api::etcdserverpb::{
     self as messages, CompactionRequest, Compare, DeleteRangeRequest, HashKvRequest, KeyValue, PutRequest,
     RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
 };
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use linearizability::revisions::{Answer, Change, Event, Keys, Record, Request};
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
+use tonic_prost::ProstCodec;
 
 use crate::MemberConnection;
 
@@ -101,16 +104,18 @@ async fn write(
     Ok(transacted(answer.into_inner()))
 }
 
-/// Reads keys. A read of the current revision with a timeout uses a transaction and any other a range request, to cover
-/// both paths.
+/// Reads keys. The timeout picks a transaction, a stream or a plain range request, to cover all paths.
 async fn read(
     connection: MemberConnection,
     revision: u64,
     local: bool,
     time: Option<Duration>,
 ) -> Result<Answer, Status> {
-    let mut client = KvClient::new(connection);
     let range = range(revision, local);
+    if time.is_some_and(|time| time.as_millis() % 2 == 1) {
+        return stream_range(connection, timed(range, time)).await;
+    }
+    let mut client = KvClient::new(connection);
     if time.is_some() && !local {
         let message = TxnRequest {
             success: vec![step(Op::RequestRange(range))],
@@ -120,6 +125,40 @@ async fn read(
     }
     let answer = client.range(timed(range, time)).await?.into_inner();
     Ok(done(answer.header, true, Some(keys(answer.kvs))))
+}
+
+/// `RangeStreamResponse` of etcd 3.7.
+#[derive(prost::Message)]
+struct Piece {
+    #[prost(message, optional, tag = "1")]
+    range: Option<messages::RangeResponse>,
+}
+
+async fn stream_range(
+    connection: MemberConnection,
+    request: tonic::Request<RangeRequest>,
+) -> Result<Answer, Status> {
+    let (is_current, path) = (
+        request.get_ref().revision == 0,
+        PathAndQuery::from_static("/etcdserverpb.KV/RangeStream"),
+    );
+    let mut client = tonic::client::Grpc::new(connection);
+    let pieces = client
+        .server_streaming(request, path, ProstCodec::<_, Piece>::default())
+        .await?
+        .into_inner();
+    let pieces: Vec<_> = match pieces
+        .try_filter_map(|piece| ready(Ok(piece.range)))
+        .try_collect()
+        .await
+    {
+        // A compaction may overtake the stream, whichever revision it began at.
+        Err(_) if is_current => return Ok(Answer::Unknown),
+        pieces => pieces?,
+    };
+    let header = pieces.last().and_then(|last| last.header);
+    let pairs = pieces.into_iter().flat_map(|piece| piece.kvs);
+    Ok(done(header, true, Some(keys(pairs.collect()))))
 }
 
 /// Collects the events that arrive within `lasts`. If the member stops earlier, the events so far are still valid.
@@ -159,6 +198,8 @@ fn refused(status: &Status) -> Answer {
         _ if says(Error::FutureRev) => Answer::Future,
         // docs/reference/etcd-api.md guarantees that these errors mean no effect.
         _ if says(Error::NoLeader) || says(Error::NoSpace) => Answer::Never,
+        // A member that lags behind the first login does not know the token yet.
+        _ if says(Error::InvalidAuthToken) => Answer::Never,
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown => Answer::Unknown,
         // The error comes from the connection, not from the member.
         _ if std::error::Error::source(status).is_some() => Answer::Unknown,

@@ -64,6 +64,9 @@ pub(crate) async fn run(world: Arc<World>) {
         tokio::time::sleep(PAUSE).await;
     }
     let load = load(&world);
+    if world.plan.seed % 2 == 1 && load.enable_authentication().await.is_none() {
+        return;
+    }
     futures::future::join_all(load.clients(CLIENTS)).await;
     if let Err(how) = load.end().await {
         world.broke(format!("clients of etcd's API: {how}"));

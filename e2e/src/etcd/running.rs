@@ -1,5 +1,6 @@
 //! Starts a Quorate key-value group or an etcd cluster on loopback, with empty data directories.
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
@@ -25,22 +26,35 @@ pub struct RunningStore {
     pub members: Vec<u16>,
     /// The process IDs of its members.
     pub pids: Vec<u32>,
-    _running: Processes,
+    running: Processes,
 }
 
+/// The quota of both stores: etcd's default.
+const QUOTA_BYTES: u64 = 2 << 30;
+
 #[derive(Debug)]
-#[expect(dead_code, reason = "held so that the processes live as long")]
 enum Processes {
     Quorate(Box<Group>),
-    Etcd(Vec<Process>, TempDir),
+    /// The members, the commands that started them, and their directory.
+    Etcd(Vec<Process>, Vec<Vec<OsString>>, TempDir),
+}
+
+fn start_etcd(commands: &[Vec<OsString>], directory: &Path) -> anyhow::Result<Vec<Process>> {
+    let start = |(member, words): (usize, &Vec<OsString>)| {
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
+        Process::start("etcd", command, directory.join(format!("m{member}.log")))
+    };
+    commands.iter().enumerate().map(start).collect()
 }
 
 impl RunningStore {
-    /// Starts a group of Quorate with its defaults.
+    /// Starts a group of Quorate with its defaults, and etcd's quota.
     pub fn quorate(members: u16) -> anyhow::Result<Self> {
         let group = Group::start_with(GroupOptions {
             replicas: members,
             service: ServiceKind::Kv,
+            kv_options: Some(serde_json::json!({"storageBytesMax": QUOTA_BYTES})),
             ..GroupOptions::default()
         })?;
         let statuses = group.statuses();
@@ -50,7 +64,7 @@ impl RunningStore {
             leader: group.kv_port(),
             members: group.kv_member_ports(),
             pids: pids.collect::<anyhow::Result<_>>()?,
-            _running: Processes::Quorate(Box::new(group)),
+            running: Processes::Quorate(Box::new(group)),
         })
     }
 
@@ -71,7 +85,7 @@ impl RunningStore {
         let cluster: Vec<String> = (0..members)
             .map(|member| format!("m{member}={}", peer(member)))
             .collect();
-        let start = |member: u16| {
+        let words = |member: u16| {
             let mut command = Command::new(program);
             command
                 .arg("--name")
@@ -88,17 +102,51 @@ impl RunningStore {
             ] {
                 command.args([option, &address]);
             }
-            Process::start("etcd", command, directory.path().join(format!("m{member}.log")))
+            [program.as_os_str()]
+                .into_iter()
+                .chain(command.get_args())
+                .map(OsString::from)
+                .collect()
         };
-        let processes = (0..members).map(start).collect::<anyhow::Result<Vec<_>>>()?;
+        let commands: Vec<_> = (0..members).map(words).collect();
+        let processes = start_etcd(&commands, directory.path())?;
         let ports: Vec<u16> = (first..first + members).collect();
         Ok(Self {
             kind: Store::Etcd,
             leader: etcd_leader(&ports)?,
             members: ports,
             pids: processes.iter().map(Process::pid).collect(),
-            _running: Processes::Etcd(processes, directory),
+            running: Processes::Etcd(processes, commands, directory),
         })
+    }
+
+    /// Kills all members, and waits until they have ended.
+    pub fn kill(&mut self) -> anyhow::Result<()> {
+        for pid in &self.pids {
+            crate::process::signal(*pid, rustix::process::Signal::KILL)?;
+        }
+        match &mut self.running {
+            Processes::Quorate(group) => group.kill_supervisor(),
+            Processes::Etcd(processes, ..) => processes
+                .iter_mut()
+                .try_for_each(|process| process.wait(DEADLINE).map(drop)),
+        }?;
+        // A large process closes its ports long after it was killed.
+        eventually("the members' ports are closed", DEADLINE, || {
+            let is_open = |port: &u16| std::net::TcpStream::connect(("127.0.0.1", *port)).is_ok();
+            ensure!(!self.members.iter().any(is_open));
+            Ok(())
+        })
+    }
+
+    /// Starts killed members again, without waiting for them. `leader` and `pids` are out of date afterwards.
+    pub fn launch(&mut self) -> anyhow::Result<()> {
+        match &mut self.running {
+            Processes::Quorate(group) => group.launch_only(),
+            Processes::Etcd(processes, commands, directory) => {
+                start_etcd(commands, directory.path()).map(|started| *processes = started)
+            }
+        }
     }
 }
 

@@ -53,6 +53,7 @@ impl<'a> KvCluster<'a> {
             clients: CLIENTS,
             local: false,
             etcd: false,
+            users: false,
         };
         RunningLoad::start_at(self.node_ports()?, options)
     }

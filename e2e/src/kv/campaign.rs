@@ -51,6 +51,8 @@ pub struct Summary {
     pub accepted_alone: u64,
     /// What clients of etcd's API did.
     pub etcd: Checked,
+    /// Permissions that a user exercised and was denied after their revocation.
+    pub revoked: u64,
     /// Why requests were refused, and how often.
     pub refusals: BTreeMap<String, u64>,
 }
@@ -86,6 +88,7 @@ impl Campaign {
                 clients: self.clients,
                 local: self.local,
                 etcd: true,
+                users: self.seed % 2 == 1,
             },
         )?;
         for (number, place) in (1..=self.faults).zip(0..) {
@@ -134,6 +137,7 @@ pub fn check(group: &mut Group, running: RunningLoad) -> anyhow::Result<Summary>
     check_history(&load, &mut summary)?;
     if let Some(clients) = &load.etcd {
         summary.etcd = runtime.block_on(clients.check())?;
+        summary.revoked = clients.revoked();
     }
     if load.is_local() {
         check_offline_writes(group, &load, &runtime)?;

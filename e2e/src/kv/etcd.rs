@@ -54,6 +54,27 @@ impl EtcdClients {
         Self { sockets, load }
     }
 
+    /// Enables authentication, and returns root's token.
+    pub(super) fn enable_authentication(&self) -> anyhow::Result<String> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        runtime.block_on(async {
+            self.sockets.connect()?;
+            let token = tokio::time::timeout(crate::clock::DEADLINE, self.load.enable_authentication()).await;
+            Ok(token
+                .ok()
+                .flatten()
+                .context("authentication cannot be enabled")?
+                .to_owned())
+        })
+    }
+
+    /// Number of permissions that were used and then revoked.
+    pub(super) fn revoked(&self) -> u64 {
+        self.load.revoked()
+    }
+
     /// The clients, to be run in the present runtime.
     pub(super) fn start(&self) -> anyhow::Result<Vec<BoxFuture<'static, ()>>> {
         self.sockets.connect()?;

@@ -30,6 +30,8 @@ pub struct LoadOptions {
     pub local: bool,
     /// Whether some clients use etcd's API.
     pub etcd: bool,
+    /// With `etcd`: whether to enable authentication first. All clients then act as root, and one changes permissions.
+    pub users: bool,
 }
 
 /// Number of keys in use at a time: few, so that clients compete for them.
@@ -91,9 +93,14 @@ impl RunningLoad {
         let (started, stop) = (now(), Arc::new(AtomicBool::new(false)));
         let etcd = || EtcdClients::new(addresses.clone(), options.seed, started, stop.clone());
         let etcd = options.etcd.then(etcd);
+        let token = etcd
+            .as_ref()
+            .filter(|_| options.users)
+            .map(EtcdClients::enable_authentication)
+            .transpose()?;
         let load = Arc::new(Load {
-            kv: Kv::at(addresses.clone(), ANSWER_WITHIN)?,
-            patient: Kv::at(addresses, DEADLINE * 2)?,
+            kv: Kv::with_token(addresses.clone(), ANSWER_WITHIN, token.as_deref())?,
+            patient: Kv::with_token(addresses, DEADLINE * 2, token.as_deref())?,
             options,
             started,
             history: Mutex::default(),

@@ -199,7 +199,21 @@ impl Kv {
 
     /// A client for members, or proxies in front of them, at these `host:port` addresses.
     pub fn at(members: Vec<String>, answer_within: Duration) -> anyhow::Result<Self> {
+        Self::with_token(members, answer_within, None)
+    }
+
+    /// Like [`Self::at`], with a bearer token for every request.
+    pub fn with_token(
+        members: Vec<String>,
+        answer_within: Duration,
+        token: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        let mut headers = reqwest::header::HeaderMap::new();
+        if let Some(token) = token {
+            headers.insert(reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse()?);
+        }
         let http = reqwest::Client::builder()
+            .default_headers(headers)
             .no_proxy()
             // Do not reuse connections, because members and runtimes stop between requests.
             .pool_max_idle_per_host(0)

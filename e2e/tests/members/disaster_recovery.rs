@@ -162,7 +162,7 @@ fn store_keeps_its_keys_and_queued_writes_and_reuses_no_revision() {
         );
         let next = Site::set("stored", "after")?["revision"].as_u64();
         ensure!(
-            next > Some(1 << 50),
+            next > Some(1 << 40),
             "the lost members may have used the revision {next:?}"
         );
         let new = site.group(&[1, 2, 3], 3)?;

@@ -39,6 +39,7 @@ fn load(group: &Group) -> RunningLoad {
         clients: 8,
         local: true,
         etcd: true,
+        users: false,
     };
     let running = RunningLoad::start(group.kv_member_ports(), options).unwrap();
     await_answers(&running.load, ANSWERS).unwrap();

@@ -250,6 +250,51 @@ etcdctl get --prefix "" -w json
 "#;
 
 #[test]
+fn etcdctl_manages_users_and_roles_as_on_etcd() {
+    same_as_etcd(USERS);
+}
+
+const USERS: &str = r#"
+etcdctl auth enable
+etcdctl user add root:secret && etcdctl user add root:other
+etcdctl auth enable
+etcdctl user add device --no-password && etcdctl user add app:pw
+etcdctl user grant-role app none
+etcdctl role add app && etcdctl role add app
+etcdctl role grant-permission app read a c && etcdctl role grant-permission app readwrite c e
+etcdctl role grant-permission app write w && etcdctl role grant-permission app read --from-key x
+etcdctl role grant-permission app read b a
+etcdctl role grant-permission none read a
+etcdctl user grant-role app app && etcdctl user grant-role root root && etcdctl auth enable
+etcdctl get a
+etcdctl --user app:wrong get a
+etcdctl --user none:pw get a
+etcdctl --user root:secret auth status
+etcdctl --user root:secret user list && etcdctl --user root:secret role list
+etcdctl --user app:pw user get app --detail
+etcdctl --user app:pw user get root
+etcdctl --user app:pw role add own
+etcdctl --user app:pw put c 1 && etcdctl --user app:pw get a e
+etcdctl --user app:pw get a f
+etcdctl --user app:pw put a 1
+etcdctl --user app:pw put w 1 && etcdctl --user app:pw put w 2 --prev-kv
+etcdctl --user app:pw del w --prev-kv
+etcdctl --user app:pw get --from-key y
+etcdctl --user app:pw txn <<< $'value("w") = "1"\n\n\n\n'
+etcdctl --user app:pw snapshot save file 2>&1 | tail -n 1
+etcdctl --user root:secret lease grant 100 >granted && etcdctl --user app:pw put d 1 --lease=$(lease)
+etcdctl --user root:secret put other 1 --lease=$(lease) && etcdctl --user app:pw lease revoke $(lease)
+etcdctl --user root:secret user delete root
+etcdctl --user root:secret user revoke-role root root
+etcdctl --user root:secret user revoke-role device app
+etcdctl --user root:secret role revoke-permission app c
+etcdctl --user root:secret role revoke-permission app c e && etcdctl --user app:pw get c
+etcdctl --user root:secret user passwd app --interactive=false <<< new && etcdctl --user app:pw get a
+etcdctl --user root:secret role delete app && etcdctl --user app:new user get app
+etcdctl --user root:secret auth disable && etcdctl get c
+"#;
+
+#[test]
 fn etcdctl_compares_and_changes_in_transactions_as_on_etcd() {
     same_as_etcd(TRANSACTIONS);
 }
@@ -271,6 +316,7 @@ etcdctl txn -w fields <<< $'\nget d\n\n\n'
 etcdctl txn <<< $'\n\n\n'
 etcdctl txn <<< $'\nput a 1\nput a 2\n\n\n'
 etcdctl txn <<< $'\ndel --prefix a\nput a 2\n\n\n'
+etcdctl txn <<< $'\ndel --from-key y\nput z 2\n\n\n'
 etcdctl txn <<< $'\nput none 1 --lease=123\n\n\n'
 { echo; printf 'put %s 1\n' {1..129}; echo; echo; } | etcdctl txn
 etcdctl get --prefix "" -w json

@@ -63,7 +63,7 @@ fn options_for_etcds_flags_change_while_the_group_runs() -> anyhow::Result<()> {
 
     let options = json!({
         "kind": "kv", "transactionOpsMax": 200, "corsOrigins": ["https://app.example"], "historySeconds": 1,
-        "advertisedClientUrl": "https://{name}.example:2379",
+        "advertisedClientUrl": "https://{name}.example:2379", "valueBytesMax": "10Mi",
     });
     let file = group.scratch().join("kv.json");
     fs::write(&file, json!({"service": options}).to_string())?;
@@ -75,7 +75,102 @@ fn options_for_etcds_flags_change_while_the_group_runs() -> anyhow::Result<()> {
         "access-control-allow-origin: https://app.example",
     )?;
     await_output(&group, "etcdctl member list", "https://kv-2.example:2379")?;
+    let huge =
+        "head -c 10485760 /dev/zero | etcdctl --max-request-bytes 20000000 --command-timeout 30s put huge";
+    await_output(&group, huge, "OK")?;
     await_output(&group, "etcdctl get a --rev 2", "has been compacted")
+}
+
+/// The value of a metric, summed over all members.
+fn total(group: &Group, series: &str) -> anyhow::Result<f64> {
+    let urls = Vec::from_iter(
+        group
+            .kv_member_ports()
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}/metrics")),
+    );
+    let (_, text) = shell(group, &format!("curl -s {}", urls.join(" ")))?;
+    let lines = Vec::from_iter(text.lines().filter(|line| line.starts_with(series)));
+    ensure!(!lines.is_empty(), "there is no {series}");
+    lines
+        .iter()
+        .map(|line| Ok(line.rsplit(' ').next().unwrap_or_default().parse::<f64>()?))
+        .sum()
+}
+
+#[test]
+fn renewals_write_no_log_entries_and_the_metrics_show_what_does() -> anyhow::Result<()> {
+    let group = start()?;
+    let (_, granted) = shell(&group, "etcdctl lease grant 600 | cut -d ' ' -f 2")?;
+    ensure!(u64::from_str_radix(granted.trim(), 16)? > 1 << 40, "{granted}");
+    let committed = || total(&group, "etcd_server_proposals_committed_total");
+    let before = committed()?;
+    for port in group.kv_member_ports() {
+        let renew = format!("etcdctl lease keep-alive --once {}", granted.trim());
+        let (_, output) = shell(
+            &group,
+            &format!("export ETCDCTL_ENDPOINTS=127.0.0.1:{port}; for n in $(seq 10); do {renew}; done"),
+        )?;
+        ensure!(
+            output.matches("keepalived with TTL(600)").count() == 10,
+            "{output}"
+        );
+    }
+    // Each member may still open its session, but 30 renewals would be 90 on three members.
+    ensure!(committed()? - before < 30.0);
+
+    ensure!(
+        shell(
+            &group,
+            "head -c 100000 /dev/zero | etcdctl put k && etcdctl get k >/dev/null"
+        )?
+        .0
+    );
+    let keep_alive = r#"grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}"#;
+    eventually("the metrics have counted all that", DEADLINE, || {
+        for (series, least) in [
+            ("etcd_network_client_grpc_received_bytes_total", 1e5),
+            ("etcd_network_client_grpc_sent_bytes_total", 1e5),
+            ("etcd_network_peer_sent_bytes_total", 2e5),
+            ("etcd_network_peer_received_bytes_total", 2e5),
+            ("etcd_network_peer_round_trip_time_seconds_count", 1.0),
+            ("etcd_disk_wal_fsync_duration_seconds_count", 6.0),
+            ("etcd_disk_backend_commit_duration_seconds_count", 6.0),
+            (keep_alive, 30.0),
+            (
+                r#"grpc_server_handled_total{grpc_code="Canceled",grpc_method="LeaseKeepAlive""#,
+                1.0,
+            ),
+        ] {
+            ensure!(total(&group, series)? >= least, "{series}");
+        }
+        ensure!(total(&group, "etcd_server_proposals_pending")? < 1.0);
+        Ok(())
+    })
+}
+
+#[test]
+fn quiet_watch_resumes_after_eviction_and_a_restart_of_all_members() -> anyhow::Result<()> {
+    let group = Group::start_with(GroupOptions {
+        service: ServiceKind::Kv,
+        kv_options: Some(json!({"historyBytesMax": 1000})),
+        ..GroupOptions::default()
+    })?;
+    group.all_ready()?;
+    let fill = "etcdctl put quiet old && etcdctl put gone 1 && etcdctl del gone && for n in $(seq 9); do etcdctl put busy $n; done";
+    ensure!(shell(&group, fill)?.0);
+    group.kill_all_members()?;
+    group.all_ready()?;
+    await_output(
+        &group,
+        "etcdctl put quiet new && timeout 2 etcdctl watch quiet --rev 3",
+        "new",
+    )?;
+    await_output(
+        &group,
+        "timeout 2 etcdctl watch gone --rev 4",
+        "has been compacted",
+    )
 }
 
 #[test]

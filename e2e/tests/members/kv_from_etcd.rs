@@ -5,9 +5,10 @@ use std::fs;
 use std::process::Command;
 
 use e2e::etcd::{Store, programs};
+use e2e::process::Process;
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tempfile::TempDir;
 
 /// Creates, overwrites, deletes and recreates keys, some in one transaction and some with a lease. Values are arbitrary
@@ -27,16 +28,32 @@ etcdctl del b
 etcdctl snapshot save "$1"
 "#;
 
-/// One snapshot with authentication enabled, and one after it was disabled again.
+/// Users, roles and a long key. Enough roles that their bucket takes several pages.
 const GUARD: &str = r#"
 set -e
 etcdctl put secret 1
+etcdctl put "app/$(printf %05000d 0)" long
 etcdctl user add root:password
 etcdctl user grant-role root root
+etcdctl user add app:pw
+etcdctl role add app
+etcdctl role grant-permission app readwrite --prefix app/
+etcdctl user grant-role app app
+for number in 1 2 3 4 5; do etcdctl role add "$(printf %02000d $number)"; done
 etcdctl auth enable
 etcdctl --user root:password snapshot save "$1"
-etcdctl --user root:password auth disable
-etcdctl snapshot save "$1.open"
+"#;
+
+/// Succeeds if the users of [`GUARD`] have their passwords and rights, and others are refused.
+const GUARDED: &str = r#"
+set -ex
+refuses() { etcdctl "${@:2}" 2>&1 | grep -q "$1"; }
+test "$(etcdctl --user app:pw get --prefix app/0 --print-value-only)" = long
+etcdctl --user app:pw put app/new 1
+test "$(etcdctl --user root:password role list | wc -l)" = 6
+refuses 'permission denied' --user app:pw get secret
+refuses 'authentication failed' --user app:password get app/new
+refuses 'user name is empty' get app/new
 "#;
 
 /// What a command prints about the store at a port.
@@ -112,7 +129,10 @@ fn group_is_restored_from_an_etcd_snapshot() {
     .unwrap();
     let (found, restored) = all_keys(group.kv_port());
     assert_eq!(found, expected);
-    assert!(restored > revision, "{restored}");
+    assert!(
+        (revision + 1..100_000_000_000_000).contains(&restored),
+        "{restored}"
+    );
     // A watcher that resumes from a revision of the old store has to list the keys again.
     let etcdctl = programs().unwrap().join("etcdctl");
     let resumed = format!(
@@ -124,75 +144,60 @@ fn group_is_restored_from_an_etcd_snapshot() {
     assert!(words.contains("compacted"), "{words}");
 }
 
-/// Sends a request to the first member's admin port as soon as that is open, and returns the body of the response.
-fn send(group: &Group, method: &str, path: &str, body: &str) -> String {
-    let token = fs::read_to_string(group.dir().join("token")).unwrap();
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--noproxy", "*"])
-        .args(["--retry-connrefused", "--retry", "30", "--retry-delay", "1"])
-        .args(["--request", method, "--data-binary", body])
-        .args(["--oauth2-bearer", token.trim()])
-        .args(["--header", "content-type: application/json"])
-        .arg(format!("http://127.0.0.1:{}/v1/{path}", group.admin_port(0)));
-    String::from_utf8(curl.output().unwrap().stdout).unwrap()
-}
-
 #[test]
-fn snapshot_with_users_becomes_an_open_store_only_when_asked() {
+fn users_and_roles_move_from_etcd_and_back() {
     let place = TempDir::new().unwrap();
-    let snapshot = place.path().join("snapshot.db");
-    let snapshot = snapshot.to_str().unwrap();
+    let [from, back] =
+        ["from.db", "back.db"].map(|name| place.path().join(name).to_str().unwrap().to_owned());
     let old = Store::Etcd.start(1).unwrap();
-    printed(old.leader, "bash", &["-c", GUARD, "guard", snapshot]);
+    printed(old.leader, "bash", &["-c", GUARD, "guard", &from]);
     drop(old);
-    let mut group = Group::prepare(GroupOptions {
+
+    let group = Group::start_with(GroupOptions {
         service: ServiceKind::Kv,
-        replicas: 1,
+        restore: Some(from.clone().into()),
         ..GroupOptions::default()
     })
     .unwrap();
-    for how in ["--check", "--trial"] {
-        let error = group
-            .succeed(&["restore", snapshot, how])
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains("authentication enabled"), "{error}");
-        group
-            .succeed(&["restore", snapshot, how, "--drop-users"])
-            .unwrap();
-    }
+    let port = group.kv_port();
+    printed(port, "bash", &["-c", GUARDED]);
+    let save = r#"etcdctl --user root:password user add late:comer && etcdctl --user root:password snapshot save "$1""#;
+    printed(port, "bash", &["-c", save, "save", &back]);
     group
-        .succeed(&["restore", &format!("{snapshot}.open"), "--check"])
+        .succeed(&["restore", &from, "--trial", "--drop-users"])
         .unwrap();
+    drop(group);
 
-    // A member that receives the snapshot, or finds it at `restoreFrom`, accepts it only if it requires tokens.
-    group.launch().unwrap();
-    group.stop().unwrap();
-    let tokens = place.path().join("tokens.json");
-    fs::write(
-        &tokens,
-        r#"{"tokens": [{"name": "app", "token": "0123456789abcdef", "access": "read"}]}"#,
-    )
-    .unwrap();
-    for has_tokens in [false, true] {
-        let data = TempDir::new().unwrap();
-        let file = data.path().join("sent");
-        fs::copy(snapshot, &file).unwrap();
-        let member = group.run_member("kv-0", |config| {
-            config["dataDir"] = json!(data.path().join("data"));
-            (config["restoreFrom"], config["acceptsBackup"]) = (json!(file), json!(true));
-            config["service"]["tokensFile"] = json!(has_tokens.then_some(&tokens));
-        });
-        let _member = member.unwrap();
-        let sent = send(&group, "PUT", "backup", &format!("@{snapshot}"));
-        let id = r#"{"groupId": "7c9e6679-7425-40de-944b-e07fc1f90ae7"}"#;
-        let bootstrapped = send(&group, "POST", "membership/initialize", id);
-        assert_eq!(sent.contains("authentication enabled"), !has_tokens, "{sent}");
-        let expected = if has_tokens {
-            "nodeId"
-        } else {
-            "authentication enabled"
-        };
-        assert!(bootstrapped.contains(expected), "{bootstrapped}");
-    }
+    let (data, first) = (place.path().join("data"), e2e::ports::free_run(2).unwrap());
+    printed(
+        first,
+        "etcdutl",
+        &["snapshot", "restore", &back, "--data-dir", data.to_str().unwrap()],
+    );
+    let (mut etcd, url) = (Command::new(programs().unwrap().join("etcd")), |port: u16| {
+        format!("http://127.0.0.1:{port}")
+    });
+    etcd.arg("--data-dir")
+        .arg(data)
+        .args(["--listen-peer-urls", &url(first + 1)]);
+    etcd.args([
+        "--listen-client-urls",
+        &url(first),
+        "--advertise-client-urls",
+        &url(first),
+    ]);
+    let _etcd = Process::start("etcd", etcd, place.path().join("etcd.log")).unwrap();
+    printed(
+        first,
+        "etcdctl",
+        &[
+            "--dial-timeout=60s",
+            "--user",
+            "late:comer",
+            "user",
+            "get",
+            "late",
+        ],
+    );
+    printed(first, "bash", &["-c", GUARDED]);
 }

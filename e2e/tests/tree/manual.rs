@@ -98,7 +98,8 @@ fn metrics_in(source: &str) -> Vec<String> {
             prefix = next.as_str();
         } else if let Some(name) = found.name("whole") {
             names.push(name.as_str().to_owned());
-        } else {
+        } else if !found["rest"].starts_with("etcd_") {
+            // The metrics under etcd's names are on another port, and in another page.
             names.push(format!("{prefix}{}", &found["rest"]));
         }
     }

@@ -168,7 +168,7 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
             "local",
             BTreeSet::from(["admin-client", "backup", "cli", "operator-api", "replication"]),
         ),
-        ("bench", BTreeSet::from(["e2e", "operator-api"])),
+        ("bench", BTreeSet::from(["e2e", "etcd-api", "operator-api"])),
         ("linearizability", BTreeSet::new()),
         ("etcd-clients", BTreeSet::from(["etcd-api", "linearizability"])),
         (
@@ -202,7 +202,7 @@ fn kv_arrows() -> [(&'static str, BTreeSet<&'static str>); 6] {
         ("kv-native", uses(&[requests, transport])),
         (
             "kv-etcd-server",
-            uses(&[requests, transport, "etcd-api", "etcd-snapshot"]),
+            uses(&[requests, transport, "base", "etcd-api", "etcd-snapshot"]),
         ),
         ("kv-cache", uses(&[requests, transport, "kv-native", "front"])),
         // Only its tests and the simulation use etcd's messages.

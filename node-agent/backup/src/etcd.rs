@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::path::Path;
 
-use etcd_snapshot::{Error, KeyValue, Snapshot};
-use kv::state::etcd::{Pair, Record};
+use anyhow::Context as _;
+use etcd_snapshot::{Error, KeyValue, Snapshot, Users};
+use kv::state::auth::{Access, Auth, PasswordHash, Permission, User};
+use kv::state::etcd::{End, Pair, Record, Span};
 use kv::state::{Key, KvState, Value};
 use operator_api::config::KV_STORAGE_BYTES_MAX;
 use replication::{Backup, BackupHeader, State as _};
@@ -23,16 +25,10 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
         ),
         snapshot => snapshot?,
     };
-    if snapshot.auth_enabled {
-        anyhow::ensure!(
-            users == EtcdUsers::Drop,
-            "the file is a snapshot of an etcd with authentication enabled. Its users and roles cannot be \
-             imported, so every client could read and write every key. Give the new store tokens \
-             (docs/guides/kv-authentication.md), or accept an open store with \
-             `quorate-agent restore FILE --drop-users`"
-        );
-        tracing::warn!("etcd's users and roles are not imported: its clients need this store's tokens");
-    }
+    let auth = match users {
+        EtcdUsers::Keep => auth(&snapshot.users)?,
+        EtcdUsers::Drop => Auth::default(),
+    };
     let leases = snapshot.leases.iter().map(|lease| {
         let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);
         (lease.id.cast_unsigned(), ttl_ms)
@@ -50,7 +46,7 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
         });
         read.map_err(|error| problem = Some(error)).ok()
     });
-    let state = KvState::import(snapshot.revision, now_ms, leases, pairs)?;
+    let state = KvState::import(snapshot.revision, now_ms, leases, pairs)?.with_auth(auth);
     if let Some(problem) = problem {
         return Err(problem);
     }
@@ -65,6 +61,51 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
     };
     let state = state.snapshot().into();
     Ok(Backup { header, state })
+}
+
+/// Converts etcd's users and roles.
+fn auth(stored: &Users) -> anyhow::Result<Auth> {
+    let text = |name: &[u8]| {
+        str::from_utf8(name).map(Into::into).with_context(|| {
+            format!(
+                "the user or role `{}` has a name that is not UTF-8",
+                name.escape_ascii()
+            )
+        })
+    };
+    let mut auth = Auth::default();
+    (auth.is_enabled, auth.revision) = (stored.is_enabled, stored.revision.saturating_sub(1));
+    for stored in &stored.users {
+        let has_password = !stored.options.is_some_and(|options| options.no_password);
+        let user = User {
+            password: has_password.then(|| PasswordHash(Value::from(&stored.password[..]))),
+            roles: stored.roles.iter().map(|role| role.as_str().into()).collect(),
+            ..User::default()
+        };
+        auth.users.insert(text(&stored.name)?, user);
+    }
+    for role in &stored.roles {
+        auth.roles.insert(
+            text(&role.name)?,
+            role.permissions.iter().filter_map(permission).collect(),
+        );
+    }
+    Ok(auth)
+}
+
+/// `None` for a kind that etcd does not know, and ignores.
+fn permission(stored: &etcd_snapshot::Permission) -> Option<Permission> {
+    let access = *[Access::Read, Access::Write, Access::ReadWrite].get(usize::try_from(stored.kind).ok()?)?;
+    let end = match &stored.range_end[..] {
+        [] => End::Here,
+        [0] => End::Nowhere,
+        end => End::Before(end.into()),
+    };
+    let key = Key::from(&stored.key[..]);
+    Some(Permission {
+        span: Span { key, end },
+        access,
+    })
 }
 
 fn pair(key: &KeyValue) -> Pair {

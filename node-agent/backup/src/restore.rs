@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use jiff::Timestamp;
-use operator_api::config::{AgentConfig, ServiceConfig, ServiceKind};
+use operator_api::config::{AgentConfig, ServiceKind};
 use replication::{Backup, BackupError, BackupHeader, ReadBackup, TakenBackup};
 
 use super::archive::CONTENT;
@@ -14,12 +14,12 @@ use super::contents::{contents, verify_file};
 use super::note;
 use super::services::read_etcd_snapshot;
 
-/// How to treat a snapshot of an etcd that has authentication enabled. Its users cannot be imported.
+/// What happens to the users and roles of an etcd snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EtcdUsers {
-    /// Refuse the snapshot, because the new store would be open to every client.
-    Refuse,
-    /// The keys are imported without the users.
+    /// They are imported, and authentication stays enabled if it was.
+    Keep,
+    /// Only the keys and leases are imported.
     Drop,
 }
 
@@ -28,19 +28,16 @@ pub fn load(file: &Path) -> anyhow::Result<Backup> {
     checked(file, read)
 }
 
-/// Returns the function with which a member reads its `restoreFrom` file. If the store requires tokens, the function
-/// accepts an etcd snapshot that has users, and drops them: the tokens still protect the store.
-pub fn reader(config: &AgentConfig) -> ReadBackup {
-    match &config.service {
-        ServiceConfig::Kv(kv) if kv.tokens_file.is_some() => read_dropping_users,
-        _ => read,
-    }
+/// Use [`read`].
+#[doc(hidden)]
+pub fn reader(_: &AgentConfig) -> ReadBackup {
+    read
 }
 
-/// Reads a backup, or a snapshot of an etcd without authentication. The snapshot's leases start at `now_ms`
-/// (milliseconds since the Unix epoch).
+/// Reads a backup or an etcd snapshot. `now_ms` (milliseconds since the Unix epoch) becomes the write time of the snapshot's
+/// keys.
 pub fn read(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
-    read_with(file, now_ms, EtcdUsers::Refuse)
+    read_with(file, now_ms, EtcdUsers::Keep)
 }
 
 /// The service of the group that wrote the backup.
@@ -85,7 +82,7 @@ fn checked(file: &Path, read: ReadBackup) -> anyhow::Result<Backup> {
     read(file, now_ms).with_context(|| format!("{} cannot be restored", file.display()))
 }
 
-/// Converts an etcd snapshot into a backup file without etcd's users, so that a store without tokens accepts it.
+/// Converts an etcd snapshot into a backup file without etcd's users and roles.
 pub fn convert_etcd_snapshot(snapshot: &Path, file: &Path) -> anyhow::Result<()> {
     let Backup { header, state } = checked(snapshot, read_dropping_users)?;
     anyhow::ensure!(

@@ -35,8 +35,8 @@ pub struct RestoreArgs {
     /// Test the restore: bootstrap a temporary group from the backup, wait until it serves, and remove it.
     #[arg(long, conflicts_with = "check")]
     trial: bool,
-    /// Accept a snapshot of an etcd with authentication enabled. Its users are dropped, so every client may read and
-    /// write every key.
+    /// Leave out the users and roles of an etcd snapshot. Without a tokens file, every client may then read and write every
+    /// key.
     #[arg(long, conflicts_with = "archive")]
     drop_users: bool,
     #[command(flatten)]

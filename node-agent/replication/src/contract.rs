@@ -7,6 +7,7 @@ pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod lineage;
 pub(crate) mod messages;
+pub(crate) mod observer;
 pub(crate) mod options;
 pub(crate) mod shutdown;
 pub(crate) mod state;

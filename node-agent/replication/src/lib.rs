@@ -44,9 +44,10 @@ pub use contract::group::{
 pub use contract::health::Health;
 pub use contract::lineage::{replaces, same_lineage, successor_id};
 pub use contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
+pub use contract::observer::{Observation, Observer};
 pub use contract::options::{PeerTls, Seeds, Timing};
 pub use contract::shutdown::Shutdown;
-pub use contract::state::{Frozen, LogTime, RestoreError, State};
+pub use contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 pub use contract::summary::EntrySummary;
 pub use member::options::NodeOptions;
 pub use member::recent::RecentEntry;

@@ -27,6 +27,7 @@ use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
 use crate::contract::messages::{PeerMessage, RequestHandler};
+use crate::contract::observer::ObserverSlot;
 use crate::edge::registry::EdgeCacheRegistry;
 use crate::member::discovery::SeedDiscovery;
 use crate::member::options::NodeOptions;
@@ -73,6 +74,7 @@ pub(crate) struct Member {
     /// Faults that the service reported.
     pub(crate) health: Health,
     pub(crate) eligibility: Eligibility,
+    pub(crate) observer: ObserverSlot,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     /// Locked during each change of the identity or the membership, so that they run one at a time.
@@ -126,6 +128,7 @@ impl Member {
             rebuilding: Mutex::new(None),
             eligibility: Eligibility::new(health.clone()),
             health,
+            observer: ObserverSlot::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             step: Arc::default(),

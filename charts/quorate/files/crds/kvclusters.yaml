@@ -661,14 +661,14 @@ spec:
                     type: integer
                   valueBytesMax:
                     default: 1536Ki
-                    description: 'Maximum size of a value. From 1 to 1536Ki. Default: 1536Ki.'
+                    description: 'Maximum size of a value, and of a key in etcd''s API. Like etcd''s `--max-request-bytes`. From 1 to 10Mi. Default: 1536Ki.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
-                    - message: '`limits.valueBytesMax` must be from 1 to 1536Ki'
-                      rule: quantity(string(self)).compareTo(quantity('1')) >= 0 && quantity(string(self)).compareTo(quantity('1536Ki')) <= 0
+                    - message: '`limits.valueBytesMax` must be from 1 to 10Mi'
+                      rule: quantity(string(self)).compareTo(quantity('1')) >= 0 && quantity(string(self)).compareTo(quantity('10Mi')) <= 0
                 type: object
               logFormat:
                 default: Json

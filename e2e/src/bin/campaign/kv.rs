@@ -72,6 +72,7 @@ fn add(total: &mut Summary, summary: &Summary) {
     total.never += summary.never;
     total.accepted_alone += summary.accepted_alone;
     total.etcd += summary.etcd;
+    total.revoked += summary.revoked;
 }
 
 fn words(summary: &Summary) -> String {
@@ -79,13 +80,14 @@ fn words(summary: &Summary) -> String {
     let faults: BTreeMap<_, _> = summary.faults.iter().collect();
     format!(
         "{} keys with {} operations are linearizable ({} unknown, {} timed out or refused); {} writes accepted alone, \
-         none lost; etcd's API: {}; faults: {}; refusals: {}",
+         none lost; etcd's API: {}; {} permissions revoked; faults: {}; refusals: {}",
         summary.keys,
         summary.operations,
         summary.unknown,
         summary.never,
         summary.accepted_alone,
         summary.etcd,
+        summary.revoked,
         list(
             faults
                 .iter()

@@ -30,6 +30,9 @@ pub trait State: Default + Send + Sync + 'static {
     /// The service's name. It is recorded in the data directory, so that no other service can start on it. An empty
     /// name is not recorded.
     const SERVICE: &'static str = "";
+    /// Whether the leader may send half as many heartbeats while its log is idle. That saves CPU time, and leaves a fifth
+    /// less margin before a delayed heartbeat ends its lease. It suits a service whose reads confirm the leader themselves.
+    const RESTS_WHEN_IDLE: bool = false;
 
     /// Applies one command. Must not fail or panic, and must not use clocks, randomness, I/O or hash-ordered iteration.
     fn apply(&mut self, at: LogTime, command: Self::Command) -> Self::Outcome;
@@ -38,6 +41,12 @@ pub trait State: Default + Send + Sync + 'static {
     /// thread, so that heartbeats continue. A needless `true` costs two thread switches.
     fn may_take_long(&self, _at: LogTime, _command: &Self::Command) -> bool {
         false
+    }
+
+    /// Hands over what [`State::apply`] has removed from the state, if freeing it would take long. It is called after
+    /// each command, and the result is dropped on another thread.
+    fn take_garbage(&mut self) -> Option<Garbage> {
+        None
     }
 
     /// Serialises the whole state, starting with a format version. Equal states give equal bytes.
@@ -97,6 +106,9 @@ pub trait State: Default + Send + Sync + 'static {
 
 /// A point-in-time copy of a state. Each call writes the whole snapshot, while the live state keeps changing.
 pub type Frozen = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send + Sync>;
+
+/// Memory that a state no longer needs; see [`State::take_garbage`].
+pub type Garbage = Box<dyn Send>;
 
 /// A snapshot that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -12,6 +12,7 @@ use tracing::info;
 
 use crate::contract::errors::{StartError, start_error};
 use crate::contract::group::{Identity, NodeId};
+use crate::contract::observer::Observation;
 use crate::member::Member;
 use crate::member::quarantine::watch_for_original;
 use crate::membership::handover;
@@ -39,16 +40,20 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
     };
     let identity = stored.identity;
     let committed_at_start = wal.committed().map_or(0, |position| position.index);
-    let peers = Peers::new(
-        identity,
-        member.certificates.clone(),
-        member.tasks.clone(),
-        member.stop.clone(),
-    );
+    let (tasks, stop) = (member.tasks.clone(), member.stop.clone());
+    let peers = Peers::new(identity, member.certificates.clone(), tasks, stop);
     let timers = timers(member.options.timing);
     let eligibility = member.eligibility.clone();
     let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));
-    let network = Network::new(peers.clone(), capabilities.clone(), identity.node_id, wal.clone());
+    let (node_id, observer) = (identity.node_id, member.observer.clone());
+    let network = Network::new(
+        peers.clone(),
+        capabilities.clone(),
+        node_id,
+        wal.clone(),
+        observer.clone(),
+    );
+    wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
     let log_store = LogStore::new(wal.clone());
     let snapshots = SnapshotFile::new(member.data.path());
     snapshots
@@ -56,21 +61,19 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         .map_err(start_error("cannot clear the data directory"))?;
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
-    let state_machine = StateMachine::new(member.applied.clone(), snapshots);
+    let state_machine = StateMachine::new(member.applied.clone(), snapshots, member.observer.clone());
     let config = Arc::new(config(member.options.timing, &identity.group_id)?);
     let promise = Promise::of_former_run();
-    let start = Raft::new(identity.node_id, config, network, log_store, state_machine);
+    let failed = |error: &dyn std::fmt::Display| StartError(format!("Raft did not start: {error}"));
+    let start = Raft::new(node_id, config, network, log_store, state_machine);
     let raft = member
         .runtime
         .spawn(start)
         .await
-        .map_err(|error| StartError(format!("Raft did not start: {error}")))?
+        .map_err(|error| failed(&error))?
         .map_err(|error| member.unreadable(&error))?;
     member.note_service();
-    let promise = promise
-        .to_others(&raft)
-        .await
-        .map_err(|error| StartError(format!("Raft did not start: {error}")))?;
+    let promise = promise.to_others(&raft).await.map_err(|error| failed(&error))?;
     refuse_copy(member, identity, &raft).await?;
     let running = Running {
         identity,
@@ -133,7 +136,13 @@ fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
     keep(member, campaign);
     keep(
         member,
-        elections::lead(raft, detector, timers, running.capabilities.clone()),
+        elections::lead(
+            raft,
+            detector,
+            timers,
+            running.capabilities.clone(),
+            member.applied.rests_when_idle(),
+        ),
     );
 }
 

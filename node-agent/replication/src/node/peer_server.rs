@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::contract::group::NodeId;
 use crate::contract::messages::PeerMessage;
+use crate::contract::observer::Observation;
 use crate::contract::options::Seeds;
 use crate::member::Member;
 use crate::member::quarantine::Cause;
@@ -188,15 +189,19 @@ impl peer_server::Peer for PeerServer {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Reply<Self::AppendStreamStream> {
-        let (running, _) = self.accept(&request)?;
-        let checked = running.clone();
+        let (running, leader) = self.accept(&request)?;
+        let (checked, observer) = (running.clone(), self.member.observer.clone());
+        let requests = request.into_inner().inspect(move |request| {
+            let bytes = request.as_ref().map_or(0, prost::Message::encoded_len);
+            observer.record(Observation::Received(leader, bytes as u64));
+        });
         // Holds one space reservation for each request until its response. Raft bounds their number.
         let (reserve, reserved) = std::sync::mpsc::channel();
         // A request that is invalid or does not fit on the disk ends the stream. The leader then opens a new one.
-        let requests = futures::stream::unfold(request.into_inner(), move |mut requests| {
+        let requests = futures::stream::unfold(requests, move |mut requests| {
             let (checked, reserve) = (checked.clone(), reserve.clone());
             async move {
-                let request = AppendEntriesRequest::try_from(requests.message().await.ok()??).ok()?;
+                let request = AppendEntriesRequest::try_from(requests.next().await?.ok()?).ok()?;
                 checked.hear_leader();
                 reserve
                     .send(checked.space.reserve_entries(&request.entries)?)
@@ -251,7 +256,7 @@ impl peer_server::Peer for PeerServer {
     }
 
     async fn snapshot(&self, request: Request<Streaming<proto::SnapshotPart>>) -> Reply<proto::VoteValue> {
-        let (running, _) = self.accept(&request)?;
+        let (running, leader) = self.accept(&request)?;
         let mut parts = request.into_inner();
         let first = parts
             .message()
@@ -272,6 +277,9 @@ impl peer_server::Peer for PeerServer {
             if !running.space.has_room_for(part.bytes.len() as u64) {
                 return Err(disk_full());
             }
+            self.member
+                .observer
+                .record(Observation::Received(leader, part.bytes.len() as u64));
             incoming = store(incoming, part.bytes).await?;
             next = parts.message().await?;
         }

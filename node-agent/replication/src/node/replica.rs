@@ -16,6 +16,7 @@ use crate::contract::errors::{MembershipError, ProposeError, ReadError};
 use crate::contract::group::{Leadership, NodeId, Peer};
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
+use crate::contract::observer::Observer;
 use crate::contract::state::State;
 use crate::member::Member;
 use crate::member::commit::commit;
@@ -32,7 +33,7 @@ use crate::storage::log_store::stored;
 use crate::transport::proto::Message;
 
 /// Maximum size of an encoded command. A larger one is a bug in the service.
-const COMMAND_BYTES_MAX: usize = 8 << 20;
+const COMMAND_BYTES_MAX: usize = 16 << 20;
 
 /// A service's handle on its replicated state: cheap to clone, usable before the member has joined its group.
 pub struct Replica<S: State> {
@@ -197,6 +198,29 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn is_current(&self) -> bool {
         status(&self.member).leader.is_some()
+    }
+
+    /// Time since a quorum last responded to this member as the leader, or since it last heard from a leader or started.
+    #[must_use]
+    pub fn since_leader_contact(&self) -> Duration {
+        let Some(running) = self.member.running().filter(|_| !self.member.lease.is_valid()) else {
+            return Duration::ZERO;
+        };
+        let acked = running.raft.metrics().borrow_watched().last_quorum_acked;
+        let as_leader = acked.map_or(Duration::MAX, |acked| acked.into_inner().elapsed());
+        running.since_leader_contact().min(as_leader)
+    }
+
+    /// The last log index that this member knows to be committed; 0 before it has joined.
+    #[must_use]
+    pub fn committed(&self) -> u64 {
+        let committed = self.member.running().and_then(|running| running.wal.committed());
+        committed.map_or(0, |position| position.index)
+    }
+
+    /// Installs the receiver of Raft's measurements. Only the first call has an effect.
+    pub fn set_observer(&self, observer: Observer) {
+        self.member.observer.set(observer);
     }
 
     /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds

@@ -36,6 +36,9 @@ const TURNS: usize = 8;
 /// ever.
 const UNHEARD_MAX: u32 = 5;
 
+/// A log counts as idle when it has not grown for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
+
 /// Yields until this member has processed the messages that arrived while it was not scheduled.
 pub(crate) async fn caught_up() {
     for _ in 0..TURNS {
@@ -218,9 +221,10 @@ pub(crate) async fn lead(
     detector: FailureDetector,
     timers: Timers,
     capabilities: Arc<Capabilities>,
+    rests_when_idle: bool,
 ) -> Ended {
     let mut role = raft.server_metrics();
-    let mut since = None;
+    let (mut since, mut grown) = (None, (None, Instant::now()));
     loop {
         if role.borrow_and_update().state != ServerState::Leader {
             since = None;
@@ -236,12 +240,22 @@ pub(crate) async fn lead(
         let unheard = unheard_for(&raft.metrics().borrow_watched()).unwrap_or(led_for);
         if sends_heartbeats(unheard, timers.promise()) {
             raft.trigger().heartbeat().await?;
+        } else {
+            // Raft publishes its metrics after each message, and their watchers must notice that time has passed.
+            raft.with_raft_state(|_| ()).await?;
         }
         let members = role.borrow_watched().membership_config.clone();
         let voters = members.membership().voter_ids();
         let promises = voters.map(|voter| capabilities.promise_of(voter));
         let shortest = promises.fold(timers.promise(), Duration::min);
-        sleep(timers.heartbeat_within(shortest)).await;
+        let last = raft.metrics().borrow_watched().last_log_index;
+        if grown.0 != last {
+            grown = (last, Instant::now());
+        }
+        // Three heartbeats must still fit into the lease, and a late acknowledgement ends the rest.
+        let (regular, resting) = (timers.heartbeat_within(shortest), shortest * 3 / 10);
+        let rests = rests_when_idle && grown.1.elapsed() >= IDLE_AFTER && unheard < resting + regular;
+        sleep(if rests { regular.max(resting) } else { regular }).await;
     }
 }
 

@@ -16,11 +16,13 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 use tracing::warn;
 use wal::Wal;
 
 use crate::contract::group::NodeId;
+use crate::contract::observer::{Observation, ObserverSlot};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::pipeline::{APPEND_STALL, NoResponse, Requests};
 use crate::storage::snapshot::{Snapshot, SnapshotData};
@@ -42,16 +44,24 @@ pub(crate) struct Network {
     capabilities: Arc<Capabilities>,
     from: NodeId,
     wal: Wal,
+    observer: ObserverSlot,
 }
 
 impl Network {
     /// `wal` is this member's log.
-    pub(crate) fn new(peers: Arc<Peers>, capabilities: Arc<Capabilities>, from: NodeId, wal: Wal) -> Self {
+    pub(crate) fn new(
+        peers: Arc<Peers>,
+        capabilities: Arc<Capabilities>,
+        from: NodeId,
+        wal: Wal,
+        observer: ObserverSlot,
+    ) -> Self {
         Self {
             peers,
             capabilities,
             from,
             wal,
+            observer,
         }
     }
 
@@ -61,6 +71,7 @@ impl Network {
             capabilities: self.capabilities.clone(),
             from: self.from,
             wal: self.wal.clone(),
+            observer: self.observer.clone(),
             target,
             address: node.peer_address.clone(),
             lane,
@@ -90,6 +101,7 @@ pub(crate) struct RaftConnection {
     capabilities: Arc<Capabilities>,
     from: NodeId,
     wal: Wal,
+    observer: ObserverSlot,
     target: NodeId,
     address: String,
     lane: Lane,
@@ -130,6 +142,9 @@ impl RaftConnection {
         outcome: Option<Result<tonic::Response<T>, Status>>,
         timed_out: &Timeout<TypeConfig>,
     ) -> Result<T, RpcError> {
+        if !matches!(outcome, Some(Ok(_))) {
+            self.observer.record(Observation::Failed(self.target));
+        }
         match outcome {
             Some(Ok(response)) => {
                 self.peers.note_answer(self.target);
@@ -149,6 +164,12 @@ impl RaftConnection {
                 Err(timed_out.clone().into())
             }
         }
+    }
+
+    /// Returns a function that records bytes as sent to the peer.
+    fn count_sent(&self) -> impl Fn(usize) + use<> {
+        let (observer, target) = (self.observer.clone(), self.target);
+        move |bytes| observer.record(Observation::Sent(target, bytes as u64))
     }
 
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
@@ -234,9 +255,12 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         let mut client = self.client()?;
         let mut request = tonic::Request::new(proto::AppendRequest::from(rpc));
         self.capabilities.write_heartbeat(request.metadata_mut());
+        let sent = Instant::now();
         let reply = self
             .call_append(option.hard_ttl(), client.append(request))
             .await?;
+        self.observer
+            .record(Observation::RoundTrip(self.target, sent.elapsed()));
         Ok(converted(Appended::try_from(reply))?.into())
     }
 
@@ -264,7 +288,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                 return Ok(nothing);
             }
             let mut client = self.client()?;
-            let call = client.append_stream(stream::iter(first).chain(requests));
+            let (requests, count) = (stream::iter(first).chain(requests), self.count_sent());
+            let call = client
+                .append_stream(requests.inspect(move |request| count(prost::Message::encoded_len(request))));
             let replies = self.call_append(APPEND_STALL, call).await?;
             let stalled = self.timed_out(RPCTypes::AppendEntries, APPEND_STALL);
             let replies = stream::unfold(Some((answers, replies)), move |under_way| {
@@ -331,7 +357,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         let length = data.length().unwrap_or_default();
         let installing = Duration::from_secs(length / SNAPSHOT_BYTES_PER_SECOND_MIN);
         let (moves, moved) = watch::channel(());
-        let call = client.snapshot(parts(vote, data, moves));
+        let count = self.count_sent();
+        let call = client.snapshot(parts(vote, data, moves).inspect(move |part| count(part.bytes.len())));
         let patience = |is_sent| {
             let rest = if is_sent { installing } else { Duration::ZERO };
             tokio::time::sleep(SNAPSHOT_STALL + rest)

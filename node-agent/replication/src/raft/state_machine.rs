@@ -1,6 +1,6 @@
 //! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
 
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Duration;
 use std::{io, mem};
 
@@ -8,10 +8,12 @@ use base::{blocking, is_disk_full};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::contract::config::{ConfigHistory, ConfigVersion};
-use crate::contract::state::{Frozen, LogTime, RestoreError, State};
+use crate::contract::observer::{Observation, ObserverSlot};
+use crate::contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 use crate::contract::summary::EntrySummary;
 use crate::raft::clock::Clock;
 use crate::storage::codec;
@@ -43,6 +45,8 @@ pub(crate) enum Deferred {
 
 /// The type-erased state of a service. openraft sees only this trait, so its code is compiled once for all services.
 pub(crate) trait Machine: Send + Sync {
+    /// See [`State::RESTS_WHEN_IDLE`].
+    fn rests_when_idle(&self) -> bool;
     /// The last applied log id, and the membership as of then.
     fn position(&self) -> (Option<LogId>, StoredMembership);
     /// Applies the next entry, unless that would block or take long.
@@ -56,6 +60,8 @@ pub(crate) trait Machine: Send + Sync {
     fn index(&self) -> watch::Receiver<u64>;
     /// Publishes the applied index to the receivers of [`Machine::index`].
     fn publish(&self);
+    /// Takes what the applied entries have removed from the state; see [`State::take_garbage`].
+    fn take_garbage(&self) -> Vec<Garbage>;
     /// The applied versions of the group's configuration.
     fn config(&self) -> watch::Receiver<ConfigHistory>;
     /// Captures the current state, so that it can be written while further entries are applied.
@@ -75,6 +81,7 @@ pub(crate) struct Applied<S> {
     index: watch::Sender<u64>,
     config: watch::Sender<ConfigHistory>,
     is_busy: watch::Sender<bool>,
+    garbage: Mutex<Vec<Garbage>>,
 }
 
 struct VersionedState<S> {
@@ -111,21 +118,35 @@ impl<S: State> Applied<S> {
             index: watch::channel(0).0,
             config,
             is_busy: watch::channel(false).0,
+            garbage: Mutex::default(),
         })
     }
 
     // A panic inside `apply` is a bug that stops the process, since the state may be half changed. So a
     // poisoned lock is only ever seen while the process ends.
     fn read_lock(&self) -> RwLockReadGuard<'_, VersionedState<S>> {
-        self.held
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.held.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write_lock(&self) -> RwLockWriteGuard<'_, VersionedState<S>> {
-        self.held
-            .write()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.held.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn apply_decoded(
+        &self,
+        held: &mut VersionedState<S>,
+        id: LogId,
+        payload: &EntryPayload,
+        change: Change<S::Command>,
+    ) -> Reply {
+        let reply = held.apply(id, payload, change);
+        if let Some(garbage) = held.state.take_garbage() {
+            self.garbage
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(garbage);
+        }
+        reply
     }
 
     /// Reads the state under the lock.
@@ -146,6 +167,10 @@ impl<S: State> Applied<S> {
 }
 
 impl<S: State> Machine for Applied<S> {
+    fn rests_when_idle(&self) -> bool {
+        S::RESTS_WHEN_IDLE
+    }
+
     fn position(&self) -> (Option<LogId>, StoredMembership) {
         let held = self.read_lock();
         (held.last, held.membership.clone())
@@ -159,14 +184,18 @@ impl<S: State> Machine for Applied<S> {
         };
         match held.decode(id, payload) {
             Ok(Change::Command(at, command)) if held.state.may_take_long(at, &command) => Err(Deferred::Long),
-            decoded => Ok(decoded.map(|command| held.apply(id, payload, command))),
+            decoded => Ok(decoded.map(|command| self.apply_decoded(&mut held, id, payload, command))),
         }
     }
 
     fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply> {
         let mut held = self.write_lock();
         let command = held.decode(id, payload)?;
-        Ok(held.apply(id, payload, command))
+        Ok(self.apply_decoded(&mut held, id, payload, command))
+    }
+
+    fn take_garbage(&self) -> Vec<Garbage> {
+        mem::take(&mut self.garbage.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn is_busy(&self) -> &watch::Sender<bool> {
@@ -289,11 +318,16 @@ impl<S: State> VersionedState<S> {
 pub(crate) struct StateMachine {
     applied: Arc<dyn Machine>,
     file: SnapshotFile,
+    observer: ObserverSlot,
 }
 
 impl StateMachine {
-    pub(crate) fn new(applied: Arc<dyn Machine>, file: SnapshotFile) -> Self {
-        Self { applied, file }
+    pub(crate) fn new(applied: Arc<dyn Machine>, file: SnapshotFile, observer: ObserverSlot) -> Self {
+        Self {
+            applied,
+            file,
+            observer,
+        }
     }
 
     /// Applies one entry without blocking Raft's only thread, which must keep sending heartbeats. Both waiting for a
@@ -372,6 +406,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
+        let began = Instant::now();
         while let Some((entry, responder)) = entries.try_next().await? {
             let reply = self.apply_one(entry.log_id, entry.payload).await?;
             if let Some(responder) = responder {
@@ -379,6 +414,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         }
         self.applied.publish();
+        self.observer.record(Observation::Applied(began.elapsed()));
+        let garbage = self.applied.take_garbage();
+        if !garbage.is_empty() && !cfg!(simulation) {
+            // The task only frees memory, so it needs no owner.
+            drop(tokio::task::spawn_blocking(move || drop(garbage)));
+        }
         Ok(())
     }
 

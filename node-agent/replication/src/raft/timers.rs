@@ -156,6 +156,8 @@ pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError>
         election_timeout_max: promise,
         enable_heartbeat: false,
         enable_elect: false,
+        // With both disabled, a tick would only wake an idle member 50 times a second.
+        enable_tick: false,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),
         // A restarted leader must be elected again, which is safe whatever its commit index is.

@@ -20,7 +20,11 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (wal, _) =
             Wal::open(&directory.path().join("log"), wal::Options::default()).expect("a fresh log opens");
-        let state_machine = StateMachine::new(Applied::<Ledger>::new(), SnapshotFile::new(directory.path()));
+        let state_machine = StateMachine::new(
+            Applied::<Ledger>::new(),
+            SnapshotFile::new(directory.path()),
+            Default::default(),
+        );
         Ok((directory, LogStore::new(wal), state_machine))
     }
 }

@@ -273,7 +273,7 @@ impl CacheOrigin {
             let head = head(&method, path, query)?;
             let mut operation = head.operation;
             let credential = request.authorization.as_ref().and_then(Authorization::credential);
-            let grant = self.handles.authenticator.grant_to(credential.as_ref())?;
+            let grant = self.handles.authenticator.grant_forwarded(credential.as_ref())?;
             grant.check_operation(&operation)?;
             label = metrics::operation(&operation);
             read_body(

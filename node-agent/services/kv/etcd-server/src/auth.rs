@@ -1,48 +1,73 @@
-//! The `Auth` service, read-only. Each name in the tokens file appears as a user with a role of the same name.
+//! The `Auth` service. Each name in the tokens file also appears, read-only, as a user with a role of the same name.
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::auth_server::Auth;
 use etcd_api::etcdserverpb::permission::Type;
 use etcd_api::etcdserverpb::*;
-use kv_requests::access::{Level, Tokens};
-use kv_store::etcd::after_prefix;
-use tonic::{Request, Response, Status};
+use kv_requests::access::{Grant, Level, Tokens};
+use kv_requests::users::{UserError, Users};
+use kv_store::auth::{self, Access, AuthChange, PasswordHash, ROOT};
+use kv_store::etcd::{End, Span};
+use tonic::{Code, Request, Response, Status};
 
+use crate::errors::{refused, status, user_status};
 use crate::service::{EtcdCaller, EtcdService};
-
-/// The error for calls that would change users or roles.
-const IN_THE_FILE: &str = "users and roles are defined in the tokens file: edit that file to change them";
-
-fn unchangeable<T>() -> Result<Response<T>, Status> {
-    Err(Status::unimplemented(IN_THE_FILE))
-}
+use crate::{messages, requests};
 
 #[tonic::async_trait]
 impl Auth for EtcdService {
     async fn auth_enable(
         &self,
-        _: Request<AuthEnableRequest>,
+        request: Request<AuthEnableRequest>,
     ) -> Result<Response<AuthEnableResponse>, Status> {
-        unchangeable()
+        let (caller, _) = administrator(self, request)?;
+        let header = change(self, &caller, None, AuthChange::Enable).await?;
+        Ok(Response::new(AuthEnableResponse { header }))
     }
 
     async fn auth_disable(
         &self,
-        _: Request<AuthDisableRequest>,
+        request: Request<AuthDisableRequest>,
     ) -> Result<Response<AuthDisableResponse>, Status> {
-        unchangeable()
+        let (caller, _) = administrator(self, request)?;
+        if has_tokens(self)
+            && !self
+                .handles
+                .users
+                .current(caller.deadline)
+                .await
+                .map_err(status)?
+                .is_enabled
+        {
+            return Err(Status::failed_precondition(
+                "the tokens file requires authentication: remove the option tokensFile to open the store",
+            ));
+        }
+        let header = change(self, &caller, None, AuthChange::Disable).await?;
+        Ok(Response::new(AuthDisableResponse { header }))
     }
 
+    /// As in etcd 3.7, this needs no token.
     async fn auth_status(
         &self,
-        _: Request<AuthStatusRequest>,
+        request: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
+        let caller = self.anonymous(request.metadata())?;
+        let auth = self
+            .handles
+            .users
+            .current(caller.deadline)
+            .await
+            .map_err(status)?;
         Ok(Response::new(AuthStatusResponse {
             header: Some(self.header_now()),
-            enabled: self.handles.authenticator.tokens(|_| ()).is_some(),
-            auth_revision: 1,
+            enabled: auth.is_enabled || has_tokens(self),
+            auth_revision: auth.revision + 1,
         }))
     }
 
@@ -50,42 +75,64 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
+        let caller = self.anonymous(request.metadata())?;
         let AuthenticateRequest { name, password } = request.into_inner();
-        match self
+        let token = match self
             .handles
             .authenticator
             .tokens(|tokens| tokens.has(&name, &password))
         {
-            None => return Err(Error::AuthNotEnabled.into()),
-            Some(false) => return Err(Error::AuthFailed.into()),
-            Some(true) => {}
-        }
+            Some(true) => password,
+            in_file => match self.handles.users.login(&name, password, caller.deadline).await {
+                Err(UserError::Disabled) if in_file.is_some() => return Err(Error::AuthFailed.into()),
+                token => token.map_err(user_status)?,
+            },
+        };
         Ok(Response::new(AuthenticateResponse {
             header: Some(self.header_now()),
-            token: password,
+            token,
         }))
     }
 
     async fn user_add(
         &self,
-        _: Request<AuthUserAddRequest>,
+        request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        if asked.name.is_empty() {
+            return Err(Error::UserEmpty.into());
+        }
+        if names(self).contains(&asked.name) {
+            return Err(Error::UserAlreadyExist.into());
+        }
+        let password = match asked.options.is_some_and(|options| options.no_password) {
+            true => None,
+            false => Some(password_hash(self, &caller, asked.password, &asked.hashed_password).await?),
+        };
+        let header = change(
+            self,
+            &caller,
+            None,
+            AuthChange::AddUser(asked.name.into(), password),
+        )
+        .await?;
+        Ok(Response::new(AuthUserAddResponse { header }))
     }
 
     async fn user_get(
         &self,
         request: Request<AuthUserGetRequest>,
     ) -> Result<Response<AuthUserGetResponse>, Status> {
-        let caller = self.caller(request.metadata())?;
-        let name = request.into_inner().name;
-        check(&caller, &name)?;
-        if !names(self).contains(&name) {
-            return Err(Error::UserNotFound.into());
-        }
+        let name = &*request.get_ref().name;
+        let auth = read(self, &request, |grant, _| grant.name() == Some(name)).await?;
+        let roles = match auth.users.get(name) {
+            Some(user) => user.roles.iter().map(ToString::to_string).collect(),
+            None if names(self).iter().any(|other| other == name) => vec![name.to_owned()],
+            None => return Err(Error::UserNotFound.into()),
+        };
         Ok(Response::new(AuthUserGetResponse {
             header: Some(self.header_now()),
-            roles: vec![name],
+            roles,
         }))
     }
 
@@ -93,75 +140,103 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
-        check(&self.caller(request.metadata())?, "")?;
+        let auth = read(self, &request, |_, _| false).await?;
         Ok(Response::new(AuthUserListResponse {
             header: Some(self.header_now()),
-            users: names(self),
+            users: with_names(self, auth.users.keys()),
         }))
     }
 
     async fn user_delete(
         &self,
-        _: Request<AuthUserDeleteRequest>,
+        request: Request<AuthUserDeleteRequest>,
     ) -> Result<Response<AuthUserDeleteResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let header = change(
+            self,
+            &caller,
+            Some(&asked.name),
+            AuthChange::DeleteUser(asked.name.as_str().into()),
+        )
+        .await?;
+        Ok(Response::new(AuthUserDeleteResponse { header }))
     }
 
     async fn user_change_password(
         &self,
-        _: Request<AuthUserChangePasswordRequest>,
+        request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let hash = password_hash(self, &caller, asked.password, &asked.hashed_password).await?;
+        let header = change(
+            self,
+            &caller,
+            Some(&asked.name),
+            AuthChange::SetPassword(asked.name.as_str().into(), hash),
+        )
+        .await?;
+        Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 
     async fn user_grant_role(
         &self,
-        _: Request<AuthUserGrantRoleRequest>,
+        request: Request<AuthUserGrantRoleRequest>,
     ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let grant = AuthChange::GrantRole(asked.user.as_str().into(), asked.role.into());
+        let header = change(self, &caller, Some(&asked.user), grant).await?;
+        Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
     async fn user_revoke_role(
         &self,
-        _: Request<AuthUserRevokeRoleRequest>,
+        request: Request<AuthUserRevokeRoleRequest>,
     ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let revoke = AuthChange::RevokeRole(asked.name.as_str().into(), asked.role.into());
+        let header = change(self, &caller, Some(&asked.name), revoke).await?;
+        Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
     async fn role_add(
         &self,
-        _: Request<AuthRoleAddRequest>,
+        request: Request<AuthRoleAddRequest>,
     ) -> Result<Response<AuthRoleAddResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        if asked.name.is_empty() {
+            return Err(Error::RoleEmpty.into());
+        }
+        let header = change(self, &caller, None, AuthChange::AddRole(asked.name.into())).await?;
+        Ok(Response::new(AuthRoleAddResponse { header }))
     }
 
     async fn role_get(
         &self,
         request: Request<AuthRoleGetRequest>,
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
-        let caller = self.caller(request.metadata())?;
-        let name = request.into_inner().role;
-        check(&caller, &name)?;
-        let rules = self.handles.authenticator.tokens(|tokens| tokens.rules(&name));
-        let rules = rules.unwrap_or_default();
-        if rules.is_empty() {
-            return Err(Error::RoleNotFound.into());
-        }
-        let permission = |(level, prefix): (Level, Arc<str>)| {
-            let kind = match level {
-                Level::Read => Type::Read,
-                Level::Write | Level::Admin => Type::Readwrite,
-            };
-            let (key, range_end) = range_of(prefix.as_bytes());
-            Permission {
-                perm_type: kind.into(),
-                key: key.into(),
-                range_end: range_end.into(),
-            }
+        let name = &*request.get_ref().role;
+        let is_own = |grant: &Grant, auth: &auth::Auth| match grant.is_user() {
+            true => grant
+                .name()
+                .and_then(|user| auth.users.get(user))
+                .is_some_and(|user| user.roles.contains(name)),
+            false => grant.name() == Some(name) && !auth.roles.contains_key(name),
+        };
+        let auth = read(self, &request, is_own).await?;
+        let rules = self
+            .handles
+            .authenticator
+            .tokens(|tokens| tokens.rules(name))
+            .unwrap_or_default();
+        let permissions = match auth.roles.get(name) {
+            Some(_) if name == ROOT => vec![of_rule((Level::Admin, "".into()))],
+            Some(permissions) => permissions.clone(),
+            None if rules.is_empty() => return Err(Error::RoleNotFound.into()),
+            None => rules.into_iter().map(of_rule).collect(),
         };
         Ok(Response::new(AuthRoleGetResponse {
             header: Some(self.header_now()),
-            perm: rules.into_iter().map(permission).collect(),
+            perm: permissions.iter().map(message).collect(),
         }))
     }
 
@@ -169,51 +244,181 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
-        check(&self.caller(request.metadata())?, "")?;
+        let auth = read(self, &request, |_, _| false).await?;
         Ok(Response::new(AuthRoleListResponse {
             header: Some(self.header_now()),
-            roles: names(self),
+            roles: with_names(self, auth.roles.keys()),
         }))
     }
 
     async fn role_delete(
         &self,
-        _: Request<AuthRoleDeleteRequest>,
+        request: Request<AuthRoleDeleteRequest>,
     ) -> Result<Response<AuthRoleDeleteResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let header = change(
+            self,
+            &caller,
+            Some(&asked.role),
+            AuthChange::DeleteRole(asked.role.as_str().into()),
+        )
+        .await?;
+        Ok(Response::new(AuthRoleDeleteResponse { header }))
     }
 
     async fn role_grant_permission(
         &self,
-        _: Request<AuthRoleGrantPermissionRequest>,
+        request: Request<AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<AuthRoleGrantPermissionResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let permission = permission(&asked.perm.ok_or(Error::PermissionNotGiven)?)?;
+        let grant = AuthChange::GrantPermission(asked.name.as_str().into(), permission);
+        let header = change(self, &caller, Some(&asked.name), grant).await?;
+        Ok(Response::new(AuthRoleGrantPermissionResponse { header }))
     }
 
     async fn role_revoke_permission(
         &self,
-        _: Request<AuthRoleRevokePermissionRequest>,
+        request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {
-        unchangeable()
+        let (caller, asked) = administrator(self, request)?;
+        let span = requests::span(&asked.key, &asked.range_end).map_err(|_| Error::PermissionNotGranted)?;
+        let revoke = AuthChange::RevokePermission(asked.role.as_str().into(), span);
+        let header = change(self, &caller, Some(&asked.role), revoke).await?;
+        Ok(Response::new(AuthRoleRevokePermissionResponse { header }))
     }
+}
+
+/// Authenticates the client of a change, who must be an administrator.
+fn administrator<T>(service: &EtcdService, request: Request<T>) -> Result<(EtcdCaller, T), Status> {
+    let caller = service.caller(request.metadata())?;
+    caller.grant.check(Level::Admin, "").map_err(refused)?;
+    Ok((caller, request.into_inner()))
+}
+
+/// Commits a change of the user or role `name`, and returns the response's header.
+async fn change(
+    service: &EtcdService,
+    caller: &EtcdCaller,
+    name: Option<&String>,
+    change: AuthChange,
+) -> Result<Option<ResponseHeader>, Status> {
+    let changed = service.handles.users.change(change, caller.requester()).await;
+    match changed.map_err(user_status) {
+        Ok(()) => Ok(Some(service.header_now())),
+        Err(status)
+            if status.code() == Code::FailedPrecondition
+                && name.is_some_and(|name| names(service).contains(name)) =>
+        {
+            Err(Status::failed_precondition(
+                "this user or role is defined in the tokens file: edit that file to change it",
+            ))
+        }
+        Err(status) => Err(status),
+    }
+}
+
+/// Reads the users and roles for an administrator, or for a client that asks about what `is_own`.
+async fn read<T>(
+    service: &EtcdService,
+    request: &Request<T>,
+    is_own: impl FnOnce(&Grant, &auth::Auth) -> bool,
+) -> Result<Arc<auth::Auth>, Status> {
+    let caller = service.caller(request.metadata())?;
+    let auth = service
+        .handles
+        .users
+        .current(caller.deadline)
+        .await
+        .map_err(status)?;
+    let grant = service
+        .handles
+        .authenticator
+        .renew(&caller.grant)
+        .map_err(refused)?;
+    match grant.is_administrator() || is_own(&grant, &auth) {
+        true => Ok(auth),
+        false => Err(Error::PermissionDenied.into()),
+    }
+}
+
+/// The hash of a new password. A client sends either the password, or its bcrypt hash in base64.
+async fn password_hash(
+    service: &EtcdService,
+    caller: &EtcdCaller,
+    password: String,
+    hashed: &str,
+) -> Result<PasswordHash, Status> {
+    let hash = match hashed {
+        "" => service.handles.users.hash(password, caller.deadline).await,
+        hashed => Users::checked_hash(&BASE64_STANDARD.decode(hashed).unwrap_or_default()),
+    };
+    hash.map_err(user_status)
+}
+
+fn has_tokens(service: &EtcdService) -> bool {
+    service.handles.authenticator.tokens(|_| ()).is_some()
 }
 
 /// The names in the tokens file.
-fn names(service: &EtcdService) -> Vec<String> {
-    let names = service.handles.authenticator.tokens(Tokens::names);
-    names.into_iter().flatten().collect()
+fn names(service: &EtcdService) -> std::collections::BTreeSet<String> {
+    service
+        .handles
+        .authenticator
+        .tokens(Tokens::names)
+        .unwrap_or_default()
 }
 
-/// As in etcd, a client may see only its own user and role unless it is an administrator.
-fn check(caller: &EtcdCaller, name: &str) -> Result<(), Error> {
-    match caller.grant.name() == Some(name) || caller.grant.allows(Level::Admin, "") {
-        true => Ok(()),
-        false => Err(Error::PermissionDenied),
+/// These names and those in the tokens file, sorted.
+fn with_names<'a>(service: &EtcdService, stored: impl Iterator<Item = &'a Arc<str>>) -> Vec<String> {
+    let mut all = names(service);
+    all.extend(stored.map(ToString::to_string));
+    all.into_iter().collect()
+}
+
+/// A rule of the tokens file as a permission.
+fn of_rule((level, prefix): (Level, Arc<str>)) -> auth::Permission {
+    let mut span = Span::of_prefix(prefix.as_bytes());
+    if prefix.is_empty() {
+        span.key = "\0".into();
     }
+    let access = if level == Level::Read {
+        Access::Read
+    } else {
+        Access::ReadWrite
+    };
+    auth::Permission { span, access }
 }
 
-/// A prefix as an etcd key range: the first key and the exclusive end.
-fn range_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
-    let first = if prefix.is_empty() { &b"\0"[..] } else { prefix };
-    (first.to_vec(), after_prefix(prefix).unwrap_or_else(|| vec![0]))
+/// Converts and validates a permission.
+fn permission(message: &Permission) -> Result<auth::Permission, Error> {
+    let span = requests::span(&message.key, &message.range_end).ok();
+    let span = span.filter(|span| !matches!(&span.end, End::Before(end) if *end <= span.key));
+    let access = match Type::try_from(message.perm_type).map_err(|_| Error::InvalidAuthMgmt)? {
+        Type::Read => Access::Read,
+        Type::Write => Access::Write,
+        Type::Readwrite => Access::ReadWrite,
+    };
+    Ok(auth::Permission {
+        span: span.ok_or(Error::InvalidAuthMgmt)?,
+        access,
+    })
+}
+
+/// The inverse of [`permission`].
+pub(crate) fn message(auth::Permission { span, access }: &auth::Permission) -> Permission {
+    let kind = match access {
+        Access::Read => Type::Read,
+        Access::Write => Type::Write,
+        Access::ReadWrite => Type::Readwrite,
+    };
+    Permission {
+        perm_type: kind.into(),
+        key: messages::key(&span.key),
+        range_end: match &span.end {
+            End::Here => Bytes::new(),
+            End::Before(end) => messages::key(end),
+            End::Nowhere => Bytes::from_static(&[0]),
+        },
+    }
 }

@@ -4,7 +4,9 @@ use etcd_api::Error;
 use hyper::StatusCode;
 use kv_api::Refusal;
 use kv_requests::RequestError;
+use kv_requests::users::UserError;
 use kv_store::Outcome;
+use kv_store::auth::AuthError;
 use kv_store::etcd::Declined;
 use tonic::Status;
 
@@ -24,6 +26,9 @@ pub(crate) fn status(error: RequestError) -> Status {
             Error::NoSpace
         }
         RequestError::NoLease => Error::LeaseNotFound,
+        RequestError::Declined(Declined::Auth(full @ AuthError::Full)) => {
+            return Status::resource_exhausted(full.to_string());
+        }
         RequestError::Declined(why) => declined(why),
         RequestError::ReadsTooMuch | RequestError::LimitReached(_) => {
             return Status::resource_exhausted(error.to_string());
@@ -58,6 +63,33 @@ pub(crate) const fn declined(why: Declined) -> Error {
         Declined::Future => Error::FutureRev,
         Declined::LeaseExists => Error::LeaseExist,
         Declined::ForeignLease => Error::PermissionDenied,
+        Declined::Auth(why) => match why {
+            AuthError::Anonymous => Error::UserEmpty,
+            AuthError::Outdated => Error::InvalidAuthToken,
+            AuthError::Denied => Error::PermissionDenied,
+            AuthError::NoRootUser => Error::RootUserNotExist,
+            AuthError::NoRootRole => Error::RootRoleNotExist,
+            AuthError::RootNeeded => Error::InvalidAuthMgmt,
+            AuthError::UserExists => Error::UserAlreadyExist,
+            AuthError::NoUser => Error::UserNotFound,
+            AuthError::RoleExists => Error::RoleAlreadyExist,
+            AuthError::NoRole => Error::RoleNotFound,
+            AuthError::RoleNotGranted => Error::RoleNotGranted,
+            AuthError::PermissionNotGranted => Error::PermissionNotGranted,
+            AuthError::Full => Error::NoSpace,
+        },
+    }
+}
+
+/// The gRPC status for a failed request about users.
+pub(crate) fn user_status(error: UserError) -> Status {
+    match error {
+        UserError::Request(error) => status(error),
+        UserError::Disabled => Error::AuthNotEnabled.into(),
+        UserError::WrongPassword => Error::AuthFailed.into(),
+        UserError::Unusable(why) => Status::invalid_argument(why),
+        UserError::Outdated => Status::failed_precondition(error.to_string()),
+        UserError::Busy => Status::unavailable(error.to_string()),
     }
 }
 

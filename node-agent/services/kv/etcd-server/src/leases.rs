@@ -9,12 +9,13 @@ use etcd_api::etcdserverpb::{
 };
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use kv_requests::access::Grant;
+use kv_requests::access::{Grant, Level, ended_by};
+use kv_requests::leases::ETCD_IDS_ABOVE;
 use kv_requests::reads::Fetched;
-use kv_store::{Change, Outcome};
+use kv_store::{Change, Key, NewLease, Outcome, Span};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::errors::{status, unexpected};
+use crate::errors::{refused, status, unexpected};
 use crate::messages;
 use crate::service::{EtcdCaller, EtcdService};
 
@@ -23,7 +24,7 @@ const TTL_MAX: i64 = 9_000_000_000;
 /// etcd's minimum TTL with its default timing, in seconds.
 const TTL_MIN: i64 = 2;
 /// Maximum number of concurrent renewals on one stream; further ones wait in the connection. A client renews all its
-/// leases on one stream. If each renewal waited for its own fsync, the last leases would expire first.
+/// leases on one stream. If each renewal waited for the one before it, the last leases would expire first.
 const RENEWALS_MAX: usize = 256;
 
 #[tonic::async_trait]
@@ -39,10 +40,11 @@ impl Lease for EtcdService {
             return Err(Error::LeaseTtlTooLarge.into());
         }
         let ttl_ms = ttl.max(TTL_MIN).cast_unsigned() * 1000;
-        let grant = match id.cast_unsigned() {
-            0 => Change::Grant { ttl_ms },
-            lease => Change::GrantAs { lease, ttl_ms },
-        };
+        let grant = Change::OpenLease(NewLease {
+            lease: id.cast_unsigned(),
+            above: ETCD_IDS_ABOVE,
+            ttl_ms,
+        });
         match self.write(&caller, &grant).await? {
             Outcome::Leased { lease, ttl_ms } => Ok(Response::new(LeaseGrantResponse {
                 header: Some(self.header_now()),
@@ -87,7 +89,7 @@ impl Lease for EtcdService {
                 () = until.requested() => Some((Err(Status::from(Error::Stopped)), None)),
             }
         });
-        let service = self.clone();
+        let (service, leaderless) = (self.clone(), self.leader_lost(&metadata));
         let renewals = asked.map(move |id| {
             // Each renewal gets its own deadline, because the stream may stay open indefinitely.
             let (service, caller) = (service.clone(), service.caller(&metadata));
@@ -95,6 +97,7 @@ impl Lease for EtcdService {
         });
         // The first error ends the stream.
         let kept = renewals.buffered(RENEWALS_MAX).boxed();
+        let kept = ended_by(kept, async { Err(leaderless.await.into()) });
         Ok(Response::new(self.while_allowed(
             caller.grant,
             Grant::writes_somewhere,
@@ -115,6 +118,9 @@ impl Lease for EtcdService {
             revision,
             reserved,
         } = inspected.map_err(status)?;
+        // The keys were filtered by the rights from before the read.
+        let grant = self.handles.authenticator.renew(&caller.grant).map_err(refused)?;
+        let is_readable = |key: &&Key| grant.allows_span(Level::Read, &Span::one((*key).clone()));
         let answer = LeaseTimeToLiveResponse {
             header: Some(self.header(revision)),
             id,
@@ -128,7 +134,7 @@ impl Lease for EtcdService {
         let response = LeaseTimeToLiveResponse {
             ttl: seconds(leases.remaining_ms(lease.expires_ms)),
             granted_ttl: seconds(lease.ttl_ms),
-            keys: lease.keys.iter().map(messages::key).collect(),
+            keys: lease.keys.iter().filter(is_readable).map(messages::key).collect(),
             ..answer
         };
         Ok(self.copied(response, reserved))

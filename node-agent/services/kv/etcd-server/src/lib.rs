@@ -7,7 +7,8 @@
 //! - `unary`: the fast path for calls of the `KV` service
 //! - `range_stream`: the one call that etcd 3.7 adds
 //! - `gateway`, `websocket`, `cors`: the same calls in JSON, also for browsers
-//! - `probes`: the version, health checks and metrics
+//! - `snapshot`: the store as an etcd snapshot file
+//! - `probes`, `metering`: the version, health checks and metrics
 
 mod auth;
 mod cluster;
@@ -20,10 +21,12 @@ mod leases;
 mod locks;
 mod maintenance;
 mod messages;
+mod metering;
 mod probes;
 mod range_stream;
 mod requests;
 mod service;
+mod snapshot;
 mod unary;
 mod watch;
 mod websocket;
@@ -38,7 +41,6 @@ use etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use etcd_api::etcdserverpb::watch_server::WatchServer;
 use etcd_api::v3electionpb::election_server::ElectionServer;
 use etcd_api::v3lockpb::lock_server::LockServer;
-use etcd_api::{Error, Method};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -47,13 +49,13 @@ use kv_requests::deadline::now;
 use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
 use kv_transport::outgoing::protobuf::with_streamed_body;
-use tokio::time::Instant;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::Service as _;
-use tonic::{Code, Status};
 
 pub use gateway::{is_json_path, serve_json};
+use metering::count;
 use service::EtcdService;
 pub use websocket::WebSocketSession;
 
@@ -91,26 +93,37 @@ pub async fn serve_grpc(
     signals: ConnectionSignals,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let service = EtcdService::new(handles.clone(), signals);
+    let (service, method) = (
+        EtcdService::new(handles.clone(), signals),
+        metering::method(request.uri().path()),
+    );
+    metering::start(&handles, method, request.headers());
     if streams_requests(request.uri().path()) {
-        return Box::pin(route(service, request.map(Body::new))).await;
+        let request = request.map(|body| metering::received(handles.clone(), Body::new(body)));
+        return metering::sent(handles, method, Box::pin(route(service, request)).await);
     }
     let mut incoming = IncomingRequest::new(request, &handles.limits.bodies);
-    match service.body(&mut incoming).await {
+    let response = match service.body(&mut incoming).await {
         Ok(message) => {
+            handles.etcd_metrics.record_received(message.len());
             let (mut request, began) = (incoming.request.map(|_| message), now());
-            if let Some(response) = unary::answer(&service, &mut request).await {
-                count(&handles, request.uri().path(), &response, began);
-                return response;
+            match unary::answer(&service, &mut request).await {
+                Some(response) => {
+                    count(&handles, request.uri().path(), &response, began);
+                    response
+                }
+                None => {
+                    Box::pin(route(
+                        service,
+                        request.map(|message| Body::new(Full::new(message))),
+                    ))
+                    .await
+                }
             }
-            Box::pin(route(
-                service,
-                request.map(|message| Body::new(Full::new(message))),
-            ))
-            .await
         }
         Err(status) => status.into_http(),
-    }
+    };
+    metering::sent(handles.clone(), method, response)
 }
 
 /// Serves a gRPC call without a connection, for the simulation.
@@ -129,79 +142,6 @@ async fn route(service: EtcdService, request: Request<Body>) -> Response<Body> {
     let response = served(service, request).await;
     count(&handles, uri.path(), &response, began);
     response
-}
-
-fn count(handles: &Handles, path: &str, response: &Response<Body>, began: Instant) {
-    // An immediate error has its status in the headers; any other response has it in the trailers.
-    let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
-    let outcome = match refused.as_ref().map(Status::message) {
-        None => "ok",
-        Some(text) if text == Error::NoLeader.text() => "timeout",
-        Some(text) if text == Error::TimeoutDueToLeaderFail.text() => "unknown",
-        Some(_) => "refused",
-    };
-    let took = began.elapsed();
-    handles.metrics.record(operation(path), outcome, took);
-    // Only known methods, so that clients cannot create series. The end of a stream is not seen here.
-    if let Some(method) = Method::ALL
-        .iter()
-        .find(|method| method.grpc_path() == path && !method.streams_responses())
-    {
-        let code = refused.as_ref().map_or(Code::Ok, Status::code);
-        handles
-            .etcd_metrics
-            .record_call(method.grpc_path(), code_name(code), took);
-        let proposes = matches!(
-            method,
-            Method::Put
-                | Method::DeleteRange
-                | Method::Txn
-                | Method::Compact
-                | Method::LeaseGrant
-                | Method::LeaseRevoke
-        );
-        if proposes && matches!(outcome, "timeout" | "unknown") {
-            handles.etcd_metrics.record_failed_proposal();
-        }
-    }
-}
-
-/// A gRPC code as Go spells it in the label `grpc_code`.
-fn code_name(code: Code) -> &'static str {
-    const NAMES: [&str; 17] = [
-        "OK",
-        "Canceled",
-        "Unknown",
-        "InvalidArgument",
-        "DeadlineExceeded",
-        "NotFound",
-        "AlreadyExists",
-        "PermissionDenied",
-        "ResourceExhausted",
-        "FailedPrecondition",
-        "Aborted",
-        "OutOfRange",
-        "Unimplemented",
-        "Internal",
-        "Unavailable",
-        "DataLoss",
-        "Unauthenticated",
-    ];
-    NAMES[code as usize]
-}
-
-/// The `operation` label of a call in the metrics, shared with the native API.
-fn operation(path: &str) -> &'static str {
-    match path {
-        "/etcdserverpb.KV/Range" | range_stream::PATH => "range",
-        "/etcdserverpb.KV/Put" => "set",
-        "/etcdserverpb.KV/DeleteRange" => "delete",
-        "/etcdserverpb.KV/Txn" => "txn",
-        "/etcdserverpb.Watch/Watch" => "watch",
-        _ if path.starts_with("/etcdserverpb.Lease/") => "lease",
-        _ if path.starts_with("/v3") => "lock",
-        _ => "maintenance",
-    }
 }
 
 async fn served(service: EtcdService, request: Request<Body>) -> Response<Body> {

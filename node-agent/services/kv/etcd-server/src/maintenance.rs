@@ -1,11 +1,7 @@
 //! The `Maintenance` service: status, alarms, hashes, snapshots and leadership transfer.
 
-use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use etcd_api::etcdserverpb::maintenance_server::Maintenance;
@@ -15,18 +11,17 @@ use etcd_api::etcdserverpb::{
     HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse,
 };
-use etcd_snapshot::{KeyValue, Lease, SnapshotFile};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use kv_requests::access::Grant;
+use kv_requests::access::{Grant, Level};
 use kv_requests::reads::{Fetched, StoreHash};
 use kv_store::KvState;
-use kv_store::etcd::Pair;
 use replication::{Leadership, MembershipError};
 use tonic::{Request, Response, Status};
 
-use crate::errors::{declined, status};
+use crate::errors::{declined, refused, status};
 use crate::service::{EtcdCaller, EtcdService, reported};
+use crate::snapshot::SnapshotContents;
 use crate::{COMMON_VERSION, VERSION, messages, requests};
 
 /// The store counts as full when less than `1 / FULL_PART` of its quota is free. A margin is needed because writes that
@@ -38,6 +33,11 @@ impl Maintenance for EtcdService {
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         self.caller(request.metadata())?;
         let request = request.into_inner();
+        if request.action == i32::from(AlarmAction::Activate) {
+            return Err(Status::unimplemented(
+                "alarms follow the store's state, and cannot be activated",
+            ));
+        }
         // The alarm clears by itself once there is free space, so deactivating it is a no-op.
         let wanted =
             request.alarm == i32::from(AlarmType::None) || request.alarm == i32::from(AlarmType::Nospace);
@@ -135,24 +135,22 @@ impl Maintenance for EtcdService {
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let caller = self.begin(request.metadata()).await?;
         check_administrator(&caller)?;
-        let now_ms = self.replica().unix_ms();
-        let memory =
-            |snapshot_contents: &SnapshotContents| snapshot_contents.pairs.iter().map(Pair::memory).sum();
-        let barrier = self.handles.reads.barrier();
-        let fetched = barrier.fetch(caller.deadline, |state| snapshot_contents(state, now_ms), memory);
+        let (now_ms, barrier) = (self.replica().unix_ms(), self.handles.reads.barrier());
+        let fetched = barrier
+            .fetch(caller.deadline, SnapshotContents::of, SnapshotContents::memory)
+            .await;
         let Fetched {
-            value: all, reserved, ..
-        } = fetched.await.map_err(status)?;
-        let SnapshotContents {
+            value: contents,
             revision,
-            leases,
-            mut pairs,
-        } = all;
-        // Sort the keys here, after the state's lock has been released, so that writes are not blocked.
-        pairs.sort_by_key(|pair| pair.record.modified);
-        let pairs: Arc<[Pair]> = pairs.into();
-        let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
-        let file = SnapshotFile::try_new(revision, leases, keys);
+            reserved,
+        } = fetched.map_err(status)?;
+        let confirmed = self
+            .handles
+            .authenticator
+            .confirm(&caller.grant, |grant| grant.check(Level::Admin, ""));
+        confirmed.map_err(refused)?;
+        let file = base::blocking(move || contents.into_file(now_ms)).await;
+        let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let (header, left) = (self.header(revision), file.bytes());
         let hold = reserved.map(|reserved| self.eviction.hold(reserved));
@@ -212,67 +210,6 @@ async fn hash_at(service: &EtcdService, revision: u64) -> Result<StoreHash, Stat
     Ok(hashed.map_err(declined)?)
 }
 
-/// The data for a snapshot file.
-struct SnapshotContents {
-    revision: u64,
-    leases: Vec<Lease>,
-    pairs: Vec<Pair>,
-}
-
-/// Collects all keys and leases. A key with a TTL of its own is given a lease, because etcd has no other form of
-/// expiry.
-fn snapshot_contents(state: &KvState, now_ms: u64) -> SnapshotContents {
-    let lease = |id: u64, ttl_ms: u64, left_ms: u64| Lease {
-        id: id.cast_signed(),
-        ttl: Duration::from_millis(ttl_ms),
-        remaining: Duration::from_millis(left_ms),
-    };
-    let granted = state.lease_ids().into_iter().filter_map(|id| {
-        let (ttl_ms, ends_ms, _) = state.lease(id)?;
-        Some(lease(id, ttl_ms, ends_ms.saturating_sub(now_ms)))
-    });
-    let mut leases: Vec<Lease> = granted.collect();
-    // A read at the current revision cannot fail.
-    let mut pairs = state.everything(0).unwrap_or_default().pairs;
-    let mut free = (1..=i64::MAX.cast_unsigned())
-        .rev()
-        .filter(|id| state.lease_owner(*id).is_none());
-    let mut shared = BTreeMap::new();
-    for pair in &mut pairs {
-        if let Some(ends_ms) = state.ends(&pair.key).filter(|_| pair.record.lease == 0) {
-            let left_ms = rounded_ms(ends_ms.saturating_sub(now_ms));
-            pair.record.lease = *shared.entry(left_ms).or_insert_with(|| {
-                let id = free.next().expect("a store has fewer leases than there are ids");
-                leases.push(lease(id, left_ms, left_ms));
-                id
-            });
-        }
-    }
-    SnapshotContents {
-        revision: state.revision(),
-        leases,
-        pairs,
-    }
-}
-
-/// Rounds a key's remaining TTL up to whole seconds, as etcd requires, and then by up to 0.2 % more. Keys with similar
-/// TTLs can then share one lease. That matters because a store can hold far more keys than leases.
-fn rounded_ms(left_ms: u64) -> u64 {
-    let seconds = left_ms.div_ceil(1000).max(1);
-    seconds.next_multiple_of((seconds / 1000).next_power_of_two()) * 1000
-}
-
-fn key_value(Pair { key, record }: &Pair) -> KeyValue {
-    KeyValue {
-        key: Bytes::copy_from_slice(key),
-        value: record.value.clone().into(),
-        create_revision: record.created,
-        mod_revision: record.modified,
-        version: record.version,
-        lease: (record.lease != 0).then(|| record.lease.cast_signed()),
-    }
-}
-
 fn check_administrator(caller: &EtcdCaller) -> Result<(), Error> {
     match caller.grant.is_administrator() {
         true => Ok(()),
@@ -282,36 +219,4 @@ fn check_administrator(caller: &EtcdCaller) -> Result<(), Error> {
 
 fn unavailable(error: MembershipError) -> Status {
     Status::unavailable(error.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use replication::{LogTime, State as _};
-
-    use super::*;
-    use kv_store::{Change, Command, Lifetime};
-
-    #[test]
-    fn keys_with_a_ttl_share_leases() {
-        let set = |seconds: u64| kv_store::Request {
-            session: 0,
-            seq: 0,
-            floor: 0,
-            change: Change::set(
-                seconds.to_string().into(),
-                "v".into(),
-                Lifetime::Millis(1000 * seconds),
-            ),
-        };
-        let mut state = KvState::default();
-        let now = LogTime { unix_ms: 0, index: 1 };
-        state.apply(now, Command::Batch((1..=70_000).map(set).collect()));
-        let snapshot_contents = snapshot_contents(&state, 0);
-        assert_eq!(snapshot_contents.pairs.len(), 70_000);
-        assert!(
-            snapshot_contents.leases.len() < 10_000,
-            "{}",
-            snapshot_contents.leases.len()
-        );
-    }
 }

@@ -203,7 +203,10 @@ impl<'a> WrittenKeys<'a> {
     fn by(steps: &'a [Step]) -> Result<Self, Error> {
         let mut written = Self::default();
         for step in steps {
-            if let Step::Delete(delete) = step {
+            // etcd's own check overlooks deletions without an upper bound.
+            if let Step::Delete(delete) = step
+                && delete.span.end != End::Nowhere
+            {
                 written.deletes.push(&delete.span);
             }
         }

@@ -33,9 +33,14 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 /// margin is capped at a tenth of the timeout.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
 /// Request metadata with which a client asks for an error, or for the end of its stream, when the member has no leader.
-pub(crate) const NEEDS_LEADER: &str = "hasleader";
+const NEEDS_LEADER: &str = "hasleader";
 /// The timeout of such a request on a member without a leader. It is not 0, so that a normal failover fails no request.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often a stream that requires a leader checks that this member has one.
+const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Such a stream ends after this many consecutive checks find none. One check is not enough, because it may fall into a
+/// brief election. Ending a stream is costly: a Kubernetes API server then lists all its objects again.
+const LEADERLESS_CHECKS_MAX: u32 = 2;
 /// Bytes that a request may have in addition to its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 
@@ -172,6 +177,7 @@ impl EtcdService {
 
     /// Submits a write.
     pub(crate) async fn write(&self, caller: &EtcdCaller, change: &Change) -> Result<Outcome, Status> {
+        let _pending = self.handles.etcd_metrics.pending_proposal();
         self.handles
             .writes
             .submit(change, caller.requester())
@@ -219,13 +225,42 @@ impl EtcdService {
         })
     }
 
+    /// Refuses a new stream if its client requires a leader, and this member finds none within `LEADERLESS_TIMEOUT`.
+    pub(crate) async fn require_leader(&self, metadata: &MetadataMap) -> Result<(), Error> {
+        if !needs_leader(metadata.as_ref()) {
+            return Ok(());
+        }
+        let found = async {
+            while !self.replica().is_current() {
+                tokio::time::sleep(LEADERLESS_TIMEOUT / 10).await;
+            }
+        };
+        tokio::time::timeout(LEADERLESS_TIMEOUT, found)
+            .await
+            .map_err(|_| Error::NoLeader)
+    }
+
+    /// Completes when the client requires a leader and this member has had none for a second or two.
+    pub(crate) fn leader_lost(&self, metadata: &MetadataMap) -> impl Future<Output = Error> + use<> {
+        let (replica, is_needed) = (self.replica().clone(), needs_leader(metadata.as_ref()));
+        async move {
+            if !is_needed {
+                return std::future::pending().await;
+            }
+            let mut failed = 0;
+            while failed < LEADERLESS_CHECKS_MAX {
+                tokio::time::sleep(LEADER_CHECK_EVERY).await;
+                failed = if replica.is_current() { 0 } else { failed + 1 };
+            }
+            Error::NoLeader
+        }
+    }
+
     /// The deadline for a call, which leaves time to send the response.
     fn deadline(&self, headers: &HeaderMap) -> Deadline {
         let given = headers.get("grpc-timeout").and_then(timeout);
         let mut timeout = given.map_or(TIMEOUT, usable);
-        if headers.get(NEEDS_LEADER).is_some_and(|needs| needs == "true")
-            && self.handles.cluster.leader().is_none()
-        {
+        if needs_leader(headers) && self.handles.cluster.leader().is_none() {
             timeout = timeout.min(LEADERLESS_TIMEOUT);
         }
         Deadline::new(timeout, self.handles.limits.doubt())
@@ -264,6 +299,10 @@ impl EtcdService {
             reserved => self.streamed(Outgoing::of(&message), reserved),
         }
     }
+}
+
+fn needs_leader(headers: &HeaderMap) -> bool {
+    headers.get(NEEDS_LEADER).is_some_and(|needs| needs == "true")
 }
 
 /// etcd's cluster ID: the upper half of the group's UUID.

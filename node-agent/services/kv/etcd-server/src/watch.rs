@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::errors::status;
-use crate::service::{EtcdService, NEEDS_LEADER};
+use crate::service::EtcdService;
 use crate::{large, messages, requests};
 
 /// Maximum number of watches on one stream.
@@ -35,12 +35,6 @@ const RESPONSES_MAX: usize = 4;
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// The watch ID in a progress response for the whole stream, and in the response to a refused watch.
 const NO_WATCH: i64 = -1;
-/// How often a watch stream that requires a leader checks that this member has one.
-const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A watch stream that requires a leader ends after this many consecutive checks find none. One check is not enough,
-/// because it may fall into a brief election. Ending a stream is costly: a Kubernetes API server then lists all its
-/// objects again.
-const LEADERLESS_CHECKS_MAX: u32 = 2;
 
 // Reasons for refusing a watch, in etcd's wording.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -56,6 +50,7 @@ impl Watch for EtcdService {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let caller = self.begin(request.metadata()).await?;
+        self.require_leader(request.metadata()).await?;
         let watches = self
             .handles
             .watches
@@ -63,15 +58,11 @@ impl Watch for EtcdService {
             .await
             .map_err(status)?;
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
-        let needs_leader = request
-            .metadata()
-            .get(NEEDS_LEADER)
-            .is_some_and(|given| given == "true");
+        let leader_lost = self.leader_lost(request.metadata());
         let driver = StreamDriver {
             tokens: self.handles.authenticator.changes(),
             service: self.clone(),
             grant: caller.grant.clone(),
-            check_leader_at: needs_leader.then(|| now() + LEADER_CHECK_EVERY),
             watches,
             next_id: 0,
             progress_interval: self.handles.limits.etcd().progress_interval,
@@ -79,7 +70,7 @@ impl Watch for EtcdService {
             responses: responses.clone(),
             transfer: self.eviction.transfer(),
         };
-        let running = driver.run(request.into_inner());
+        let running = driver.run(request.into_inner(), leader_lost);
         self.handles.watches.spawn(async move {
             tokio::select! {
                 () = running => {}
@@ -105,8 +96,6 @@ struct StreamDriver {
     grant: Grant,
     /// Signals changes of the tokens that `grant` does not reflect yet.
     tokens: watch::Receiver<()>,
-    /// When to check for a leader next; `None` if the client did not send [`NEEDS_LEADER`].
-    check_leader_at: Option<Instant>,
     watches: WatchSet<WatchOptions>,
     next_id: i64,
     /// Interval of progress notifications on an idle watch that requested them.
@@ -133,9 +122,9 @@ struct WatchOptions {
 struct StreamClosed;
 
 impl StreamDriver {
-    async fn run(mut self, mut requests: Streaming<WatchRequest>) {
+    async fn run(mut self, mut requests: Streaming<WatchRequest>, leader_lost: impl Future<Output = Error>) {
         let until = self.service.until.clone();
-        let (mut has_requests, mut leaderless_checks) = (true, 0);
+        let (mut has_requests, mut leader_lost) = (true, std::pin::pin!(leader_lost));
         loop {
             let progress_at = self
                 .watches
@@ -162,15 +151,7 @@ impl StreamDriver {
                     false => return,
                 },
                 () = reached(progress_at) => self.send_progress().await,
-                () = reached(self.check_leader_at) => {
-                    let has_leader = self.service.replica().is_current();
-                    leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
-                    if leaderless_checks == LEADERLESS_CHECKS_MAX {
-                        return self.end(Error::NoLeader).await;
-                    }
-                    self.check_leader_at = Some(now() + LEADER_CHECK_EVERY);
-                    Ok(())
-                }
+                why = &mut leader_lost => return self.end(why).await,
             };
             if step.is_err() {
                 return;
@@ -218,6 +199,7 @@ impl StreamDriver {
 
     fn have_tokens_changed(&self) -> bool {
         self.tokens.has_changed().unwrap_or_default()
+            || self.service.handles.authenticator.is_outdated(&self.grant)
     }
 
     async fn handle(&mut self, request: WatchRequest) -> Result<(), StreamClosed> {
@@ -242,6 +224,9 @@ impl StreamDriver {
     }
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), StreamClosed> {
+        if self.have_tokens_changed() {
+            self.cancel_forbidden().await?;
+        }
         let revision = self.revision();
         let cursor = match self.cursor(&request, revision) {
             Ok(cursor) => cursor,
@@ -280,6 +265,9 @@ impl StreamDriver {
             return Ok(());
         }
         if let Some((batch, revision)) = self.watches.initial_events(&cursor) {
+            if self.have_tokens_changed() {
+                self.cancel_forbidden().await?;
+            }
             self.send_events(id, &batch, (revision, u64::MAX)).await?;
             if let Some((cursor, _)) = self.watches.get_mut(id) {
                 cursor.next += 1;
@@ -305,6 +293,9 @@ impl StreamDriver {
                 end => End::Before(Key::from(end)),
             },
         };
+        if request.start_revision < 0 {
+            return Err(Error::Compacted.text());
+        }
         if !self.grant.allows_span(Level::Read, &span) {
             return Err(Error::PermissionDenied.text());
         }

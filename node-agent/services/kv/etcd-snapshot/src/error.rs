@@ -69,6 +69,9 @@ pub enum WriteError {
         /// What is wrong with it.
         reason: &'static str,
     },
+    /// There are more users or roles than the file can hold.
+    #[error("cannot write more than 65,535 users or roles")]
+    TooManyUsers,
     /// The iterator yielded different keys on its second pass.
     #[error("cannot write the snapshot file: the keys changed between the two passes over them")]
     ChangedKeys,

@@ -27,6 +27,7 @@ mod bolt;
 mod error;
 mod records;
 mod tree;
+mod users;
 mod write;
 
 use std::collections::{BTreeMap, btree_map};
@@ -38,6 +39,7 @@ use sha2::{Digest, Sha256};
 use bolt::{Database, Meta, read_at};
 pub use error::{Error, WriteError};
 pub use records::{KeyValue, Lease};
+pub use users::{Permission, Role, User, UserOptions, Users};
 pub use write::SnapshotFile;
 
 /// The contents of a snapshot file.
@@ -50,8 +52,10 @@ pub struct Snapshot<R> {
     /// Whether the file ends with a SHA-256 checksum, which was then verified. A file from a member's data directory
     /// has none, nor does a snapshot that was truncated exactly before it. Corrupt values then go unnoticed.
     pub has_sum: bool,
-    /// Whether clients had to authenticate (`etcdctl auth enable`). Users and roles are not read.
+    /// Whether clients had to authenticate (`etcdctl auth enable`).
     pub auth_enabled: bool,
+    /// The users and roles, which exist whether or not authentication is enabled.
+    pub users: Users,
     /// All leases in order of ID, including those without keys.
     pub leases: Vec<Lease>,
     /// The keys that exist at `revision`.
@@ -71,7 +75,7 @@ impl<R: Read + Seek> Snapshot<R> {
         let has_sum = check_sum(&mut file, &meta)?;
         let mut database = Database::new(file, meta);
         let compacted = compacted(&mut database)?;
-        let auth_enabled = auth_enabled(&mut database)?;
+        let users = Users::read(&mut database)?;
         let leases = leases(&mut database)?;
         let (last, records) = last_records(&mut database)?;
         Ok(Self {
@@ -79,7 +83,8 @@ impl<R: Read + Seek> Snapshot<R> {
             revision: last.max(compacted).max(1),
             compacted,
             has_sum,
-            auth_enabled,
+            auth_enabled: users.is_enabled,
+            users,
             leases,
             keys: Keys {
                 file: database.into_file(),
@@ -176,20 +181,6 @@ fn compacted(database: &mut Database<impl Read + Seek>) -> Result<u64, Error> {
         Ok(())
     })?;
     Ok(compacted)
-}
-
-/// etcd stores the byte 1 under `authEnabled` while authentication is on, and 0 after it was turned off.
-fn auth_enabled(database: &mut Database<impl Read + Seek>) -> Result<bool, Error> {
-    let bucket = match database.bucket("auth") {
-        Err(Error::NotEtcd { .. }) => return Ok(false),
-        bucket => bucket?,
-    };
-    let mut is_enabled = false;
-    database.each(bucket, |entry| {
-        is_enabled |= entry.key == "authEnabled" && entry.value[..] == [1];
-        Ok(())
-    })?;
-    Ok(is_enabled)
 }
 
 fn leases(database: &mut Database<impl Read + Seek>) -> Result<Vec<Lease>, Error> {

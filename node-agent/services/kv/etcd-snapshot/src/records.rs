@@ -191,7 +191,7 @@ impl Lease {
     }
 }
 
-fn message<M: prost::Message + Default>(record: Bytes, offset: u64) -> Result<M, Error> {
+pub(crate) fn message<M: prost::Message + Default>(record: Bytes, offset: u64) -> Result<M, Error> {
     M::decode(record).map_err(|_| damaged(offset, "it is not a valid protobuf message of etcd"))
 }
 

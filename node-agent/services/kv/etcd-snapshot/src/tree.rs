@@ -216,6 +216,11 @@ impl Page {
         self.id
     }
 
+    /// The ID after this page and its overflow pages.
+    pub(crate) const fn end(&self) -> u64 {
+        self.id + self.pages as u64
+    }
+
     fn first_key(&self) -> &[u8] {
         match &self.content {
             Content::Leaf(entries) => entries.first().map_or(&[], |entry| &entry.key),
@@ -280,7 +285,7 @@ fn put_branch(id: u64, children: &[Child], to: &mut Vec<u8>) {
 }
 
 /// The two meta pages of a database whose last page is the root.
-pub(crate) fn meta_pages(root: u64) -> Vec<u8> {
+pub(crate) fn meta_pages(root: &Page) -> Vec<u8> {
     let mut pages = Vec::with_capacity(2 * PAGE_BYTES);
     for transaction in 0..2 {
         put_header(transaction, META, 0, 0, &mut pages);
@@ -289,7 +294,7 @@ pub(crate) fn meta_pages(root: u64) -> Vec<u8> {
         pages.put_u32_le(VERSION);
         pages.put_uint_le(PAGE_BYTES as u64, 4);
         pages.put_u32_le(0);
-        for number in [root, 0, NO_FREE_LIST, root + 1, transaction] {
+        for number in [root.id, 0, NO_FREE_LIST, root.end(), transaction] {
             pages.put_u64_le(number);
         }
         let sum = fnv1a(&pages[begin..]);

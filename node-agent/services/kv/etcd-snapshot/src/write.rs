@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::bolt::PAGE_BYTES_MAX;
 use crate::records::{KeyValueMessage, Revision};
 use crate::tree::{Entry, PAGE_BYTES, Page, Tree, Value, meta_pages};
-use crate::{CHUNK_BYTES, KeyValue, Lease, SUM_BYTES, WriteError};
+use crate::{CHUNK_BYTES, KeyValue, Lease, SUM_BYTES, Users, WriteError};
 
 /// The first page after the meta pages.
 const FIRST_PAGE: u64 = 2;
@@ -74,6 +74,24 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         leases: impl IntoIterator<Item = Lease>,
         keys: I,
     ) -> Result<Self, WriteError> {
+        Self::try_with_users(revision, leases, keys, &Users::default())
+    }
+
+    /// Like [`SnapshotFile::try_new`], with up to 65,535 users and as many roles.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`SnapshotFile::try_new`], and if there are more users or roles.
+    pub fn try_with_users(
+        revision: u64,
+        leases: impl IntoIterator<Item = Lease>,
+        keys: I,
+        users: &Users,
+    ) -> Result<Self, WriteError> {
+        // Their buckets are single pages, which count their entries in 16 bits.
+        if u16::try_from(users.users.len().max(users.roles.len())).is_err() {
+            return Err(WriteError::TooManyUsers);
+        }
         if i64::try_from(revision).is_err() {
             return Err(WriteError::InvalidRevision { revision });
         }
@@ -93,9 +111,9 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         for page in &mut sizes {
             page?;
         }
-        let buckets = buckets(revision, sizes.bucket(), leases.bucket());
+        let buckets = buckets(revision, sizes.bucket(), leases.bucket(), users);
         let root = Page::leaf(sizes.end(), buckets);
-        let preamble = [meta_pages(root.id()), lease_pages].concat();
+        let preamble = [meta_pages(&root), lease_pages].concat();
         Ok(Self {
             sum: Some(Sha256::new().chain_update(&preamble)),
             preamble,
@@ -107,7 +125,7 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
     /// Length of the whole file.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        (self.root.id() + 1) * PAGE_BYTES as u64 + SUM_BYTES as u64
+        self.root.end() * PAGE_BYTES as u64 + SUM_BYTES as u64
     }
 }
 
@@ -227,7 +245,7 @@ const fn is_compacted(revision: u64) -> bool {
 }
 
 /// All buckets of etcd 3.6 by name.
-fn buckets(revision: u64, keys: Value, leases: Value) -> Vec<Entry> {
+fn buckets(revision: u64, keys: Value, leases: Value, users: &Users) -> Vec<Entry> {
     let mut meta = Vec::new();
     if is_compacted(revision) {
         let compacted = Revision {
@@ -240,11 +258,12 @@ fn buckets(revision: u64, keys: Value, leases: Value) -> Vec<Entry> {
     }
     meta.push(plain(b"storageVersion", STORAGE_VERSION.to_vec()));
     let empty = || Value::Inline(Vec::new());
+    let [auth, roles, users] = users.buckets();
     let buckets = [
         ("alarm", empty()),
-        ("auth", empty()),
-        ("authRoles", empty()),
-        ("authUsers", empty()),
+        ("auth", auth),
+        ("authRoles", roles),
+        ("authUsers", users),
         ("cluster", empty()),
         ("key", keys),
         ("lease", leases),
@@ -259,7 +278,7 @@ fn buckets(revision: u64, keys: Value, leases: Value) -> Vec<Entry> {
     buckets.map(entry).into()
 }
 
-fn plain(key: &[u8], value: Vec<u8>) -> Entry {
+pub(crate) fn plain(key: &[u8], value: Vec<u8>) -> Entry {
     Entry {
         key: key.to_vec(),
         value: Value::Plain(value),

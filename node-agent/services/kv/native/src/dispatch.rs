@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use hyper::header::HeaderMap;
 use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, Row, Step, Value};
@@ -11,7 +12,7 @@ use kv_requests::budget::Reserved;
 use kv_requests::deadline::{Deadline, now};
 use kv_requests::events::{EventStream, StreamEvent};
 use kv_requests::{Handles, Requester, metrics};
-use kv_store::{Change, KvState, lines};
+use kv_store::{Change, KvState, NewLease, lines};
 use replication::Shutdown;
 
 use crate::outcomes;
@@ -124,30 +125,37 @@ impl NativeApi {
         grant: &Grant,
         until: &Shutdown,
     ) -> Result<NativeResponse, Refusal> {
-        let read = name_read(&operation);
+        let (authenticator, replica) = (&self.handles.authenticator, self.handles.cluster.replica());
+        if replica.id() != 0 && !replica.has_recovered() && !is_read(&operation) {
+            // The rest of the log may enable authentication or revoke rights.
+            let deadline = Deadline::new(terms.timeout.unwrap_or(DEFAULT_TIMEOUT), Duration::ZERO);
+            self.handles.reads.barrier().recovered(deadline).await;
+            authenticator.confirm(grant, |grant| grant.check_operation(&operation))?;
+        }
+        let read = right_to_read(&operation);
         let revoked = async {
             match &read {
-                Some(name) => {
-                    self.handles
-                        .authenticator
-                        .revoked(grant, |grant| grant.check(Level::Read, name))
-                        .await
-                }
+                Some(check) => authenticator.revoked(grant, check).await,
                 // Do not abort a write when its token is revoked. The write may already be in the Raft log, so a
                 // refusal could be wrong.
                 None => std::future::pending().await,
             }
         };
+        let shows_lease = matches!(operation, Operation::Lease { .. });
         let response = tokio::select! {
             biased;
             response = self.route(operation, terms, grant, until) => response?,
             refusal = revoked => return Err(refusal),
         };
         Ok(match (response, read) {
-            (NativeResponse::Events(events), Some(name)) => {
-                NativeResponse::Events(self.while_readable(events, name, grant))
+            (NativeResponse::Events(events), Some(check)) => {
+                NativeResponse::Events(self.while_readable(events, check, grant))
             }
-            (response, _) => response,
+            (response, Some(check)) => authenticator.confirm(grant, check).map(|()| response)?,
+            (NativeResponse::Answer(answer), None) if shows_lease && authenticator.is_outdated(grant) => {
+                NativeResponse::Answer(authenticator.renew(grant)?.hide_unreadable_keys(answer))
+            }
+            (response, None) => response,
         })
     }
 
@@ -166,17 +174,26 @@ impl NativeApi {
         self.handles.metrics.record(operation, outcome, took);
     }
 
-    /// Ends a stream with a refusal once its client may no longer read `name`.
-    fn while_readable(&self, events: EventStream, name: Arc<str>, grant: &Grant) -> EventStream {
+    /// Ends a stream with a refusal once `check` refuses its client.
+    fn while_readable(
+        &self,
+        events: EventStream,
+        check: impl Fn(&Grant) -> Result<(), Refusal> + Clone + Send + Sync + 'static,
+        grant: &Grant,
+    ) -> EventStream {
         let (access, grant) = (self.handles.authenticator.clone(), grant.clone());
-        ended_by(events, async move {
-            let refusal = access
-                .revoked(&grant, |grant| grant.check(Level::Read, &name))
-                .await;
-            StreamEvent::Refused {
-                status: refusal.status.as_u16(),
-                sentence: refusal.sentence,
-            }
+        let refused = |refusal: Refusal| StreamEvent::Refused {
+            status: refusal.status.as_u16(),
+            sentence: refusal.sentence,
+        };
+        let confirm = access.confirming(&grant, check.clone());
+        let events = events.scan(false, move |has_ended, event| {
+            let confirmed = confirm();
+            let is_over = std::mem::replace(has_ended, confirmed.is_err());
+            std::future::ready((!is_over).then(|| confirmed.map_or_else(refused, |()| event)))
+        });
+        ended_by(events.boxed(), async move {
+            refused(access.revoked(&grant, check).await)
         })
     }
 
@@ -250,7 +267,14 @@ impl NativeApi {
                 lifetime,
             } => write(Change::swap(key, old, new, lifetime)).await?,
             Operation::Transact(transaction) => write(Change::Transact(transaction)).await?,
-            Operation::GrantLease { ttl_ms } => write(Change::Grant { ttl_ms }).await?,
+            Operation::GrantLease { ttl_ms } => {
+                write(Change::OpenLease(NewLease {
+                    lease: 0,
+                    above: 0,
+                    ttl_ms,
+                }))
+                .await?
+            }
             Operation::KeepAlive { lease } => write(Change::KeepAlive { lease }).await?,
             Operation::Revoke { lease } => write(Change::Revoke { lease }).await?,
             Operation::Append { journal, value } => write(Change::Append { journal, value }).await?,
@@ -347,16 +371,20 @@ impl NativeApi {
     }
 }
 
-/// The key, prefix, journal or bus address that an operation reads; `None` if it writes or has no name.
-fn name_read(operation: &Operation) -> Option<Arc<str>> {
-    match operation {
+/// Checks the right to the key, prefix, journal or bus address that an operation reads; `None` if it writes or has no name.
+fn right_to_read(operation: &Operation) -> Option<impl Fn(&Grant) -> Result<(), Refusal> + Clone + use<>> {
+    let (name, is_prefix) = match operation {
+        Operation::Range { prefix, .. } => (prefix.clone(), true),
+        Operation::Watch { prefix, exact, .. } => (prefix.clone(), !exact),
         Operation::Get { key: name }
-        | Operation::Range { prefix: name, .. }
-        | Operation::Watch { prefix: name, .. }
         | Operation::Entries { journal: name, .. }
-        | Operation::Subscribe { address: name } => Some(name.clone()),
-        _ => None,
-    }
+        | Operation::Subscribe { address: name } => (name.clone(), false),
+        _ => return None,
+    };
+    Some(move |grant: &Grant| match is_prefix {
+        true => grant.check(Level::Read, &name),
+        false => grant.check_name(Level::Read, &name),
+    })
 }
 
 const fn is_read(operation: &Operation) -> bool {

@@ -6,6 +6,7 @@ use kv_requests::RequestError;
 use kv_requests::access::Grant;
 use kv_requests::rows::{found, timeout};
 use kv_requests::writes::OfflineOutcome;
+use kv_store::auth::AuthError;
 use kv_store::etcd::Declined;
 use kv_store::{Change, Outcome};
 
@@ -129,6 +130,8 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
             StatusCode::FORBIDDEN,
             ": grant one of your own with POST /v1/leases",
         ),
+        RequestError::Declined(Declined::Auth(AuthError::Denied)) => refuse(StatusCode::FORBIDDEN),
+        RequestError::Declined(Declined::Auth(_)) => refuse(StatusCode::UNAUTHORIZED),
         RequestError::Declined(_) => Ok(ApiResponse::default()),
     }
 }

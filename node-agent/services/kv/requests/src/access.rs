@@ -2,11 +2,13 @@
 //! `authenticator`.
 //!
 //! A token grants an access level on a prefix. The prefix applies to the names of keys, journals, bus addresses and log
-//! servers. Without a tokens file, every client has all rights.
+//! servers. A user of etcd's Auth API has permissions on ranges of the same names instead. Without a tokens file and
+//! with authentication disabled, every client has all rights.
 
 mod authenticator;
 mod table;
 mod tokens;
+mod users;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +17,9 @@ pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, ended_by, load_t
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::{ApiResponse, Operation, Refusal, Row, Value};
-use kv_store::etcd::{self, Span, Txn};
-use kv_store::{Change, KvState, Owner, Step, Transaction};
+use kv_store::auth::{Auth, Need};
+use kv_store::etcd::{End, Span, Txn};
+use kv_store::{Change, KvState, Owner, Transaction};
 use serde::{Deserialize, Serialize};
 pub use table::{Credential, TokenDigest, TokenTable};
 pub use tokens::Tokens;
@@ -110,9 +113,31 @@ struct TokenRights {
     name: String,
     owner: Owner,
     rules: Vec<(Level, Arc<str>)>,
+    /// For a user, the users and roles at the time of the authentication. They apply instead of `rules`.
+    users: Option<Arc<Auth>>,
 }
 
 impl TokenRights {
+    fn allows(&self, level: Level, span: &Span) -> bool {
+        let Some(users) = &self.users else {
+            let mut rules = self.rules.iter();
+            return rules.any(|(has, begins)| *has >= level && span.is_within(begins.as_bytes()));
+        };
+        let need = match level {
+            Level::Read => Need::Read(span),
+            Level::Write => Need::Write(span),
+            Level::Admin => Need::Admin,
+        };
+        users.permits(&self.name, need)
+    }
+
+    fn allows_somewhere(&self, level: Level) -> bool {
+        match &self.users {
+            Some(users) => level == Level::Read || users.permits(&self.name, Need::WriteSomewhere),
+            None => self.rules.iter().any(|(has, _)| *has >= level),
+        }
+    }
+
     fn writable(&self) -> impl Iterator<Item = Arc<str>> {
         let rules = self.rules.iter().filter(|(has, _)| *has >= Level::Write);
         rules.map(|(_, prefix)| prefix.clone())
@@ -127,6 +152,46 @@ impl Grant {
         is_unverified: false,
         authorization: None,
     };
+
+    /// All rights, for what a member does on its own. Unlike [`Grant::EVERYTHING`], it stays valid when authentication is
+    /// enabled.
+    #[must_use]
+    pub fn of_member() -> Self {
+        let rights = TokenRights {
+            name: "member".to_owned(),
+            owner: Owner::of("\0member"),
+            rules: vec![(Level::Admin, "".into())],
+            users: None,
+        };
+        Self {
+            granted: Some(rights),
+            ..Self::EVERYTHING
+        }
+    }
+
+    /// Whether the client is a user of etcd's Auth API, and not a name in the tokens file.
+    #[must_use]
+    pub fn is_user(&self) -> bool {
+        self.user().is_some()
+    }
+
+    /// The client's name and the stamp of its password, if it is a user of etcd's Auth API.
+    pub(crate) fn user(&self) -> Option<(&Arc<str>, u64)> {
+        let granted = self.granted.as_ref()?;
+        let (name, user) = granted.users.as_ref()?.users.get_key_value(&*granted.name)?;
+        Some((name, user.stamp))
+    }
+
+    /// Whether users and roles have changed in a way that may affect these rights.
+    fn is_outdated(&self, current: &Arc<Auth>) -> bool {
+        match &self.granted {
+            Some(granted) => granted
+                .users
+                .as_ref()
+                .is_some_and(|users| !Arc::ptr_eq(users, current)),
+            None => current.is_enabled,
+        }
+    }
 
     /// Grants all rights while the store requires no tokens. The credential is kept, so that it can be checked if the
     /// store starts to require them.
@@ -202,26 +267,25 @@ impl Grant {
     /// Whether the client has `level` on all names with this prefix.
     #[must_use]
     pub fn allows(&self, level: Level, prefix: &str) -> bool {
-        self.granted.as_ref().is_none_or(|granted| {
-            let mut rules = granted.rules.iter();
-            rules.any(|(has, begins)| *has >= level && prefix.starts_with(&**begins))
-        })
+        self.granted
+            .as_ref()
+            .is_none_or(|granted| granted.allows(level, &Span::of_prefix(prefix.as_bytes())))
     }
 
     /// Whether the client has `level` on all keys of a span.
     #[must_use]
     pub fn allows_span(&self, level: Level, span: &Span) -> bool {
-        self.granted.as_ref().is_none_or(|granted| {
-            let mut rules = granted.rules.iter();
-            rules.any(|(has, begins)| *has >= level && span.is_within(begins.as_bytes()))
-        })
+        self.granted
+            .as_ref()
+            .is_none_or(|granted| granted.allows(level, span))
     }
 
-    /// Whether the client may write at least one prefix.
+    /// Whether the client may write at least one key.
     #[must_use]
     pub fn writes_somewhere(&self) -> bool {
-        let granted = self.granted.as_ref();
-        granted.is_none_or(|granted| granted.rules.iter().any(|(has, _)| *has >= Level::Write))
+        self.granted
+            .as_ref()
+            .is_none_or(|granted| granted.allows_somewhere(Level::Write))
     }
 
     /// The prefixes that the client may write.
@@ -253,33 +317,53 @@ impl Grant {
     /// # Errors
     /// A refusal with status 403 if it does not.
     pub fn check(&self, level: Level, prefix: &str) -> Result<(), Refusal> {
-        match &self.granted {
-            Some(granted) if !self.allows(level, prefix) => {
-                let (name, verb) = (granted.name.escape_debug(), level.verb());
-                let what = if prefix.is_empty() {
-                    "all of the store".to_owned()
-                } else {
-                    format!("`{}`", prefix.escape_debug())
-                };
-                Err(Refusal::new(
-                    StatusCode::FORBIDDEN,
-                    format!("the token `{name}` may not {verb} {what}"),
-                ))
-            }
-            _ => Ok(()),
-        }
+        self.refuse_unless(self.allows(level, prefix), level, prefix)
+    }
+
+    /// Like [`Grant::check`], for exactly one name.
+    ///
+    /// # Errors
+    /// A refusal with status 403 if the client lacks the right.
+    pub fn check_name(&self, level: Level, name: &str) -> Result<(), Refusal> {
+        let is_allowed = self.granted.is_none() || self.allows_span(level, &Span::one(name.into()));
+        self.refuse_unless(is_allowed, level, name)
     }
 
     /// Like [`Grant::check`], for all keys of a span.
     ///
     /// # Errors
-    /// When the span is not within one prefix that the caller may use at this level.
+    /// A refusal with status 403 if the client lacks the right.
     pub fn check_span(&self, level: Level, span: &Span) -> Result<(), Refusal> {
-        match self.allows_span(level, span) {
-            true => Ok(()),
-            // No rule covers the span, so the client has no rule for the empty prefix either. Checking the empty prefix
-            // therefore fails, and builds the refusal.
-            false => self.check(level, ""),
+        if self.allows_span(level, span) {
+            return Ok(());
+        }
+        let name = span.key.text().filter(|_| span.end == End::Here);
+        self.refuse_unless(false, level, name.unwrap_or_default())
+    }
+
+    fn refuse_unless(&self, is_allowed: bool, level: Level, name: &str) -> Result<(), Refusal> {
+        let Some(granted) = self.granted.as_ref().filter(|_| !is_allowed) else {
+            return Ok(());
+        };
+        let kind = if granted.users.is_some() { "user" } else { "token" };
+        let what = match name {
+            "" => "all of the store".to_owned(),
+            name => format!("`{}`", name.escape_debug()),
+        };
+        let sentence = format!(
+            "the {kind} `{}` may not {} {what}",
+            granted.name.escape_debug(),
+            level.verb()
+        );
+        Err(Refusal::new(StatusCode::FORBIDDEN, sentence))
+    }
+
+    fn check_need(&self, need: Need<'_>) -> Result<(), Refusal> {
+        match need {
+            Need::Read(span) => self.check_span(Level::Read, span),
+            Need::Write(span) => self.check_span(Level::Write, span),
+            Need::WriteSomewhere => self.refuse_unless(self.writes_somewhere(), Level::Write, ""),
+            Need::Admin => self.check(Level::Admin, ""),
         }
     }
 
@@ -288,35 +372,9 @@ impl Grant {
     /// # Errors
     /// When the caller may not make the change.
     pub fn check_change(&self, change: &Change) -> Result<(), Refusal> {
-        match change {
-            Change::Set { key: name, .. }
-            | Change::SetFor { key: name, .. }
-            | Change::Delete { key: name }
-            | Change::Swap { key: name, .. }
-            | Change::SwapFor { key: name, .. }
-            | Change::Append { journal: name, .. }
-            | Change::RemoveJournal { journal: name }
-            | Change::Extract { server: name, .. } => self.check(Level::Write, name),
-            Change::Transact(transaction) => self.check_transaction(transaction),
-            Change::Txn(txn) => self.check_txn(txn),
-            Change::Grant { .. }
-            | Change::GrantAs { .. }
-            | Change::KeepAlive { .. }
-            | Change::Revoke { .. } => match self.writes_somewhere() {
-                true => Ok(()),
-                false => self.check(Level::Write, ""),
-            },
-            Change::Compact { .. } => self.check(Level::Write, ""),
-            // Only members propose these changes; no client API builds them.
-            Change::Open { .. }
-            | Change::Cancel
-            | Change::Merge { .. }
-            | Change::MergeFor { .. }
-            | Change::Expire
-            | Change::By { .. }
-            | Change::Mirror(_)
-            | Change::KeepPast { .. }
-            | Change::Guarded { .. } => self.check(Level::Admin, ""),
+        match self.granted {
+            Some(_) => change.check_needs(&mut |need| self.check_need(need)),
+            None => Ok(()),
         }
     }
 
@@ -325,15 +383,7 @@ impl Grant {
     /// # Errors
     /// When the caller may not read or write one of them.
     pub fn check_txn(&self, txn: &Txn) -> Result<(), Refusal> {
-        for compare in &txn.compare {
-            self.check_span(Level::Read, &compare.span)?;
-        }
-        txn.steps().try_for_each(|step| match step {
-            etcd::Step::Range(range) => self.check_span(Level::Read, &range.span),
-            etcd::Step::Put(put) => self.check_span(Level::Write, &Span::one(put.key.clone())),
-            etcd::Step::Delete(delete) => self.check_span(Level::Write, &delete.span),
-            etcd::Step::Txn(txn) => self.check_txn(txn),
-        })
+        Need::of_txn(txn, &mut |need| self.check_need(need))
     }
 
     /// Removes the values from the outcome of an earlier request, unless the caller may read all keys. Its token may
@@ -355,7 +405,7 @@ impl Grant {
     pub fn hide_unreadable_keys(&self, mut answer: ApiResponse) -> ApiResponse {
         let may_read = |row: &Row| match (&row.key, row.key_encoding) {
             (None, _) => true,
-            (Some(key), None) => self.allows(Level::Read, key),
+            (Some(key), None) => self.check_name(Level::Read, key).is_ok(),
             // Prefixes are text, so a base64-encoded key needs the right to read all keys.
             (Some(_), Some(_)) => self.allows(Level::Read, ""),
         };
@@ -368,16 +418,7 @@ impl Grant {
     /// # Errors
     /// When the client may not read or write one of them.
     pub fn check_transaction(&self, transaction: &Transaction) -> Result<(), Refusal> {
-        for comparison in &transaction.compare {
-            self.check(Level::Read, &comparison.key)?;
-        }
-        for step in transaction.then.iter().chain(&transaction.otherwise) {
-            match step {
-                Step::Set { key, .. } | Step::Delete { key } => self.check(Level::Write, key)?,
-                Step::Get { key } => self.check(Level::Read, key)?,
-            }
-        }
-        Ok(())
+        Need::of_transaction(transaction, &mut |need| self.check_need(need))
     }
 
     /// Completes [`Grant::check_operation`]: checks the prefix of a range and the keys of a transaction.
@@ -399,19 +440,26 @@ impl Grant {
     /// When the client lacks a right.
     pub fn check_operation(&self, operation: &Operation) -> Result<(), Refusal> {
         match need(operation) {
-            Requirement::On(level, name) => self.check(level, name),
-            Requirement::Somewhere(level) => match &self.granted {
-                Some(granted) if granted.rules.iter().all(|(has, _)| *has < level) => self.check(level, ""),
-                _ => Ok(()),
-            },
+            Requirement::On(level, name) => self.check_name(level, name),
+            Requirement::Under(level, prefix) => self.check(level, prefix),
+            Requirement::Somewhere(level) => {
+                let granted = self.granted.as_ref();
+                self.refuse_unless(
+                    granted.is_none_or(|granted| granted.allows_somewhere(level)),
+                    level,
+                    "",
+                )
+            }
         }
     }
 }
 
 /// The right that an operation needs, as far as it is known before the body is read.
 enum Requirement<'a> {
-    /// This level on the given name or prefix.
+    /// This level on the given name.
     On(Level, &'a str),
+    /// This level on all names with the given prefix.
+    Under(Level, &'a str),
     /// This level on at least one prefix: the operation has no name, or its names are checked later.
     Somewhere(Level),
 }
@@ -433,6 +481,9 @@ fn need(operation: &Operation) -> Requirement<'_> {
         | Operation::GrantLease { .. }
         | Operation::KeepAlive { .. }
         | Operation::Revoke { .. } => Requirement::Somewhere(Level::Write),
+        Operation::Watch {
+            prefix, exact: false, ..
+        } => Requirement::Under(Level::Read, prefix),
         Operation::Watch { prefix: name, .. }
         | Operation::Entries { journal: name, .. }
         | Operation::Subscribe { address: name } => Requirement::On(Level::Read, name),
@@ -443,7 +494,7 @@ fn need(operation: &Operation) -> Requirement<'_> {
         | Operation::Send { address: name, .. } => Requirement::On(Level::Write, name),
         // The reply token proves that the client received the message.
         Operation::Reply { .. } => Requirement::Somewhere(Level::Read),
-        Operation::Outbox => Requirement::On(Level::Admin, ""),
+        Operation::Outbox => Requirement::Under(Level::Admin, ""),
     }
 }
 

@@ -19,6 +19,7 @@ use crate::consensus::session::MemberSession;
 use crate::history::{MvccHistory, Retention};
 use crate::leases::Leases;
 use crate::leases::expiry::Expiry;
+use crate::leases::renewals::Renewals;
 use crate::limits::{LiveSettings, RequestLimits};
 use crate::locks::Locks;
 use crate::metrics::{EtcdMetrics, Metrics};
@@ -26,6 +27,7 @@ use crate::outbox::{Merger, Outbox};
 use crate::reads::{ReadBarrier, Reads};
 use crate::sessions::Sessions;
 use crate::status::StatusHandle;
+use crate::users::Users;
 use crate::watches::Watches;
 use crate::writes::Writes;
 use crate::writes::offline::OfflineWrites;
@@ -60,6 +62,7 @@ pub struct Handles {
     pub leases: Leases,
     pub locks: Arc<Locks>,
     pub sessions: Sessions,
+    pub users: Users,
     pub history: Arc<MvccHistory>,
     pub bus: Bus,
     pub cluster: Cluster,
@@ -85,6 +88,7 @@ pub struct MemberTasks {
     expiry: Expiry,
     history: Arc<MvccHistory>,
     etcd_metrics: EtcdMetrics,
+    authenticator: Authenticator,
     replica: Replica<KvState>,
 }
 
@@ -95,6 +99,7 @@ impl MemberTasks {
         tokio::join!(
             self.session.keep_open(),
             self.expiry.run(),
+            self.authenticator.follow_users(),
             self.history.compact_periodically(),
             self.etcd_metrics.count_leader_changes(&self.replica)
         );
@@ -105,6 +110,7 @@ impl MemberTasks {
 ///
 /// # Errors
 /// When the access files or the outbox cannot be read.
+#[expect(clippy::too_many_lines, reason = "one statement for each component")]
 pub fn start(
     settings: RequestSettings,
     replica: &Replica<KvState>,
@@ -115,7 +121,8 @@ pub fn start(
     let limits = RequestLimits::new(&settings.live, is_edge_cache, &settings.metrics);
     let responses = &limits.responses;
     let tokens = settings.live.tokens.clone();
-    let authenticator = Authenticator::open(&settings.access, tokens, upstream.clone(), tasks)?;
+    let authenticator =
+        Authenticator::open(replica.clone(), &settings.access, tokens, upstream.clone(), tasks)?;
 
     let parts = SharedParts::start(&settings, replica, upstream.clone(), responses, tasks)?;
     let (barrier, proposer, outbox) = (parts.barrier, parts.proposer, parts.outbox);
@@ -128,8 +135,16 @@ pub fn start(
         upstream,
         limits.clone(),
     );
-    let writes = Writes::new(barrier.clone(), proposer.clone(), offline, limits.clone());
+    let renewals = Renewals::start(leader.clone(), tasks);
+    let writes = Writes::new(
+        barrier.clone(),
+        proposer.clone(),
+        offline,
+        renewals.clone(),
+        limits.clone(),
+    );
     let writes = Arc::new(writes);
+    let users = Users::new(leader.clone(), barrier.clone(), batcher.clone(), writes.clone());
     let history = Arc::new(MvccHistory::new(
         barrier.clone(),
         batcher.clone(),
@@ -149,13 +164,15 @@ pub fn start(
         session: parts.session,
         expiry: Expiry::new(leader, batcher),
         history: history.clone(),
-        etcd_metrics: EtcdMetrics::new().map_err(|error| ServeError(error.to_string()))?,
+        etcd_metrics: EtcdMetrics::new(replica).map_err(|error| ServeError(error.to_string()))?,
+        authenticator: authenticator.clone(),
         replica: replica.clone(),
     };
     let handles = Handles {
-        reads: Reads::new(barrier.clone(), outbox),
+        reads: Reads::new(barrier.clone(), outbox, authenticator.clone()),
         watches: Watches::new(barrier.clone(), responses.clone(), tasks.clone()),
-        leases: Leases::new(barrier.clone()),
+        leases: Leases::new(barrier.clone(), renewals),
+        users,
         locks: Arc::new(locks),
         sessions: Sessions::new(barrier, proposer, parts.numbers),
         cluster: Cluster::new(

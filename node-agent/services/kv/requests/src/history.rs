@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::RequestError;
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::wait_before_retry;
+use crate::consensus::may_write_format_5;
 use crate::deadline::{Deadline, now, reached};
 use crate::limits::RequestLimits;
 use crate::peer::{self, PeerRequest};
@@ -140,9 +141,9 @@ impl MvccHistory {
             }
             if self.quorum_supports_it().await? {
                 let bytes_max = self.retention().bytes_max;
-
+                let enabling = self.batcher.propose_internal(Change::KeepPast { bytes_max });
                 tokio::select! {
-                    _ = self.batcher.propose_internal(Change::KeepPast { bytes_max }) => {}
+                    _ = futures::future::join(self.record_deletions(), enabling) => {}
                     () = reached(deadline.at) => return Err(HistoryError::Late),
                 }
             } else {
@@ -150,6 +151,17 @@ impl MvccHistory {
             }
         }
         Ok(())
+    }
+
+    /// Starts the record of evicted deletions, which lets quiet watches resume, once all members can keep it.
+    async fn record_deletions(&self) {
+        if !self.replica.local(KvState::is_upgraded) && may_write_format_5(&self.replica) {
+            // After a failure, the leader's next periodic check repeats this.
+            self.batcher
+                .propose_internal(Change::Trim { revision: 0 })
+                .await
+                .ok();
+        }
     }
 
     /// Whether a quorum of members reports support for the MVCC history. Fails if any member reports that it lacks
@@ -201,11 +213,15 @@ impl MvccHistory {
                     .ok();
             }
             let expires = self.limits.etcd().history_kept_for.is_some();
+            if leads && kept.is_some() {
+                self.record_deletions().await;
+            }
             if leads && expires && kept.is_some() && old > readable_from {
-                self.batcher
-                    .propose_internal(Change::Compact { revision: old })
-                    .await
-                    .ok();
+                let change = match may_write_format_5(&self.replica) {
+                    true => Change::Trim { revision: old },
+                    false => Change::Compact { revision: old },
+                };
+                self.batcher.propose_internal(change).await.ok();
             }
             tokio::select! {
                 Ok(()) = leadership.changed() => {}

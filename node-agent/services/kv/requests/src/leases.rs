@@ -1,18 +1,24 @@
-//! Lease queries. Granting, renewing and revoking a lease are writes; `expiry` removes what is due.
+//! Lease queries. Grants, renewals and revocations enter through `Writes`; `expiry` removes what is due.
 
 pub(crate) mod expiry;
+pub(crate) mod renewals;
+pub(crate) mod timers;
 
 use std::sync::Arc;
 
 use kv_api::{ApiResponse, Row};
 use kv_store::etcd::{Declined, Span};
-use kv_store::{Key, KvState};
+use kv_store::{Key, KvState, Owner};
 use replication::Replica;
 
 use crate::access::{Grant, Level};
-use crate::reads::{Fetched, ReadBarrier};
+use crate::peer::{LeaseQuery, LeaseStatus};
+use crate::reads::{Fetched, ReadBarrier, leaderless_ms};
 use crate::{RequestError, Requester, rows};
+use renewals::Renewals;
 
+/// The store chooses lease IDs above this for etcd's clients, some of which choose small IDs themselves.
+pub const ETCD_IDS_ABOVE: u64 = 1 << 40;
 /// The list of a lease's keys ends once its keys and values reach this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -20,6 +26,7 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 pub struct Leases {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
+    renewals: Renewals,
 }
 
 /// A lease that has not expired.
@@ -34,11 +41,40 @@ pub struct LeaseInfo {
 }
 
 impl Leases {
-    pub(crate) fn new(barrier: Arc<ReadBarrier>) -> Self {
+    pub(crate) fn new(barrier: Arc<ReadBarrier>, renewals: Renewals) -> Self {
         Self {
             replica: barrier.replica.clone(),
             barrier,
+            renewals,
         }
+    }
+
+    /// Completes a lease's expiry time, which only the leader knows if the lease is leader-timed. Returns `None` if the
+    /// lease has gone meanwhile. A local read assumes a renewal at this member's last contact with a leader.
+    async fn timed(
+        &self,
+        id: u64,
+        lease: LeaseInfo,
+        requester: Requester<'_>,
+    ) -> Result<Option<LeaseInfo>, RequestError> {
+        if lease.expires_ms != u64::MAX {
+            return Ok(Some(lease));
+        }
+        let query = LeaseQuery {
+            lease: id,
+            owner: Owner::NONE,
+            renews: false,
+        };
+        let remaining_ms = match requester.terms.local {
+            true => lease.ttl_ms.saturating_sub(leaderless_ms(&self.replica)),
+            false => match self.renewals.ask(query, requester.deadline).await? {
+                LeaseStatus::Running { remaining_ms, .. } => remaining_ms,
+                LeaseStatus::Missing => return Ok(None),
+                _ => 0,
+            },
+        };
+        let expires_ms = self.replica.unix_ms().saturating_add(remaining_ms);
+        Ok(Some(LeaseInfo { expires_ms, ..lease }))
     }
 
     /// A lease with its remaining TTL, and the values of the attached keys that the client may read.
@@ -50,7 +86,7 @@ impl Leases {
             let lease = lookup(state, id);
             let expires = lease.as_ref().map(|lease| lease.expires_ms);
             let described = check_owner(state, id, requester.grant)
-                .map(|()| lease.map(|lease| (lease.expires_ms, page(state, lease.keys))));
+                .map(|()| lease.map(|mut lease| (page(state, std::mem::take(&mut lease.keys)), lease)));
             (described, expires)
         };
         let found = if requester.terms.local {
@@ -59,7 +95,10 @@ impl Leases {
         } else {
             self.barrier.unexpired(requester.deadline, read).await
         };
-        let Some((expires_ms, (items, more))) = found.ok_or(RequestError::Timeout)?? else {
+        let Some(((items, more), lease)) = found.ok_or(RequestError::Timeout)?? else {
+            return Ok(ApiResponse::default());
+        };
+        let Some(LeaseInfo { expires_ms, .. }) = self.timed(id, lease, requester).await? else {
             return Ok(ApiResponse::default());
         };
         Ok(requester.grant.hide_unreadable_keys(ApiResponse {
@@ -100,10 +139,11 @@ impl Leases {
             .fetch(requester.deadline, read, memory)
             .await?
             .transpose()?;
-        if let Some(lease) = &mut fetched.value {
+        if let Some(mut lease) = fetched.value.take() {
             lease
                 .keys
                 .retain(|key| requester.grant.allows_span(Level::Read, &Span::one(key.clone())));
+            fetched.value = self.timed(id, lease, requester).await?;
         }
         Ok(fetched)
     }

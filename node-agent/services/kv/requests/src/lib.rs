@@ -5,7 +5,8 @@
 //! - [`writes`]: every client write, with its access, size, lease and quota checks
 //! - [`reads`]: linearizable and local reads
 //! - [`watches`]: streams of changes
-//! - [`leases`]: lease queries and expiry
+//! - [`leases`]: lease queries, renewals and expiry
+//! - [`users`]: users, roles and logins
 //! - [`locks`]: lock and election queues
 //! - [`sessions`], [`history`], [`bus`], [`cluster`]: idempotent requests, MVCC retention, the event bus, members
 //!
@@ -39,6 +40,7 @@ pub mod rows;
 pub mod sessions;
 pub mod status;
 mod upstream;
+pub mod users;
 pub mod watches;
 pub mod writes;
 

@@ -11,7 +11,7 @@ use kv_api::{KEY_BYTES_MAX, Refusal, RequestOptions};
 use kv_store::etcd::{
     Compare, Delete, Field, Order, Pair, Put, Range, Relation, Span, Step, StepDone, Target, Txn, TxnDone,
 };
-use kv_store::{Change, Key, KvState, Outcome, Value};
+use kv_store::{Change, Key, KvState, NewLease, Outcome, Value};
 use replication::{Replica, Shutdown};
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
@@ -85,7 +85,7 @@ impl Drop for QueueGuard<'_> {
         };
         let locks = self.locks.clone();
         let cleanup = async move {
-            let (terms, grant) = (RequestOptions::default(), Grant::EVERYTHING);
+            let (terms, grant) = (RequestOptions::default(), Grant::of_member());
             let member = Requester {
                 terms: &terms,
                 grant: &grant,
@@ -233,9 +233,14 @@ impl Locks {
         let prefix = queue_prefix(name)?;
         may_use(Level::Read, &prefix)(requester.grant).map_err(RequestError::Denied)?;
         let memory = |holder: &Option<Pair>| holder.as_ref().map_or(0, Pair::memory);
-        self.barrier
+        let holder = self
+            .barrier
             .fetch(requester.deadline, |state| first(state, &prefix), memory)
-            .await
+            .await?;
+        let confirmed = self
+            .authenticator
+            .confirm(requester.grant, may_use(Level::Read, &prefix));
+        confirmed.map(|()| holder).map_err(RequestError::Denied)
     }
 
     /// Streams the holder of the lock `name` each time it or its value changes. The stream ends with an error when the
@@ -268,6 +273,8 @@ impl Locks {
             Some((Ok(holder), observer))
         });
         let (authenticator, grant) = (self.authenticator.clone(), requester.grant.clone());
+        let confirm = authenticator.confirming(&grant, may_read.clone());
+        let holders = holders.map(move |holder| confirm().map_err(RequestError::Denied).and(holder));
         Ok(ended_by(holders.boxed(), async move {
             Err(RequestError::Denied(
                 authenticator.revoked(&grant, may_read).await,
@@ -276,9 +283,11 @@ impl Locks {
     }
 
     async fn grant_lease(&self, requester: Requester<'_>) -> Result<u64, LockError> {
-        let grant = Change::Grant {
+        let grant = Change::OpenLease(NewLease {
+            lease: 0,
+            above: crate::leases::ETCD_IDS_ABOVE,
             ttl_ms: DEFAULT_LEASE_MS,
-        };
+        });
         match self.writes.submit(&grant, requester).await? {
             Outcome::Leased { lease, .. } => Ok(lease),
             other => Err(LockError::Unexpected(Box::new(other))),
@@ -408,7 +417,7 @@ fn queue_prefix(name: &[u8]) -> Result<Vec<u8>, RequestError> {
 }
 
 /// Builds the check that a grant covers all keys with a prefix.
-fn may_use(level: Level, prefix: &[u8]) -> impl Fn(&Grant) -> Result<(), Refusal> + use<> {
+fn may_use(level: Level, prefix: &[u8]) -> impl Fn(&Grant) -> Result<(), Refusal> + Clone + use<> {
     let span = Span::of_prefix(prefix);
     move |grant| grant.check_span(level, &span)
 }

@@ -1,6 +1,7 @@
 //! The Prometheus metrics of the service.
 
 mod etcd;
+mod raft;
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaug
 
 use crate::access::Authenticator;
 use crate::status::StatusHandle;
-pub use etcd::EtcdMetrics;
+pub use etcd::{EtcdMetrics, PendingProposal};
 
 /// The service's counters. Clones share them.
 #[derive(Clone)]

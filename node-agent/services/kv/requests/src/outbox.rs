@@ -33,6 +33,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long to wait for this member to apply a committed merge of offline writes, before the merge is sent again.
 /// Resending has no effect, unless an edge cache's group has since been restored from an older backup.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum size of one write. The outbox file takes a record of over 4 MiB for damage.
+const WRITE_BYTES_MAX: usize = 3 << 20;
 
 /// Where queued writes are sent to be merged.
 pub(crate) enum Merger {
@@ -150,6 +152,9 @@ impl Outbox {
 
     /// Reserves space for a write. The error says why there is none.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<OutboxSlot, String> {
+        if bytes > WRITE_BYTES_MAX {
+            return Err("an offline write may have at most 3 MiB".to_owned());
+        }
         let mut locked = self.shared.locked();
         if let Some(failed) = &locked.failed {
             return Err(failed.clone());

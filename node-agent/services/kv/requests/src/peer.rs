@@ -57,10 +57,45 @@ pub enum PeerRequest {
         /// Whether the member waits for a change before it responds with `None` (a long poll).
         wait: bool,
     },
+    /// Renews leases, or requests their remaining TTL, at the leader. This and the next variant need log format 5.
+    Leases(Vec<LeaseQuery>),
+    /// Waits until the recipient has applied this log index.
+    AwaitApplied(u64),
 }
 
-/// Index of the first [`PeerRequest`] variant whose response is streamed.
-const IN_PARTS: u8 = 5;
+/// A request about one lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseQuery {
+    /// ID of the lease.
+    pub lease: u64,
+    /// The caller; [`Owner::NONE`] may use any lease.
+    pub owner: Owner,
+    /// Whether to restart the lease's TTL.
+    pub renews: bool,
+}
+
+/// The leader's response to a [`LeaseQuery`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseStatus {
+    /// The lease exists, and has been renewed if that was requested.
+    Running {
+        /// Its TTL in milliseconds.
+        ttl_ms: u64,
+        /// Milliseconds until it expires.
+        remaining_ms: u64,
+    },
+    /// Its TTL has passed, and its expiry is not committed yet.
+    Expiring,
+    /// It does not exist.
+    Missing,
+    /// It belongs to another token.
+    Foreign,
+    /// It must be renewed through the log.
+    LogTimed,
+}
+
+/// Indexes of the [`PeerRequest`] variants whose responses are streamed.
+const IN_PARTS: std::ops::RangeInclusive<u8> = 5..=8;
 /// A flag byte that is appended to an encoded [`PeerRequest::Order`]. It tells the leader that the sender takes large
 /// outcomes from its own state machine. Older leaders ignore trailing bytes.
 const GATHERS_READS: u8 = 1;
@@ -140,6 +175,8 @@ pub enum PeerResponse {
         /// Whether clients must use TLS.
         tls: bool,
     },
+    /// For [`PeerRequest::Leases`]: the status of each lease, in order.
+    Leases(Vec<LeaseStatus>),
 }
 
 /// Why a command was not appended to the log.
@@ -184,7 +221,7 @@ pub fn decode_question(bytes: &[u8]) -> Result<(PeerRequest, bool), postcard::Er
 /// Whether an encoded request has a streamed response.
 #[must_use]
 pub fn is_answered_in_parts(request: &[u8]) -> bool {
-    request.first().is_some_and(|variant| *variant >= IN_PARTS)
+    request.first().is_some_and(|variant| IN_PARTS.contains(variant))
 }
 
 /// The inverse of [`encode`].

@@ -5,6 +5,7 @@ mod journal;
 mod overlay;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::blocking;
 use kv_api::{ApiResponse, Refusal, Row};
@@ -13,7 +14,7 @@ use kv_store::{KvState, Span};
 use replication::Replica;
 use tokio::sync::Semaphore;
 
-use crate::access::Level;
+use crate::access::{Authenticator, Grant, Level};
 use crate::deadline::Deadline;
 use crate::outbox::Outbox;
 use crate::outbox::queue::PendingItem;
@@ -23,14 +24,25 @@ pub use barrier::{Fetched, ReadBarrier};
 
 /// A page of keys ends once its keys and values reach this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
+/// The same for a piece of a streamed range. The simulation's few keys must need several pieces.
+const PIECE_BYTES_MAX: usize = if cfg!(simulation) { 100 } else { PAGE_BYTES_MAX };
+/// A member that has heard from a leader within this time knows of every lease that has expired. It is the shortest TTL.
+const LEADERLESS_AFTER: Duration = Duration::from_secs(1);
+
+/// For how long this member has missed the leader's decisions on leases, in milliseconds; 0 while it is in contact.
+pub(crate) fn leaderless_ms(replica: &Replica<KvState>) -> u64 {
+    let since = Some(replica.since_leader_contact()).filter(|since| *since >= LEADERLESS_AFTER);
+    u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
 
 /// Serves reads.
 pub struct Reads {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
     outbox: Outbox,
-    /// Allows one hash of the store at a time: each needs memory for a list of all keys.
-    hashing: Arc<Semaphore>,
+    authenticator: Authenticator,
+    /// Allows one hash or long range at a time: each needs memory for a list of all its keys.
+    long_reads: Arc<Semaphore>,
 }
 
 /// A checksum of all keys.
@@ -45,12 +57,13 @@ pub struct StoreHash {
 }
 
 impl Reads {
-    pub(crate) fn new(barrier: Arc<ReadBarrier>, outbox: Outbox) -> Self {
+    pub(crate) fn new(barrier: Arc<ReadBarrier>, outbox: Outbox, authenticator: Authenticator) -> Self {
         Self {
             replica: barrier.replica.clone(),
             barrier,
             outbox,
-            hashing: Arc::new(Semaphore::new(1)),
+            authenticator,
+            long_reads: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -86,15 +99,18 @@ impl Reads {
                 ..found(item.as_ref())
             },
             (None, item) => {
-                let replica = &self.replica;
-                let (ends, revision) = replica.local(|state| (state.ends(key), state.revision()));
+                let (now, leaderless) = (self.replica.unix_ms(), leaderless_ms(&self.replica));
+                let read = |state: &KvState| {
+                    (
+                        state.is_overdue(key.as_bytes(), now, leaderless),
+                        state.revision(),
+                    )
+                };
+                let (is_overdue, revision) = self.replica.local(read);
                 self.barrier
                     .make_durable(item.as_ref().map_or(revision, |item| item.revision))
                     .await;
-                found(
-                    item.as_ref()
-                        .filter(|_| ends.is_none_or(|ends| ends > replica.unix_ms())),
-                )
+                found(item.as_ref().filter(|_| !is_overdue))
             }
         }
     }
@@ -161,9 +177,50 @@ impl Reads {
         range: &Range,
         requester: Requester<'_>,
     ) -> Result<Fetched<Found>, RequestError> {
+        if !requester.terms.local && self.replica.local(|state| state.is_long_read(range)) {
+            return Box::pin(self.long_range(range, requester)).await;
+        }
         let local = || overlay::range(&self.replica, &self.outbox, range);
         self.fetch_keys(range, requester, |state| state.find(range), local)
             .await
+    }
+
+    /// Reads a range from a view, on another thread, so that it holds up no other request.
+    async fn long_range(
+        &self,
+        range: &Range,
+        requester: Requester<'_>,
+    ) -> Result<Fetched<Found>, RequestError> {
+        let check = |grant: &Grant| grant.check_span(Level::Read, &range.span);
+        check(requester.grant).map_err(RequestError::Denied)?;
+        let claim = self.barrier.responses.claim();
+        loop {
+            let permit = tokio::select! {
+                permit = self.long_reads.clone().acquire_owned() => permit,
+                () = crate::deadline::reached(requester.deadline.at) => return Err(RequestError::Timeout),
+            };
+            let (view, range) = (
+                self.barrier.current(requester.deadline, KvState::view).await?,
+                range.clone(),
+            );
+            self.authenticator
+                .confirm(requester.grant, check)
+                .map_err(RequestError::Denied)?;
+            // The thread owns the permit, because it continues if the client disconnects.
+            let read = blocking(move || (view.find(&range), view.revision(), drop(permit))).await;
+            let (found, revision, ()) = read.map_err(|_| RequestError::Timeout)?;
+            let value = found.map_err(RequestError::Declined)?;
+            if claim.covers(value.memory()) {
+                let reserved = claim.reserved();
+                return Ok(Fetched {
+                    value,
+                    revision,
+                    reserved,
+                });
+            }
+            drop(value);
+            claim.wait(requester.deadline.at).await?;
+        }
     }
 
     /// Reads one page of a key range; see [`KvState::page`]. A local read does not see queued offline writes.
@@ -175,7 +232,7 @@ impl Reads {
         range: &Range,
         requester: Requester<'_>,
     ) -> Result<Fetched<Found>, RequestError> {
-        let read = |state: &KvState| state.page(range, PAGE_BYTES_MAX);
+        let read = |state: &KvState| state.page(range, PIECE_BYTES_MAX);
         let local = || self.replica.local(|state| (read(state), state.revision()));
         self.fetch_keys(range, requester, read, local).await
     }
@@ -188,10 +245,8 @@ impl Reads {
         read: impl Fn(&KvState) -> Result<Found, Declined>,
         local: impl Fn() -> (Result<Found, Declined>, u64),
     ) -> Result<Fetched<Found>, RequestError> {
-        requester
-            .grant
-            .check_span(Level::Read, &range.span)
-            .map_err(RequestError::Denied)?;
+        let check = |grant: &Grant| grant.check_span(Level::Read, &range.span);
+        check(requester.grant).map_err(RequestError::Denied)?;
         let memory = |found: &Result<Found, Declined>| found.as_ref().map_or(0, Found::memory);
         let fetched = if requester.terms.local {
             self.barrier
@@ -200,6 +255,9 @@ impl Reads {
         } else {
             self.barrier.fetch(requester.deadline, read, memory).await?
         };
+        self.authenticator
+            .confirm(requester.grant, check)
+            .map_err(RequestError::Denied)?;
         fetched.transpose().map_err(RequestError::Declined)
     }
 
@@ -220,6 +278,10 @@ impl Reads {
         } else {
             self.barrier.fetch(requester.deadline, read, memory).await?
         };
+        let confirmed = self
+            .authenticator
+            .confirm(requester.grant, |grant| grant.check_txn(txn));
+        confirmed.map_err(RequestError::Denied)?;
         fetched.transpose()
     }
 
@@ -229,15 +291,15 @@ impl Reads {
     /// # Errors
     /// The outer error says that the hashing thread failed, the inner one that the revision is not available.
     pub async fn hash(&self, at: u64) -> std::io::Result<Result<StoreHash, Declined>> {
-        let permit = self.hashing.clone().acquire_owned().await;
-        let read = |state: &KvState| (state.everything(at), state.revision(), state.compacted());
-        let (all, revision, compacted) = self.replica.local(read);
+        let permit = self.long_reads.clone().acquire_owned().await;
+        let read = |state: &KvState| (state.view(), state.compacted());
+        let (view, compacted) = self.replica.local(read);
         blocking(move || {
             // The hashing thread continues even if the client disconnects, so the thread must own the permit.
             let _permit = permit;
-            all.map(|all| StoreHash {
-                hash: all.hash(),
-                revision,
+            view.hash(at).map(|hash| StoreHash {
+                hash,
+                revision: view.revision(),
                 compacted,
             })
         })

@@ -96,14 +96,14 @@ impl Watches {
             Some(from) => from.max(1),
             None => self.replica.local(KvState::revision) + 1,
         };
-        self.replica.local(|state| match state.changes(next) {
-            Ok(_) => Ok(()),
-            Err(Compacted { oldest }) => Err(compacted(next, oldest)),
-        })?;
         let span = match exact {
             true => Span::one(prefix.into()),
             false => Span::of_prefix(prefix.as_bytes()),
         };
+        self.replica.local(|state| match state.changes(next) {
+            Err(Compacted { oldest }) if !state.is_quiet_since(&span, next) => Err(compacted(next, oldest)),
+            _ => Ok(()),
+        })?;
         let cursor = WatchCursor {
             span: span.clone(),
             next,
@@ -134,6 +134,11 @@ impl Watches {
             true => Ok(WatchSet::new(self.source.clone(), &self.index, MVCC)),
             false => Err(RequestError::Recovering),
         }
+    }
+
+    /// The number of open watches of both APIs.
+    pub(crate) fn count(&self) -> usize {
+        self.index.watches()
     }
 
     /// Runs the driver of a multiplexed stream as a task of the service.

@@ -6,18 +6,22 @@ pub(crate) mod offline;
 pub(crate) mod proposer;
 mod quota;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kv_api::{KEY_BYTES_MAX, STEPS_MAX, Value};
-use kv_store::{Change, KvState, Outcome, Span, Step, Transaction};
+use kv_store::{Change, Declined, KvState, NewLease, Outcome, Span, Step, Transaction};
 use replication::Replica;
 
 use crate::access::Grant;
 use crate::budget::ResponseClaim;
 use crate::consensus::session::WriteIdentity;
+use crate::consensus::{batcher, may_write_format_5};
 use crate::deadline::{Deadline, now, reached};
+use crate::leases::renewals::Renewals;
 use crate::outbox::Outbox;
+use crate::peer::{LeaseQuery, LeaseStatus};
 use crate::reads::ReadBarrier;
 use crate::{RequestError, RequestLimits, Requester};
 pub use offline::OfflineOutcome;
@@ -26,6 +30,8 @@ use proposer::{Proposer, accepted};
 
 /// Maximum time that a response waits for this member to apply the write. A member that lags further responds anyway.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Maximum size of all keys and values of one change. With the rest of its batch, it fits into one log entry.
+const CHANGE_BYTES_MAX: usize = 14 << 20;
 
 /// Checks client writes and gets them committed.
 pub struct Writes {
@@ -33,6 +39,7 @@ pub struct Writes {
     barrier: Arc<ReadBarrier>,
     proposer: Arc<Proposer>,
     offline: OfflineWrites,
+    renewals: Renewals,
     limits: RequestLimits,
 }
 
@@ -41,6 +48,7 @@ impl Writes {
         barrier: Arc<ReadBarrier>,
         proposer: Arc<Proposer>,
         offline: OfflineWrites,
+        renewals: Renewals,
         limits: RequestLimits,
     ) -> Self {
         Self {
@@ -48,6 +56,7 @@ impl Writes {
             barrier,
             proposer,
             offline,
+            renewals,
             limits,
         }
     }
@@ -58,6 +67,12 @@ impl Writes {
     /// When a check fails, the store declines the change, or no quorum commits it in time.
     pub async fn submit(&self, change: &Change, requester: Requester<'_>) -> Result<Outcome, RequestError> {
         self.check(change, requester.grant)?;
+        if let Change::KeepAlive { lease } = change
+            && let Some(outcome) = Box::pin(self.renew(*lease, requester)).await?
+        {
+            return Ok(outcome);
+        }
+        let change = &*self.in_group_format(change);
         let guarded = lease_guard::guard(&self.replica, &self.barrier, change, requester).await?;
         if let Some(reason) = self.exceeds_quota(change, requester.deadline).await {
             return self.refuse_over_quota(reason, change, requester).await;
@@ -70,6 +85,37 @@ impl Writes {
             self.wait_until_applied(revision, requester.deadline).await;
         }
         Ok(outcome)
+    }
+
+    /// Renews a leader-timed lease. Returns `None` if the renewal needs a log entry.
+    async fn renew(&self, lease: u64, requester: Requester<'_>) -> Result<Option<Outcome>, RequestError> {
+        if !may_write_format_5(&self.replica) {
+            return Ok(None);
+        }
+        let query = LeaseQuery {
+            lease,
+            owner: requester.owner(),
+            renews: true,
+        };
+        match self.renewals.ask(query, requester.deadline).await? {
+            LeaseStatus::Running { ttl_ms, .. } => Ok(Some(Outcome::Leased { lease, ttl_ms })),
+            LeaseStatus::Missing | LeaseStatus::Expiring => Err(RequestError::NoLease),
+            LeaseStatus::Foreign => Err(RequestError::Declined(Declined::ForeignLease)),
+            LeaseStatus::LogTimed => Ok(None),
+        }
+    }
+
+    /// Turns the grant of a leader-timed lease into that of a log-timed one while the group has an older member.
+    fn in_group_format<'a>(&self, change: &'a Change) -> Cow<'a, Change> {
+        match *change {
+            Change::OpenLease(NewLease { lease, ttl_ms, .. }) if !may_write_format_5(&self.replica) => {
+                Cow::Owned(match lease {
+                    0 => Change::Grant { ttl_ms },
+                    lease => Change::GrantAs { lease, ttl_ms },
+                })
+            }
+            _ => Cow::Borrowed(change),
+        }
     }
 
     /// Puts a value, or deletes the key if `value` is `None`, with `consistent=false`: if no quorum commits the write
@@ -193,6 +239,7 @@ impl Writes {
             false => Ok(()),
         };
         let value_bytes_max = self.limits.value_bytes_max();
+        within(batcher::size(change), CHANGE_BYTES_MAX)?;
         match change {
             Change::Set { value, .. } | Change::SetFor { value, .. } => within(value.len(), value_bytes_max),
             Change::Txn(txn) => {

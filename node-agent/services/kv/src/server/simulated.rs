@@ -204,7 +204,8 @@ impl Front {
     }
 
     async fn carry_out(&self, operation: Operation, terms: &RequestOptions) -> Result<ApiResponse, Refusal> {
-        let (grant, until) = (Grant::EVERYTHING, Shutdown::new());
+        // The clients of etcd's API may enable authentication.
+        let (grant, until) = (Grant::of_member(), Shutdown::new());
         let performed = self.0.native.execute(operation, terms, &grant, &until);
         match performed.await? {
             NativeResponse::Answer(answer) => Ok(answer),

@@ -2,6 +2,7 @@
 
 use replication::LogTime;
 
+use crate::auth::AuthError;
 use crate::session::{Admission, Attempt};
 use crate::{Change, Declined, KvState, Lifetime, Outcome, Owner, Request};
 
@@ -37,14 +38,18 @@ impl KvState {
         match self.sessions.admit(attempt, at.unix_ms) {
             Admission::Settled(outcome) => outcome,
             Admission::New => {
-                let outcome = self.apply_change(at, owner, change);
+                // The proposing member may not have known yet that authentication is enabled.
+                let outcome = match self.auth.is_enabled && owner == Owner::NONE && !attempt.cancels {
+                    true => Outcome::Declined(Declined::Auth(AuthError::Anonymous)),
+                    false => self.apply_change(at, owner, change),
+                };
                 self.sessions.record(session, seq, owner, &outcome);
                 outcome
             }
         }
     }
 
-    fn apply_change(&mut self, at: LogTime, owner: Owner, change: Change) -> Outcome {
+    pub(crate) fn apply_change(&mut self, at: LogTime, owner: Owner, change: Change) -> Outcome {
         match change {
             Change::Set { key, value } => self.apply_set(at, key, value, Lifetime::Forever),
             Change::SetFor { key, value, lifetime } => self.apply_set(at, key, value, lifetime),
@@ -68,11 +73,20 @@ impl KvState {
                 Some(false) => Outcome::Declined(Declined::LeaseExists),
                 None => Outcome::Full,
             },
-            Change::KeepAlive { lease } => match self.leases.keep_alive(lease, at.unix_ms) {
+            Change::KeepAlive { lease } => match self.leases.keep_alive(lease, at) {
                 Some(ttl_ms) => Outcome::Leased { lease, ttl_ms },
                 None => Outcome::NoLease,
             },
             Change::Revoke { lease } => self.revoke(lease),
+            Change::OpenLease(new) => self.open_lease(at, new, owner),
+            Change::ExpireLeases(due) => self.expire_leases(&due),
+            Change::Trim { revision } => {
+                self.upgrade();
+                self.history.trim(revision.min(self.revision));
+                self.done()
+            }
+            Change::Auth(change) => self.change_auth(*change),
+            Change::AsUser { user, stamp, change } => self.apply_as_user(at, owner, (&user, stamp), *change),
             // `State::apply` has already expired everything that is due.
             Change::Expire => self.done(),
             Change::KeepPast { bytes_max } => self.enable_mvcc(bytes_max),

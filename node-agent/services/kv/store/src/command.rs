@@ -5,8 +5,11 @@ use std::sync::Arc;
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::auth::{AuthChange, AuthError};
 use crate::etcd::{Txn, TxnDone};
-use crate::{Caller, Lifetime, Mirrored, OfflineWrite, Owner, StepResult, Transaction, Value};
+use crate::{
+    Caller, LeaseStart, Lifetime, Mirrored, NewLease, OfflineWrite, Owner, StepResult, Transaction, Value,
+};
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,6 +172,26 @@ pub enum Change {
         /// For a revocation, the key prefixes that the caller may write; otherwise empty.
         writable: Vec<Arc<str>>,
         /// The change; never a `By` or another `Guarded`.
+        change: Box<Change>,
+    },
+    /// Grants a leader-timed lease. This and the following variants require log format 5.
+    OpenLease(NewLease),
+    /// Revokes leader-timed leases whose TTL has passed.
+    ExpireLeases(Vec<LeaseStart>),
+    /// Evicts old events. Unlike after [`Change::Compact`], a watch whose keys have not changed can still resume before them.
+    Trim {
+        /// The last revision to evict; 0 only starts log format 5.
+        revision: u64,
+    },
+    /// Changes users or roles.
+    Auth(Box<AuthChange>),
+    /// Applies a change only if this user may make it.
+    AsUser {
+        /// The user's name.
+        user: Arc<str>,
+        /// The [`User::stamp`](crate::auth::User::stamp) of the password that the user authenticated with.
+        stamp: u64,
+        /// The change; never a `By`, a `Guarded` or another `AsUser`.
         change: Box<Change>,
     },
 }
@@ -337,4 +360,7 @@ pub enum Declined {
     /// The caller may not use a lease. Only a guarded change has this outcome.
     #[error("the lease was granted to another token, or has keys that this token may not remove")]
     ForeignLease,
+    /// Users and roles forbid the change.
+    #[error(transparent)]
+    Auth(AuthError),
 }

@@ -51,14 +51,19 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::Transact(_) | Change::Txn(_) => ("transaction", None),
         Change::KeepPast { .. } => ("enable MVCC history", None),
         Change::Compact { .. } => ("compact", None),
-        Change::Grant { .. } | Change::GrantAs { .. } => ("grant a lease", None),
+        Change::Grant { .. } | Change::GrantAs { .. } | Change::OpenLease(_) => ("grant a lease", None),
+        Change::ExpireLeases(_) => ("expire leases", None),
+        Change::Trim { .. } => ("evict old revisions", None),
+        Change::Auth(_) => ("change users or roles", None),
         Change::KeepAlive { .. } => ("renew a lease", None),
         Change::Revoke { .. } => ("revoke a lease", None),
         Change::Expire => ("expire keys and leases", None),
         Change::Append { journal, .. } => ("append to a journal", Some(journal)),
         Change::RemoveJournal { journal } => ("remove a journal", Some(journal)),
         Change::Mirror(_) => ("mirror the upstream group", None),
-        Change::By { change: inner, .. } | Change::Guarded { change: inner, .. } => self::change(inner),
+        Change::By { change: inner, .. }
+        | Change::Guarded { change: inner, .. }
+        | Change::AsUser { change: inner, .. } => self::change(inner),
     }
 }
 

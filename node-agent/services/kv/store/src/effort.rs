@@ -20,9 +20,15 @@ impl KvState {
 
 fn is_wide(change: &Change) -> bool {
     match change {
-        Change::Revoke { .. } | Change::Compact { .. } | Change::KeepPast { .. } | Change::Mirror(_) => true,
+        Change::Revoke { .. }
+        | Change::ExpireLeases(_)
+        | Change::Trim { .. }
+        | Change::KeepPast { .. }
+        | Change::Mirror(_) => true,
         Change::Txn(txn) => is_wide_txn(txn),
-        Change::By { change, .. } | Change::Guarded { change, .. } => is_wide(change),
+        Change::By { change, .. } | Change::Guarded { change, .. } | Change::AsUser { change, .. } => {
+            is_wide(change)
+        }
         _ => false,
     }
 }

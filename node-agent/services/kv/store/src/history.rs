@@ -5,12 +5,17 @@
 //!
 //! An edge cache has events only for the keys that it mirrors, so its history may skip revisions.
 
-use std::collections::{BTreeMap, VecDeque};
+mod deletions;
+mod events;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Declined, Key, KvState, Outcome, Pair, Range, Record, Span, Value};
+pub(crate) use deletions::Deletions;
+pub(crate) use events::{Chunk, EventLog};
 
 /// Maximum number of events while MVCC history is disabled.
 const EVENTS_MAX: usize = 16_384;
@@ -58,11 +63,12 @@ pub struct Compacted {
 pub(crate) struct History {
     /// Events up to and including this revision have been dropped.
     compacted: u64,
-    events: VecDeque<Event>,
-    #[serde(skip)]
-    bytes: u64,
+    events: EventLog,
     #[serde(skip)]
     mvcc: Option<MvccWindow>,
+    /// `None` before log format 5. Snapshots store them in a separate section.
+    #[serde(skip)]
+    deletions: Option<Arc<Deletions>>,
 }
 
 /// The bounds of the MVCC history. Stored on disk, so its encoding must stay compatible.
@@ -94,23 +100,44 @@ impl History {
         });
         *self = Self {
             mvcc,
+            deletions: self
+                .deletions
+                .take()
+                .map(|_| Arc::new(Deletions::new(revision + 1))),
             ..Self::after(revision)
         };
     }
 
-    /// Recomputes the derived fields, which snapshots do not store, after the history was loaded from one.
-    pub(crate) fn index(&mut self) {
-        self.bytes = self.events.iter().map(Event::cost).sum();
+    /// A history with these events, which follow the revision `compacted`.
+    pub(crate) fn of(compacted: u64, events: EventLog) -> Self {
+        Self {
+            events,
+            ..Self::after(compacted)
+        }
+    }
+
+    /// The revision up to which events have been dropped.
+    pub(crate) const fn dropped_to(&self) -> u64 {
+        self.compacted
     }
 
     /// Whether a snapshot can leave the history out.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.events.is_empty()
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.events.len() == 0
     }
 
     /// Size of the events in bytes, as counted against the limit.
     pub(crate) const fn bytes(&self) -> u64 {
-        self.bytes
+        self.events.bytes()
+    }
+
+    /// The deletions among the evicted events, if they are recorded.
+    pub(crate) fn deletions(&self) -> Option<&Deletions> {
+        self.deletions.as_deref()
+    }
+
+    pub(crate) fn set_deletions(&mut self, deletions: Deletions) {
+        self.deletions = Some(Arc::new(deletions));
     }
 
     /// Whether MVCC history is enabled, so that each new event needs a [`Trace`].
@@ -128,12 +155,12 @@ impl History {
         self.mvcc = Some(mvcc);
     }
 
-    pub(crate) const fn events(&self) -> &VecDeque<Event> {
+    pub(crate) const fn events(&self) -> &EventLog {
         &self.events
     }
 
     /// Lets the snapshot reader attach the traces to the events.
-    pub(crate) const fn events_mut(&mut self) -> &mut VecDeque<Event> {
+    pub(crate) const fn events_mut(&mut self) -> &mut EventLog {
         &mut self.events
     }
 
@@ -166,29 +193,38 @@ impl History {
         since.max(self.compacted).saturating_add(1)
     }
 
-    /// Drops the events before `revision`. Returns `false` if it is already compacted or MVCC history is disabled.
-    pub(crate) fn compact(&mut self, revision: u64) -> bool {
+    /// Removes the events before `revision`, and returns most of them for the caller to free. `None` if the revision is
+    /// already compacted or MVCC history is disabled.
+    pub(crate) fn compact(&mut self, revision: u64) -> Option<Vec<Arc<Chunk>>> {
         let from = self.readable_from();
-        let Some(mvcc) = &mut self.mvcc else {
-            return false;
-        };
-        if revision < from || revision <= mvcc.compacted {
-            return false;
-        }
+        let mvcc = self
+            .mvcc
+            .as_mut()
+            .filter(|mvcc| revision >= from && revision > mvcc.compacted)?;
         mvcc.compacted = revision;
-        while self.events.front().is_some_and(|event| event.revision < revision) {
+        self.compacted = self.compacted.max(revision.saturating_sub(1));
+        if self.deletions.is_some() {
+            self.set_deletions(Deletions::new(self.compacted + 1));
+        }
+        Some(self.events.remove_before(revision))
+    }
+
+    /// Evicts the events up to and including `revision`.
+    pub(crate) fn trim(&mut self, revision: u64) {
+        while self
+            .events
+            .iter()
+            .next()
+            .is_some_and(|event| event.revision <= revision)
+        {
             self.drop_oldest();
         }
-        // Release unused capacity: after hundreds of thousands of events it would take tens of megabytes.
-        self.events.shrink_to(2 * self.events.len());
-        self.compacted = self.compacted.max(revision.saturating_sub(1));
-        true
+        self.compacted = self.compacted.max(revision);
     }
 
     /// Appends an event, and evicts the oldest ones beyond the limits. Revisions must not decrease.
     pub(crate) fn push(&mut self, event: Event) {
-        self.bytes += event.cost();
-        self.events.push_back(event);
+        self.events.push(event);
         self.evict();
     }
 
@@ -198,15 +234,17 @@ impl History {
             None => (EVENTS_MAX, BYTES_MAX),
         };
         // A single event that is larger than the limit stays until the next one comes.
-        while self.events.len() > events_max || (self.bytes > bytes_max && self.events.len() > 1) {
+        while self.events.len() > events_max || (self.bytes() > bytes_max && self.events.len() > 1) {
             self.drop_oldest();
         }
     }
 
     fn drop_oldest(&mut self) {
-        if let Some(oldest) = self.events.pop_front() {
-            self.bytes -= oldest.cost();
+        if let Some(oldest) = self.events.pop_oldest() {
             self.compacted = oldest.revision;
+            if let (None, Some(deletions)) = (&oldest.value, &mut self.deletions) {
+                Arc::make_mut(deletions).record(&oldest.key, oldest.revision);
+            }
         }
     }
 
@@ -217,16 +255,14 @@ impl History {
                 oldest: self.compacted + 1,
             });
         }
-        let skipped = self.events.partition_point(|event| event.revision < revision);
-        Ok(self.events.range(skipped..))
+        Ok(self.events.since(revision))
     }
 
     /// The keys of a span that changed after a readable revision, each with its record at that revision; `None` if the key
     /// did not exist then.
     pub(crate) fn replaced_after(&self, revision: u64, span: &Span) -> BTreeMap<&Key, Option<&Record>> {
-        let skipped = self.events.partition_point(|event| event.revision <= revision);
         let mut replaced = BTreeMap::new();
-        for event in self.events.range(skipped..) {
+        for event in self.events.since(revision + 1) {
             if let Some(trace) = &event.trace
                 && span.has(&event.key)
             {
@@ -272,6 +308,26 @@ impl KvState {
     /// If the history no longer reaches back to `from`.
     pub fn changes(&self, from: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {
         self.history.since(from)
+    }
+
+    /// Whether a watch of `span` from the evicted revision `from` misses nothing if it starts at
+    /// [`KvState::watchable_from`] instead. Never true for a revision that a client has compacted.
+    #[must_use]
+    pub fn is_quiet_since(&self, span: &Span, from: u64) -> bool {
+        let (history, dropped_to) = (&self.history, self.history.compacted);
+        let (Some(mvcc), Some(deletions)) = (history.mvcc(), history.deletions()) else {
+            return false;
+        };
+        // Eviction may have stopped in the middle of a revision.
+        let mut rest = history
+            .events
+            .iter()
+            .take_while(|event| event.revision <= dropped_to);
+        from > mvcc.since
+            && (mvcc.compacted..=dropped_to).contains(&from)
+            && !deletions.may_have(span, from)
+            && !rest.any(|event| span.has(&event.key))
+            && self.scan_at(span, dropped_to).all(|pair| pair.modified() < from)
     }
 
     /// The events of a span at the revision at which MVCC history starts. `None` if `revision` is a different one or is
@@ -359,7 +415,8 @@ impl KvState {
     pub(crate) fn compact(&mut self, revision: u64) -> Outcome {
         if revision > self.revision {
             Outcome::Declined(Declined::Future)
-        } else if self.history.compact(revision) {
+        } else if let Some(removed) = self.history.compact(revision) {
+            self.garbage.extend(removed);
             self.done()
         } else {
             Outcome::Declined(Declined::Compacted)
@@ -426,6 +483,6 @@ mod tests {
         assert_eq!(revisions(&history, 1), Err(Compacted { oldest: 14 }));
         history.push(event(21, 8 << 20));
         assert_eq!(revisions(&history, 21), Ok(vec![21]));
-        assert_eq!(history.bytes, BYTES_MAX + 1);
+        assert_eq!(history.bytes(), BYTES_MAX + 1);
     }
 }

@@ -14,10 +14,10 @@ pub(crate) const JOURNALS_MAX: usize = 1024;
 const ENTRIES_MAX: usize = 10_000;
 /// Maximum total size of a journal's entries.
 const BYTES_MAX: usize = 4 << 20;
-/// A revision at or above this value shows that the group was restored from a backup. A restored group continues its
-/// revisions from the time of the restore in microseconds since the Unix epoch, and that time passed this value in
+/// A log index at or above this value shows that the group was restored from a backup. A restored group continues its
+/// indexes from the time of the restore in microseconds since the Unix epoch, and that time passed this value in
 /// 2005.
-const RESTORED_REVISION_MIN: u64 = 1 << 50;
+const RESTORED_INDEX_MIN: u64 = 1 << 50;
 
 /// An entry of a journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,7 +257,7 @@ impl KvState {
         };
         // In a restored group, number a new journal's entries from the store's revision. The original group may have
         // had a journal of the same name, and its entry numbers must not be reused.
-        let is_restored = self.revision >= RESTORED_REVISION_MIN;
+        let is_restored = at.index.max(self.revision) >= RESTORED_INDEX_MIN;
         let start = if is_restored { self.revision } else { 0 };
         self.journals.append(journal, entry, start)
     }

@@ -8,7 +8,7 @@ use replication::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{End, Key, KvState, Span, Value};
-use tree::Tree;
+pub(crate) use tree::Tree;
 
 /// A stored value with its metadata. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,17 +160,15 @@ impl Keyspace {
 /// Stored as a list of keys with their items.
 impl Serialize for Keyspace {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter())
+        self.items.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Keyspace {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut keyspace = Self::default();
-        for (key, item) in Vec::<(Key, Item)>::deserialize(deserializer)? {
-            keyspace.upsert(key, |_| item);
-        }
-        Ok(keyspace)
+        let items = Tree::<Item>::deserialize(deserializer)?;
+        let bytes = items.starting_at(b"").map(|(key, item)| size(key, item)).sum();
+        Ok(Self { items, bytes })
     }
 }
 

@@ -104,7 +104,9 @@ impl Change {
                 steps.any(|step| matches!(step, Step::Get { .. }))
             }
             Self::Txn(txn) => txn_reads(txn),
-            Self::By { change, .. } | Self::Guarded { change, .. } => change.reads(),
+            Self::By { change, .. } | Self::Guarded { change, .. } | Self::AsUser { change, .. } => {
+                change.reads()
+            }
             _ => false,
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! Time comes from the Raft log. Everything that is due expires before the next command is applied. If there is no
 //! other command, the leader proposes `Change::Expire`.
+//!
+//! A *leader-timed* lease, which log format 5 adds, has no expiry time here. The leader keeps that time in memory, so a
+//! renewal needs no log entry, and proposes `Change::ExpireLeases` when it has passed. Older leases are *log-timed*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +12,10 @@ use kv_api::Lifetime;
 use replication::LogTime;
 use serde::{Deserialize, Serialize};
 
-use crate::{Key, KvState, Outcome, Owner};
+use crate::keyspace::Tree;
+use crate::{Declined, Key, KvState, Outcome, Owner};
 
-/// Maximum number of leases.
+/// The number of leases at which no further log-timed one is granted.
 pub(crate) const LEASES_MAX: usize = 65_536;
 
 /// All leases, and all keys that expire.
@@ -19,7 +23,14 @@ pub(crate) const LEASES_MAX: usize = 65_536;
 pub(crate) struct Leases {
     last: u64,
     open: BTreeMap<u64, Lease>,
-    keys: BTreeMap<Key, KeyExpiry>,
+    keys: Tree<KeyExpiry>,
+    /// The leader-timed leases by ID, each with the log index at which its TTL started. Snapshots store them in a separate
+    /// section.
+    #[serde(skip)]
+    leader_timed: BTreeMap<u64, u64>,
+    /// The same leases as pairs of log index and ID.
+    #[serde(skip)]
+    started: BTreeSet<(u64, u64)>,
     /// Owners by lease ID, for leases granted to a token. Snapshots store them in a separate section.
     #[serde(skip)]
     owners: BTreeMap<u64, Owner>,
@@ -27,6 +38,30 @@ pub(crate) struct Leases {
     #[serde(skip)]
     due: BTreeSet<(u64, Expiring)>,
 }
+
+/// A leader-timed lease, and the log index at which its TTL started. The index tells it from a later lease with the same
+/// ID. Stored on disk, so its encoding must stay compatible.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LeaseStart {
+    /// Index of the log entry that granted the lease, or that renewed it last.
+    pub index: u64,
+    /// ID of the lease.
+    pub lease: u64,
+}
+
+/// The request for a leader-timed lease. Stored on disk, so its encoding must stay compatible.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewLease {
+    /// ID of the lease; 0 lets the store choose.
+    pub lease: u64,
+    /// An ID that the store chooses is greater than this.
+    pub above: u64,
+    /// The TTL in milliseconds.
+    pub ttl_ms: u64,
+}
+
+/// The `ends_ms` of a leader-timed lease.
+const NEVER: u64 = u64::MAX;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Lease {
@@ -52,7 +87,7 @@ enum Expiring {
 impl Leases {
     /// Whether a snapshot can leave the leases out.
     pub(crate) fn is_untouched(&self) -> bool {
-        self.last == 0 && self.keys.is_empty() && self.open.is_empty()
+        self.last == 0 && self.keys.len() == 0 && self.open.is_empty()
     }
 
     /// Recomputes the derived fields, which snapshots do not store, after the leases were loaded from one.
@@ -60,12 +95,72 @@ impl Leases {
         let leases = self
             .open
             .iter()
+            .filter(|(id, _)| !self.leader_timed.contains_key(id))
             .map(|(id, lease)| (lease.ends_ms, Expiring::Lease(*id)));
-        let keys = self.keys.iter().filter_map(|(key, expiry)| match expiry {
-            KeyExpiry::At(ends_ms) => Some((*ends_ms, Expiring::Key(key.clone()))),
-            KeyExpiry::Lease(_) => None,
-        });
+        let keys = self
+            .keys
+            .starting_at(b"")
+            .filter_map(|(key, expiry)| match expiry {
+                KeyExpiry::At(ends_ms) => Some((*ends_ms, Expiring::Key(key.clone()))),
+                KeyExpiry::Lease(_) => None,
+            });
         self.due = leases.chain(keys).collect();
+    }
+
+    /// A copy that knows only the lease or TTL of each key. It takes constant time.
+    pub(crate) fn of_keys(&self) -> Self {
+        Self {
+            keys: self.keys.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// The log index at which each leader-timed lease started, by ID.
+    pub(crate) const fn leader_timed(&self) -> &BTreeMap<u64, u64> {
+        &self.leader_timed
+    }
+
+    /// The inverse of [`Leases::leader_timed`].
+    pub(crate) fn set_leader_timed(&mut self, leases: BTreeMap<u64, u64>) {
+        self.started = leases.iter().map(|(id, index)| (*index, *id)).collect();
+        self.leader_timed = leases;
+    }
+
+    /// Grants a leader-timed lease at a log index, and returns its ID; `None` if the requested ID is in use.
+    pub(crate) fn open(&mut self, new: NewLease, owner: Owner, index: u64) -> Option<u64> {
+        let id = match new.lease {
+            0 => {
+                self.count_from(new.above);
+                self.next_id()
+            }
+            id if self.has(id) => return None,
+            id => id,
+        };
+        self.insert(id, owner, new.ttl_ms, NEVER);
+        self.due.remove(&(NEVER, Expiring::Lease(id)));
+        self.start(id, index);
+        Some(id)
+    }
+
+    fn start(&mut self, id: u64, index: u64) {
+        if let Some(before) = self.leader_timed.insert(id, index) {
+            self.started.remove(&(before, id));
+        }
+        self.started.insert((index, id));
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last += 1;
+        // Skip IDs that clients have chosen.
+        while self.has(self.last) {
+            self.last += 1;
+        }
+        self.last
+    }
+
+    /// The keys of a lease in order; `None` if it does not exist.
+    pub(crate) fn keys(&self, id: u64) -> Option<&BTreeSet<Key>> {
+        self.open.get(&id).map(|lease| &lease.keys)
     }
 
     /// Makes the IDs of all later leases greater than `number`.
@@ -81,9 +176,11 @@ impl Leases {
         self.open.keys().copied()
     }
 
-    /// When the next lease expires, in milliseconds since the Unix epoch.
+    /// When the next log-timed lease expires, in milliseconds since the Unix epoch.
     pub(crate) fn first_end(&self) -> Option<u64> {
-        self.open.values().map(|lease| lease.ends_ms).min()
+        let mut due = self.due.iter();
+        due.find(|(_, what)| matches!(what, Expiring::Lease(_)))
+            .map(|(ends_ms, _)| *ends_ms)
     }
 
     /// The owner of a lease; `None` if the lease does not exist.
@@ -111,11 +208,15 @@ impl Leases {
         self.due.first().map(|(ends_ms, _)| *ends_ms)
     }
 
-    /// When a key expires, in milliseconds since the Unix epoch; `None` if it never does.
+    /// When a key expires, in milliseconds since the Unix epoch; `None` if it never does, or if the leader decides.
     pub(crate) fn ends(&self, key: &[u8]) -> Option<u64> {
         match self.keys.get(key)? {
             KeyExpiry::At(ends_ms) => Some(*ends_ms),
-            KeyExpiry::Lease(id) => self.open.get(id).map(|lease| lease.ends_ms),
+            KeyExpiry::Lease(id) => self
+                .open
+                .get(id)
+                .map(|lease| lease.ends_ms)
+                .filter(|ends| *ends != NEVER),
         }
     }
 
@@ -138,13 +239,9 @@ impl Leases {
         if self.open.len() >= LEASES_MAX {
             return None;
         }
-        self.last += 1;
-        // Skip IDs that clients have chosen.
-        while self.has(self.last) {
-            self.last += 1;
-        }
-        self.insert(self.last, owner, ttl_ms, now_ms);
-        Some(self.last)
+        let id = self.next_id();
+        self.insert(id, owner, ttl_ms, now_ms);
+        Some(id)
     }
 
     /// Grants a lease with the given ID. Returns `Some(false)` if the ID is in use, and `None` if [`LEASES_MAX`] is
@@ -174,8 +271,14 @@ impl Leases {
     }
 
     /// Renews a lease for its full TTL. Returns the TTL in milliseconds, or `None` if the lease does not exist.
-    pub(crate) fn keep_alive(&mut self, id: u64, now_ms: u64) -> Option<u64> {
-        let lease = self.open.get_mut(&id)?;
+    pub(crate) fn keep_alive(&mut self, id: u64, at: LogTime) -> Option<u64> {
+        let (lease, now_ms) = (self.open.get_mut(&id)?, at.unix_ms);
+        if self.leader_timed.contains_key(&id) {
+            // A member that did not know the lease yet has renewed it through the log. The leader restarts its timer.
+            let ttl_ms = lease.ttl_ms;
+            self.start(id, at.index);
+            return Some(ttl_ms);
+        }
         self.due.remove(&(lease.ends_ms, Expiring::Lease(id)));
         lease.ends_ms = now_ms.saturating_add(lease.ttl_ms);
         self.due.insert((lease.ends_ms, Expiring::Lease(id)));
@@ -188,6 +291,9 @@ impl Leases {
         let lease = self.open.remove(&id)?;
         self.due.remove(&(lease.ends_ms, Expiring::Lease(id)));
         self.owners.remove(&id);
+        if let Some(index) = self.leader_timed.remove(&id) {
+            self.started.remove(&(index, id));
+        }
         Some(lease.keys.into_iter().collect())
     }
 
@@ -213,12 +319,14 @@ impl Leases {
                 KeyExpiry::Lease(id)
             }
         };
-        self.keys.insert(key.clone(), expiry);
+        self.keys.upsert(key.clone(), |_| expiry);
     }
 
     /// Removes a key's TTL or lease.
     pub(crate) fn unbind(&mut self, key: &[u8]) {
-        let Some((key, expiry)) = self.keys.remove_entry(key) else {
+        // Look first, because a removal copies the nodes that a view shares.
+        let is_bound = self.keys.get(key).is_some();
+        let Some((key, expiry)) = is_bound.then(|| self.keys.remove(key)).flatten() else {
             return;
         };
         match expiry {
@@ -255,7 +363,7 @@ impl Leases {
 }
 
 impl KvState {
-    /// When a key expires, in milliseconds since the Unix epoch; `None` if it has neither a TTL nor a lease.
+    /// When a key expires, in milliseconds since the Unix epoch; `None` if it has neither a TTL nor a log-timed lease.
     #[must_use]
     pub fn ends(&self, key: impl AsRef<[u8]>) -> Option<u64> {
         self.leases.ends(key.as_ref())
@@ -285,17 +393,85 @@ impl KvState {
         self.leases.ids().collect()
     }
 
-    /// When the next lease expires, in milliseconds since the Unix epoch.
+    /// The IDs of the log-timed leases.
+    pub fn log_timed_leases(&self) -> impl Iterator<Item = u64> {
+        self.leases
+            .ids()
+            .filter(|id| !self.leases.leader_timed.contains_key(id))
+    }
+
+    /// Number of leader-timed leases.
+    #[must_use]
+    pub fn leader_timed_leases(&self) -> usize {
+        self.leases.leader_timed.len()
+    }
+
+    /// Where a lease started; `None` if it is log-timed or does not exist.
+    #[must_use]
+    pub fn lease_start(&self, lease: u64) -> Option<LeaseStart> {
+        let index = *self.leases.leader_timed.get(&lease)?;
+        Some(LeaseStart { index, lease })
+    }
+
+    /// The leader-timed leases that started at or after a log index, in the order of their starts.
+    pub fn leases_started_from(&self, index: u64) -> impl Iterator<Item = LeaseStart> {
+        let started = self.leases.started.range((index, 0)..);
+        started.map(|&(index, lease)| LeaseStart { index, lease })
+    }
+
+    /// A lease's TTL in milliseconds; `None` if it does not exist.
+    #[must_use]
+    pub fn lease_ttl(&self, lease: u64) -> Option<u64> {
+        self.leases.get(lease).map(|(ttl_ms, ..)| ttl_ms)
+    }
+
+    /// Whether a member must take a key as expired at `now_ms`, when it has not heard from a leader for `leaderless_ms`.
+    #[must_use]
+    pub fn is_overdue(&self, key: &[u8], now_ms: u64, leaderless_ms: u64) -> bool {
+        match self.ends(key) {
+            Some(ends_ms) => ends_ms <= now_ms,
+            None => {
+                leaderless_ms > 0
+                    && self
+                        .lease_ttl(self.leases.lease_of(key))
+                        .is_some_and(|ttl_ms| ttl_ms <= leaderless_ms)
+            }
+        }
+    }
+
+    /// When the next log-timed lease expires, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn first_lease_end(&self) -> Option<u64> {
         self.leases.first_end()
     }
 
-    /// A lease's TTL in milliseconds, its expiry in milliseconds since the Unix epoch, and its keys.
+    /// A lease's TTL in milliseconds, its expiry in milliseconds since the Unix epoch, and its keys. The expiry of a
+    /// leader-timed lease is `u64::MAX`.
     #[must_use]
     pub fn lease(&self, id: u64) -> Option<(u64, u64, Vec<Key>)> {
         let (ttl_ms, ends_ms, keys) = self.leases.get(id)?;
         Some((ttl_ms, ends_ms, keys.cloned().collect()))
+    }
+
+    pub(crate) fn open_lease(&mut self, at: LogTime, new: NewLease, owner: Owner) -> Outcome {
+        self.upgrade();
+        match self.leases.open(new, owner, at.index) {
+            Some(lease) => Outcome::Leased {
+                lease,
+                ttl_ms: new.ttl_ms,
+            },
+            None => Outcome::Declined(Declined::LeaseExists),
+        }
+    }
+
+    /// Revokes the leases that have not been granted or renewed again since the leader found them due.
+    pub(crate) fn expire_leases(&mut self, due: &[LeaseStart]) -> Outcome {
+        for start in due {
+            if self.lease_start(start.lease) == Some(*start) {
+                self.revoke(start.lease);
+            }
+        }
+        self.done()
     }
 
     pub(crate) fn revoke(&mut self, lease: u64) -> Outcome {

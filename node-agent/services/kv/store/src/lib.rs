@@ -8,12 +8,15 @@
 //! - `native`, `etcd`: translate the entries of the two APIs into the engine's operations
 //! - `transaction`, `range`, `write`: the engine that both APIs share
 //! - `keyspace`, `history`, `leases`: the current items, the events and MVCC history, TTLs and leases
+//! - `auth`: users, roles and permissions
+//! - `view`: an immutable copy for long reads
 //! - `quota`, `read_limits`, `large_reads`: size accounting and limits
 //! - `offline`, `mirror`: queued offline writes, and an edge cache's copy of its upstream group
 //! - `journal`, `logs`: append-only journals, and exactly-once extraction of log lines
 //! - `snapshot`: the snapshot format
 
 mod apply;
+pub mod auth;
 mod command;
 mod compat;
 mod describe;
@@ -39,11 +42,13 @@ mod session;
 mod snapshot;
 mod span;
 mod transaction;
+mod view;
 mod write;
 
 use std::io;
+use std::sync::Arc;
 
-use replication::{EntrySummary, Frozen, LogTime, RestoreError, State};
+use replication::{EntrySummary, Frozen, Garbage, LogTime, RestoreError, State};
 
 pub use command::{Change, Command, Declined, Outcome, Request};
 #[doc(hidden)]
@@ -59,6 +64,7 @@ pub use kv_api::{Comparison, Condition, Lifetime, Step, Transaction, Value};
 use large_reads::LargeReads;
 pub use large_reads::{OutcomeSink, RequestId};
 use leases::Leases;
+pub use leases::{LeaseStart, NewLease};
 use logs::Logs;
 pub use logs::lines;
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};
@@ -70,6 +76,17 @@ pub use quota::cost;
 pub use range::{Found, Pair, PairRef, Range, Scan};
 use session::Sessions;
 pub use span::{End, Span};
+pub use view::View;
+
+/// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
+pub const FORMAT_5: u32 = 5;
+/// 2025-01-01 in microseconds since the Unix epoch: when the revisions of restored groups start to count.
+const REVISION_EPOCH_US: u64 = 1_735_689_600_000_000;
+/// A restored group's revision grows by one for this many microseconds since [`REVISION_EPOCH_US`]. No group sustains
+/// 100,000 revisions a second, and they stay below [`SHORT_REVISION_END`] until 2056.
+const US_PER_REVISION: u64 = 10;
+/// Lua's JSON libraries write numbers with 14 digits, and so round revisions from here on.
+const SHORT_REVISION_END: u64 = 100_000_000_000_000;
 
 /// The replicated state of the store.
 #[derive(Debug, Default)]
@@ -89,6 +106,9 @@ pub struct KvState {
     /// On an edge cache, which keys of the upstream group it holds; `None` on members.
     extent: Option<Extent>,
     large_reads: LargeReads,
+    auth: Arc<auth::Auth>,
+    /// The events that the last command has compacted away; see [`State::take_garbage`].
+    garbage: Vec<Arc<history::Chunk>>,
 }
 
 impl KvState {
@@ -97,17 +117,49 @@ impl KvState {
     pub fn revision(&self) -> u64 {
         self.revision
     }
+
+    /// Whether the state has applied an entry of [`FORMAT_5`], so that only members which read that format can hold it.
+    #[must_use]
+    pub fn is_upgraded(&self) -> bool {
+        self.history.deletions().is_some()
+    }
+
+    /// Starts what every member must do alike under [`FORMAT_5`]. Each entry of that format calls it, or follows one that
+    /// did.
+    pub(crate) fn upgrade(&mut self) {
+        if !self.is_upgraded() {
+            self.history
+                .set_deletions(history::Deletions::new(self.history.dropped_to() + 1));
+        }
+    }
+}
+
+/// The revision at which a group continues that is restored at `unix_us` from a state at `revision`. It exceeds the revisions
+/// of the original group and of its earlier restores.
+fn restored_revision(revision: u64, unix_us: u64) -> u64 {
+    let short = unix_us
+        .checked_sub(REVISION_EPOCH_US)
+        .map(|since| match since / US_PER_REVISION {
+            by_clock if by_clock > revision => by_clock,
+            // The source was ahead of the clock. Adding the time still sets two restores of it apart.
+            by_clock => revision.saturating_add(by_clock + 1),
+        });
+    short
+        .filter(|short| *short < SHORT_REVISION_END)
+        .unwrap_or(revision.max(unix_us))
 }
 
 impl State for KvState {
     type Command = Command;
     type Outcome = Vec<Outcome>;
     const SERVICE: &'static str = "kv";
+    const RESTS_WHEN_IDLE: bool = true;
 
     fn apply(&mut self, at: LogTime, command: Command) -> Vec<Outcome> {
         #[cfg(simulation)]
         let command = planted::before(self, at, command);
         let Command::Batch(requests) = command;
+        self.garbage.clear();
         self.expire(at);
         requests
             .into_iter()
@@ -117,6 +169,10 @@ impl State for KvState {
 
     fn may_take_long(&self, at: LogTime, command: &Command) -> bool {
         self.is_expensive(at, command)
+    }
+
+    fn take_garbage(&mut self) -> Option<Garbage> {
+        (!self.garbage.is_empty()).then(|| -> Garbage { Box::new(std::mem::take(&mut self.garbage)) })
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -143,7 +199,11 @@ impl State for KvState {
     }
 
     fn count_from(&mut self, number: u64) {
-        self.revision = self.revision.max(number);
+        self.revision = restored_revision(self.revision, number);
+        if self.revision < number {
+            // Older versions would not see from this revision that the group is restored, and number journals differently.
+            self.upgrade();
+        }
         // Drop the history, so that a watcher that resumes from a revision of the group before the restore gets a
         // compaction error and reads the keys again.
         self.history.restart_after(self.revision);

@@ -28,6 +28,12 @@ impl Owner {
         Self::of("")
     }
 
+    /// The identity of a user of etcd's Auth API. It differs from that of a token with the same name.
+    #[must_use]
+    pub fn of_user(name: &str) -> Self {
+        Self::of(&format!("\0user {name}"))
+    }
+
     /// Maps [`Owner::anonymous`], which must not enter the log, to [`Owner::NONE`]. Other owners are unchanged.
     #[must_use]
     pub fn unmarked(self) -> Self {

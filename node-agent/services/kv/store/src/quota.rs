@@ -7,6 +7,8 @@ use crate::{Change, Item, KvState, Step, Transaction};
 const KEY_COST: u64 = 140;
 /// Overhead of a journal entry in bytes.
 const ENTRY_COST: u64 = 60;
+/// Size of a leader-timed lease in bytes: its entries in the store's maps and in the leader's timers.
+const LEASE_COST: u64 = 200;
 
 /// Bytes that a key and its item add to [`KvState::used`].
 #[must_use]
@@ -15,12 +17,17 @@ pub fn cost(key: &[u8], item: &Item) -> u64 {
 }
 
 impl KvState {
-    /// Bytes that count against the quota: keys, values and journal entries, plus a fixed overhead for each.
+    /// Bytes that count against the quota: keys, values, journal entries and leader-timed leases, plus a fixed overhead for
+    /// each.
     #[must_use]
     pub fn used(&self) -> u64 {
         let keys = self.keyspace.len() as u64 * KEY_COST;
         let entries = self.journals.entries() * ENTRY_COST;
-        self.keyspace.bytes() + keys + self.journals.bytes() + entries
+        self.keyspace.bytes()
+            + keys
+            + self.journals.bytes()
+            + entries
+            + self.leader_timed_leases() as u64 * LEASE_COST
     }
 
     /// An upper bound on the bytes that a change would add to [`KvState::used`].
@@ -36,6 +43,7 @@ impl KvState {
                 u64::max(sum(then), sum(otherwise))
             }
             Change::Append { value, .. } => value.as_ref().len() as u64 + ENTRY_COST,
+            Change::OpenLease(_) => LEASE_COST,
             Change::Txn(txn) => {
                 let mut growth = 0;
                 txn.puts(&mut |put| {

@@ -3,6 +3,7 @@
 //! The fields of `BaseSection` never change, and tags are only added. New fields go into a new section with a new tag.
 //! Equal states produce equal bytes.
 
+mod events;
 mod mvcc;
 mod stream;
 
@@ -13,6 +14,7 @@ use replication::{NodeId, RestoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use events::StoredEvents;
 use mvcc::StoredMvcc;
 use stream::decode;
 
@@ -47,6 +49,12 @@ const MVCC: u8 = 9;
 /// Tag of the section with the jumps in journal numbering. Older versions cannot read this section. That is safe,
 /// because it exists only in groups that were restored by a version that can read it.
 const JOURNAL_GAPS: u8 = 10;
+/// Marks a state that has applied an entry of log format 5. The sections below exist only in such a state.
+const DELETIONS: u8 = 11;
+const LEADER_TIMED_LEASES: u8 = 12;
+const AUTH: u8 = 13;
+/// Replaces [`HISTORY`].
+const EVENTS: u8 = 14;
 
 /// A point-in-time copy of the state. It shares keys and values with the live state, which can continue to change.
 pub(crate) struct FrozenState {
@@ -84,6 +92,11 @@ impl FrozenState {
         if !gaps.is_empty() {
             append_section(&mut after, JOURNAL_GAPS, &gaps);
         }
+        if let Some(deletions) = state.history.deletions() {
+            append_section(&mut after, DELETIONS, deletions);
+            append_section(&mut after, LEADER_TIMED_LEASES, state.leases.leader_timed());
+            append_section(&mut after, AUTH, &*state.auth);
+        }
         Self {
             store: BaseSection {
                 revision: state.revision,
@@ -104,7 +117,10 @@ impl FrozenState {
         to.write_all(&[SNAPSHOT_VERSION])?;
         encode(&self.store, to)?;
         to.write_all(&self.before)?;
-        if !self.history.is_empty() {
+        if self.history.deletions().is_some() {
+            to.write_all(&[EVENTS])?;
+            encode(&StoredEvents::of(&self.history, &self.store.items), to)?;
+        } else if !self.history.is_empty() {
             to.write_all(&[HISTORY])?;
             encode(&self.history, to)?;
         }
@@ -155,6 +171,14 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             OWNED_LEASES => read_into(from, &mut lease_owners)?,
             EXTENT => state.extent = Some(decode(from)?),
             JOURNAL_GAPS => state.journals.set_gaps(decode(from)?),
+            EVENTS => {
+                let history = decode::<StoredEvents>(from)?.into_history(&state.keyspace);
+                state.history =
+                    history.ok_or_else(|| error("an event refers to a key that the snapshot lacks"))?;
+            }
+            DELETIONS => state.history.set_deletions(decode(from)?),
+            LEADER_TIMED_LEASES => state.leases.set_leader_timed(decode(from)?),
+            AUTH => state.auth = decode::<crate::auth::Auth>(from)?.indexed().into(),
             // This section is written last, so the items and events that it annotates are already loaded.
             MVCC => decode::<StoredMvcc>(from)?.add_to(&mut state),
             other => {
@@ -167,7 +191,6 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
     state.sessions = Sessions::of(store.sessions, owned);
     state.leases.set_owners(lease_owners);
     state.leases.index();
-    state.history.index();
     state.journals.index();
     Ok(state)
 }

@@ -1,6 +1,8 @@
 mod equivalence;
 mod lifetimes;
 mod owners;
+mod quiet;
+mod users;
 
 use std::sync::Arc;
 
@@ -276,8 +278,9 @@ fn restored_group_reuses_no_number() {
     state.count_from(BEGIN);
     let mut state = KvState::restore(&state.snapshot()).unwrap();
     // A client that resumes from a revision of the old group learns that events are missing.
-    assert_eq!(state.changes(7).err(), Some(Compacted { oldest: BEGIN + 1 }));
-    assert_eq!(apply(&mut state, set("a", "2")), done(BEGIN + 1));
+    let oldest = restored_revision(1, BEGIN) + 1;
+    assert_eq!(state.changes(7).err(), Some(Compacted { oldest }));
+    assert_eq!(apply(&mut state, set("a", "2")), done(oldest));
     assert_eq!(
         apply(&mut state, append("j")),
         Outcome::Appended { index: BEGIN + 1 }

@@ -1,10 +1,11 @@
-//! Authenticates clients against the tokens file, and holds the TLS certificate of the client ports. Both are reloaded
-//! when their files change. If a changed file is invalid, the previous contents stay in effect.
+//! Authenticates clients against the tokens file and the store's users, and holds the TLS certificate of the client ports.
+//! Files are reloaded when they change. If a changed file is invalid, the previous contents stay in effect.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use base::{Reloadable, TextInput};
 use base64::Engine as _;
@@ -15,20 +16,24 @@ use futures::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::Refusal;
-use kv_store::{OfflineWrite, Owner};
-use replication::{NodeId, ServeError};
+use kv_store::auth::Auth;
+use kv_store::{KvState, OfflineWrite, Owner};
+use replication::{NodeId, Replica, ServeError};
 use rustls::ServerConfig;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use super::{Authorization, Credential, Grant, SCHEME, Tokens};
+use super::{Authorization, Credential, Grant, SCHEME, TokenTable, Tokens, users};
 use crate::Upstream;
 use crate::peer::GroupTokens;
 
 /// The ALPN protocols offered to clients.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
+
+/// How often a busy member looks for changed users, to end idle streams that have lost their rights.
+const USERS_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// The gRPC metadata key in which etcd's clients send the token that `Authenticate` returned.
 pub const ETCD_TOKEN: &str = "token";
@@ -47,6 +52,7 @@ pub struct AccessFiles {
 /// The current tokens and TLS certificate. Clones share them.
 #[derive(Clone)]
 pub struct Authenticator {
+    replica: Replica<KvState>,
     tokens: watch::Sender<Option<Reloadable<Tokens>>>,
     certificate: Option<Certificate>,
     /// On an edge cache, the upstream group, whose tokens apply too; `None` on a member.
@@ -61,6 +67,7 @@ pub struct Authenticator {
 impl Authenticator {
     /// Loads the certificate in `files`, and starts the tasks that reload it and the `tokens`.
     pub(crate) fn open(
+        replica: Replica<KvState>,
         files: &AccessFiles,
         tokens: Option<Reloadable<Tokens>>,
         upstream: Option<Arc<dyn Upstream>>,
@@ -78,6 +85,7 @@ impl Authenticator {
             tasks.spawn(certificate.follow(log_change));
         }
         let authenticator = Self {
+            replica,
             upstream,
             proof: files.client_ca.as_ref().map(|_| random_proof()).transpose()?,
             tokens: watch::Sender::new(None),
@@ -103,9 +111,6 @@ impl Authenticator {
 
     /// Authenticates a request by its headers, and returns the client's rights.
     pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        if self.tokens.borrow().is_none() && self.upstream.is_none() {
-            return Ok(Grant::EVERYTHING);
-        }
         let credential = self.certified(headers).or_else(|| Credential::bearer(headers));
         self.grant_to(credential.as_ref())
     }
@@ -113,12 +118,18 @@ impl Authenticator {
     /// The rights of a credential. At an edge cache, the intersection of what the group's tokens and its own tokens
     /// file allow.
     pub fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
-        let own = self
-            .tokens(|tokens| tokens.table().grant(credential))
-            .transpose()?;
+        let own = self.tokens(|tokens| tokens.table().grant(credential));
         let Some(upstream) = &self.upstream else {
-            return Ok(own.unwrap_or(Grant::EVERYTHING));
+            return match (own, self.enabled_users()) {
+                (None, None) => Ok(Grant::unrestricted(credential)),
+                (Some(own @ Ok(_)), _) | (Some(own), None) => own,
+                (_, Some(auth)) => match credential.and_then(|credential| users::grant(&auth, credential)) {
+                    Some(grant) => Ok(grant),
+                    None => TokenTable::default().grant(credential),
+                },
+            };
         };
+        let own = own.transpose()?;
         Ok(match upstream.tokens().as_ref().map(|copy| &copy.tokens) {
             Some(GroupTokens::Listed(table)) => {
                 table.grant(credential)?.within(own.unwrap_or(Grant::EVERYTHING))
@@ -126,6 +137,82 @@ impl Authenticator {
             Some(GroupTokens::Open) => own.unwrap_or_else(|| Grant::unrestricted(credential)),
             Some(GroupTokens::Unlisted) | None => own.unwrap_or_else(|| Grant::unverified(credential)),
         })
+    }
+
+    /// The rights of a credential that an edge cache has forwarded.
+    ///
+    /// # Errors
+    /// Those of [`Authenticator::grant_to`].
+    pub fn grant_forwarded(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
+        self.grant_to(credential).or_else(|refusal| {
+            let (Some(Credential::Token(digest)), Some(auth)) = (credential, self.enabled_users()) else {
+                return Err(refusal);
+            };
+            self.grant_to(Some(&users::certified_at_cache(&auth, digest).ok_or(refusal)?))
+        })
+    }
+
+    /// The users and roles that this member has applied, if authentication is enabled.
+    fn enabled_users(&self) -> Option<Arc<Auth>> {
+        self.replica
+            .local(|state| state.auth().is_enabled.then(|| state.auth().clone()))
+    }
+
+    /// Whether this member has applied a change of users or roles that `grant` may not reflect.
+    pub fn is_outdated(&self, grant: &Grant) -> bool {
+        self.replica.local(|state| grant.is_outdated(state.auth()))
+    }
+
+    /// Repeats `check` if users or roles have changed since the client was authenticated. Call it after a read: the member
+    /// may have applied a revocation while it caught up for that read.
+    ///
+    /// # Errors
+    /// When the client has lost its token or the right.
+    pub fn confirm(
+        &self,
+        grant: &Grant,
+        check: impl FnOnce(&Grant) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        match self.is_outdated(grant) {
+            true => check(&self.renew(grant)?),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns a function that calls [`Authenticator::confirm`], for each item of a stream. [`Authenticator::revoked`] alone
+    /// could let an item pass that was written just after the revocation.
+    pub fn confirming<C: Fn(&Grant) -> Result<(), Refusal>>(
+        &self,
+        grant: &Grant,
+        check: C,
+    ) -> impl Fn() -> Result<(), Refusal> + use<C> {
+        let (authenticator, grant) = (self.clone(), grant.clone());
+        move || authenticator.confirm(&grant, &check)
+    }
+
+    /// Signals changes of users and roles to the receivers of [`Authenticator::changes`]. Never returns.
+    pub(crate) async fn follow_users(&self) {
+        let (mut applied, mut known) = (self.replica.applied(), None::<Arc<Auth>>);
+        loop {
+            applied.mark_unchanged();
+            let current = self.enabled_users();
+            if known.as_ref().map(Arc::as_ptr) != current.as_ref().map(Arc::as_ptr) {
+                self.changed.send_replace(());
+            }
+            known = current;
+            // Fails only at shutdown.
+            applied.changed().await.ok();
+            tokio::time::sleep(USERS_CHECK_EVERY).await;
+        }
+    }
+
+    /// The entries of the tokens file, followed by those for the users; `None` if the store is open.
+    fn table(&self) -> Option<TokenTable> {
+        let mut table = self.tokens(|tokens| tokens.table().clone());
+        if let Some(auth) = self.enabled_users() {
+            table.get_or_insert_default().0.extend(users::rules(&auth));
+        }
+        table
     }
 
     /// Looks up the current rights of a client that was authenticated earlier.
@@ -160,15 +247,15 @@ impl Authenticator {
 
     /// This member's tokens, in the form that it sends to edge caches.
     pub fn for_caches(&self) -> GroupTokens {
-        let table = self.tokens(|tokens| tokens.table().clone());
-        table.map_or(GroupTokens::Open, GroupTokens::Listed)
+        self.table().map_or(GroupTokens::Open, GroupTokens::Listed)
     }
 
     /// Turns an edge cache's offline writes into no-ops if their owners may no longer write those keys.
     pub(crate) fn drop_forbidden(&self, cache: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
         let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
+        let table = self.table();
         for (owner, write) in writes {
-            let of_owner = || self.tokens(|tokens| tokens.table().writable_by(*owner));
+            let of_owner = || table.as_ref().map(|table| table.writable_by(*owner));
             match writable.entry(*owner).or_insert_with(of_owner) {
                 None => {}
                 // Older edge caches record no owner. They have already acknowledged these writes, most likely to a
@@ -266,7 +353,8 @@ impl Authenticator {
 
     /// The section on tokens and TLS for the status page.
     pub(crate) fn describe(&self) -> serde_json::Value {
-        let own = self.tokens(Tokens::count);
+        let users = self.enabled_users().map(|auth| auth.users.len());
+        let own = self.tokens(Tokens::count).or(users.map(|_| 0));
         let copy = self.upstream.as_ref().map(|upstream| upstream.tokens());
         let tokens = match copy.as_ref().map(|copy| copy.as_ref().map(|copy| &copy.tokens)) {
             None | Some(Some(GroupTokens::Open)) => own,
@@ -277,6 +365,7 @@ impl Authenticator {
         };
         serde_json::json!({
             "tokens": tokens,
+            "users": users,
             "tls": self.certificate.is_some(),
             "alarm": self.alarm(),
         })

@@ -15,10 +15,10 @@ use super::{Grant, Level, SCHEME, TokenRights};
 
 /// The SHA-256 digest of a token. It identifies the token, but client ports do not accept it as a credential.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenDigest(pub(super) [u8; 32]);
+pub struct TokenDigest(pub(crate) [u8; 32]);
 
 impl TokenDigest {
-    pub(super) fn of(token: &[u8]) -> Self {
+    pub(crate) fn of(token: &[u8]) -> Self {
         // The fixed prefix keeps this digest distinct from hashes that other software computes of the same secret
         // (domain separation).
         let hash = Sha256::new().chain_update("quorate kv token\0");
@@ -73,7 +73,7 @@ pub(super) struct TokenRule {
 }
 
 /// The entries of a tokens file in their order, with digests in place of the tokens.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenTable(pub(super) Vec<TokenRule>);
 
 impl TokenTable {
@@ -128,6 +128,7 @@ impl TokenTable {
                 .iter()
                 .map(|rule| (rule.access, rule.prefix.clone()))
                 .collect(),
+            users: None,
         })
     }
 }

@@ -12,7 +12,10 @@ use crate::bus::local::LocalBus;
 use crate::consensus::leader::{CONFIRMED_AGE_MAX, LeaderClient, NoOutcome};
 use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
 
-/// Serves read-index requests, forwarded proposals, bus messages and the merges of edge caches.
+/// How long a member waits for the index of [`PeerRequest::AwaitApplied`].
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Serves read-index requests, lease renewals, forwarded proposals, bus messages and the merges of edge caches.
 #[derive(Clone)]
 pub struct PeerServer {
     leader: Arc<LeaderClient>,
@@ -76,6 +79,17 @@ impl PeerServer {
                     change: Change::merge(member, remembered),
                 };
                 order_reply(self.leader.order(Command::Batch(vec![merge]), false).await)
+            }
+            PeerRequest::Leases(queries) => {
+                let statuses = self.leader.query_leases_here(queries).await;
+                statuses.map_or_else(PeerResponse::NotOrdered, PeerResponse::Leases)
+            }
+            PeerRequest::AwaitApplied(index) => {
+                let replica = &self.leader.replica;
+                tokio::time::timeout(APPLY_WAIT_MAX, replica.applied_to(index))
+                    .await
+                    .ok();
+                PeerResponse::Index(*replica.applied().borrow())
             }
             PeerRequest::Follow(_)
             | PeerRequest::Perform(_)

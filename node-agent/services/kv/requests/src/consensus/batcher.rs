@@ -276,7 +276,7 @@ impl ProposalBatch {
 }
 
 /// The total size of a change's keys and values, in bytes.
-fn size(change: &Change) -> usize {
+pub(crate) fn size(change: &Change) -> usize {
     match change {
         Change::Set { key, value } => key.len() + value.as_ref().len(),
         Change::Delete { key } => key.len(),
@@ -296,11 +296,16 @@ fn size(change: &Change) -> usize {
         | Change::KeepPast { .. }
         | Change::GrantAs { .. }
         | Change::Compact { .. }
+        | Change::OpenLease(_)
+        | Change::ExpireLeases(_)
+        | Change::Trim { .. }
         // An edge cache proposes `Mirror` changes directly, so they never pass through the batcher.
         | Change::Mirror(_) => 0,
         Change::Merge { remembered, .. } => remembered.iter().map(size_of_one).sum(),
         Change::MergeFor { remembered, .. } => remembered.iter().map(|(_, one)| size_of_one(one)).sum(),
         Change::By { change, .. } => size(change),
+        Change::AsUser { user, change, .. } => user.len() + size(change),
+        Change::Auth(change) => postcard::experimental::serialized_size(change).unwrap_or_default(),
         Change::Guarded { writable, change } => size(change) + writable.iter().map(|prefix| prefix.len()).sum::<usize>(),
         Change::Extract { server, digests } => server.len() + digests.as_ref().len(),
     }

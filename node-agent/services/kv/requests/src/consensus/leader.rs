@@ -1,19 +1,20 @@
 //! Sends proposals and read-index requests to the leader, whether that is this member or another one.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use front::{Leader, Peers};
 use kv_store::{Change, Command, KvState, Outcome, Request};
-use replication::{NodeId, ProposeError, ReadError, Replica};
+use replication::{Leadership, NodeId, ProposeError, ReadError, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::outcomes::OutcomeCollector;
 use crate::deadline::{now, reached};
-use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
+use crate::leases::timers::LeaseTimers;
+use crate::peer::{self, LeaseQuery, LeaseStatus, NotOrdered, PeerRequest, PeerResponse};
 
 /// How recently a quorum must have confirmed the leader for a `confirmed` request to be sent. If the quorum is lost
 /// within this window, the request is sent anyway, and its outcome may be unknown.
@@ -53,7 +54,8 @@ pub(crate) struct LeaderClient {
     /// The latest timestamp that this member may give a log entry while leases exist, in milliseconds since the Unix
     /// epoch. The limit keeps leases from expiring before a new leader has renewed them.
     latest_ms: watch::Sender<u64>,
-
+    /// The timers of leader-timed leases, and the instant from which their milliseconds count.
+    timers: (Mutex<LeaseTimers>, Instant),
     pub(crate) outcomes: Arc<OutcomeCollector>,
 }
 
@@ -65,7 +67,7 @@ impl LeaderClient {
             replica,
             confirmed,
             latest_ms: watch::channel(0).0,
-
+            timers: (Mutex::default(), now()),
             outcomes: Arc::default(),
         }
     }
@@ -148,7 +150,57 @@ impl LeaderClient {
         })
     }
 
-    /// Limits the timestamps of new log entries to `latest_ms` while leases exist. Leases expire by these timestamps,
+    /// Passes queries about leases to the leader; `None` if none responds.
+    pub(crate) async fn query_leases(&self, queries: Vec<LeaseQuery>) -> Option<Vec<LeaseStatus>> {
+        match self.peers.leader() {
+            Leader::Here => self.query_leases_here(queries).await.ok(),
+            Leader::There(peer) => match self
+                .ask(peer, peer::encode(&PeerRequest::Leases(queries)))
+                .await?
+            {
+                PeerResponse::Leases(statuses) => Some(statuses),
+                _ => None,
+            },
+            Leader::Unknown => None,
+        }
+    }
+
+    /// A quorum confirms this leader after the queries have arrived. So any later leader starts its timers after the clients
+    /// sent their renewals.
+    pub(crate) async fn query_leases_here(
+        &self,
+        queries: Vec<LeaseQuery>,
+    ) -> Result<Vec<LeaseStatus>, NotOrdered> {
+        self.replica
+            .applied_to(self.index_here(Duration::ZERO).await?)
+            .await;
+        let statuses = self.with_timers(|timers, state, now| {
+            queries
+                .into_iter()
+                .map(|query| timers.answer(state, query, now))
+                .collect()
+        });
+        statuses.ok_or(NotOrdered::NoLeader { leader: None })
+    }
+
+    /// Runs `work` on the current lease timers, with the state and their time; `None` if this member does not lead.
+    pub(crate) fn with_timers<T>(
+        &self,
+        work: impl FnOnce(&mut LeaseTimers, &KvState, u64) -> T,
+    ) -> Option<T> {
+        let Leadership::Leader { term } = *self.replica.leadership().borrow() else {
+            return None;
+        };
+        // The state is locked first. Otherwise Raft's thread could wait for the timers while a long entry is applied.
+        self.replica.local(|state| {
+            let mut timers = self.timers.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let now = u64::try_from(self.timers.1.elapsed().as_millis()).unwrap_or(u64::MAX);
+            timers.follow(state, term, now);
+            Some(work(&mut timers, state, now))
+        })
+    }
+
+    /// Limits the timestamps of new log entries to `latest_ms` while log-timed leases exist. Leases expire by these timestamps,
     /// so the limit keeps them alive until a new leader has renewed them (see `leases/expiry.rs`).
     pub(crate) fn let_time_pass_until(&self, latest_ms: u64) {
         self.latest_ms.send_replace(latest_ms);
@@ -162,7 +214,10 @@ impl LeaderClient {
     }
 
     fn with_leases_until(&self, latest_ms: u64) -> u64 {
-        match self.replica.local(KvState::leases) {
+        match self
+            .replica
+            .local(|state| state.leases() - state.leader_timed_leases())
+        {
             0 => u64::MAX,
             _ => latest_ms,
         }
@@ -184,6 +239,14 @@ impl LeaderClient {
         }
         let latest_ms = self.time_may_pass_until();
         let outcomes = self.replica.propose_until(latest_ms, command).await;
+        if outcomes
+            .iter()
+            .flatten()
+            .any(|outcome| matches!(outcome, Outcome::Leased { .. }))
+        {
+            // Start the new timers now, and not at the next check.
+            self.with_timers(|_, _, _| ());
+        }
         outcomes.map_err(|error| match error {
             ProposeError::NotLeader { leader } => NoOutcome::NotOrdered(NotOrdered::NoLeader { leader }),
             ProposeError::StorageFull => NoOutcome::NotOrdered(NotOrdered::StorageFull),

@@ -1,6 +1,7 @@
 //! The leader's task that expires leases and keys with a TTL.
 //!
-//! Expiry follows the timestamps of the Raft log entries. Clients cannot renew leases while the group has no leader.
+//! Leader-timed leases expire by `timers.rs`. Keys with a TTL and log-timed leases follow the timestamps of the Raft log
+//! entries. Clients cannot renew leases while the group has no leader.
 //! So, as in etcd, a new leader renews every lease for its full TTL before it lets those timestamps advance.
 
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use replication::{Leadership, Replica};
 
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, NoOutcome};
+use crate::deadline::now;
+use crate::leases::timers::LeaseTimers;
 
 /// How often the leader checks for expired keys and leases. A key that is written between two checks cannot become due
 /// before the next check, because the shortest TTL is one second.
@@ -55,13 +58,70 @@ impl Expiry {
                 continue;
             }
             tokio::select! {
-                () = self.check() => {}
+                () = self.check_log_timed() => {}
+                () = self.check_leader_timed() => {}
                 _ = leadership.changed() => {}
             }
         }
     }
 
-    /// Expires what is due, then waits until the next check.
+    async fn check_log_timed(&self) {
+        loop {
+            self.check().await;
+        }
+    }
+
+    /// Expires leader-timed leases. It starts with full TTLs each time this member gains or regains its quorum.
+    async fn check_leader_timed(&self) {
+        let (mut applied, mut was_absent) = (self.replica.applied(), true);
+        loop {
+            applied.mark_unchanged();
+            if was_absent {
+                self.leader.with_timers(|timers, _, _| timers.restart());
+            }
+            let check = |timers: &mut LeaseTimers, state: &KvState, now| {
+                let expiring = timers.expiring(state, now);
+                (
+                    expiring,
+                    timers
+                        .next_end()
+                        .map(|ends| ends.saturating_sub(now).saturating_add(1)),
+                )
+            };
+            // A process that was paused learns only later that it no longer leads.
+            let checked = self
+                .replica
+                .lease()
+                .is_valid()
+                .then(|| self.leader.with_timers(check))
+                .flatten();
+            let pause = match checked {
+                Some((due, _)) if !due.is_empty() => {
+                    let expired = self
+                        .leader
+                        .order_here(internal([Change::ExpireLeases(due)]))
+                        .await;
+                    if expired.is_ok() {
+                        Duration::ZERO
+                    } else {
+                        CHECK_EVERY
+                    }
+                }
+                Some((_, Some(left_ms))) => Duration::from_millis(left_ms).min(2 * CHECK_EVERY),
+                Some((_, None)) => {
+                    // Fails only at shutdown.
+                    applied.changed().await.ok();
+                    CHECK_EVERY
+                }
+                None => CHECK_EVERY,
+            };
+            let began = now();
+            tokio::time::sleep(pause).await;
+            was_absent = began.elapsed() > Duration::from_millis(LOOK_AHEAD_MS);
+        }
+    }
+
+    /// Expires what is due by the log's time, then waits until the next check.
     async fn check(&self) {
         let replica = &self.replica;
         let mut applied = replica.applied();
@@ -103,15 +163,10 @@ impl Expiry {
                 false => now,
             };
             self.leader.let_time_pass_until(until);
-            for some in replica.local(KvState::lease_ids).chunks(RENEWED_AT_ONCE) {
-                let renewals = some.iter().map(|lease| Request {
-                    session: 0,
-                    seq: 0,
-                    floor: 0,
-                    change: Change::KeepAlive { lease: *lease },
-                });
-                let command = Command::Batch(renewals.collect());
-                self.leader.order_here(command).await?;
+            let leases: Vec<u64> = replica.local(|state| state.log_timed_leases().collect());
+            for some in leases.chunks(RENEWED_AT_ONCE) {
+                let renewals = some.iter().map(|lease| Change::KeepAlive { lease: *lease });
+                self.leader.order_here(internal(renewals)).await?;
                 entries += 1;
             }
             if until == now {
@@ -120,4 +175,15 @@ impl Expiry {
         }
         Ok(())
     }
+}
+
+/// A command with changes of the leader itself. They have no request IDs.
+fn internal(changes: impl IntoIterator<Item = Change>) -> Command {
+    let requests = changes.into_iter().map(|change| Request {
+        session: 0,
+        seq: 0,
+        floor: 0,
+        change,
+    });
+    Command::Batch(requests.collect())
 }

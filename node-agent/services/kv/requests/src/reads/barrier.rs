@@ -58,7 +58,7 @@ pub struct ReadBarrier {
     queue: mpsc::Sender<Reader>,
     batcher: Batcher,
     outbox: Outbox,
-    responses: Budget,
+    pub(super) responses: Budget,
     /// Up to this revision, this member's disk holds all changes and the fact that they are committed.
     durable: AtomicU64,
 }

@@ -20,12 +20,12 @@ pub(super) fn list(
     (prefix, after): (&str, Option<&str>),
     limit: usize,
 ) -> (BTreeMap<Key, Row>, u64) {
-    let now = replica.unix_ms();
+    let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
     let queued = outbox.keys(|key| key.starts_with(prefix) && after.is_none_or(|after| key > after));
     let (mut rows, revision) = replica.local(|state| {
         let unexpired = state
             .scan(&Span::page(prefix, after))
-            .filter(|pair| state.ends(pair.key()).is_none_or(|ends| ends > now));
+            .filter(|pair| !state.is_overdue(pair.key(), now, leaderless));
         // Each queued write may delete a row, so one more row is read for each.
         let items = unexpired.take(limit + 1 + queued.len());
         let rows: BTreeMap<Key, Row> = items.map(|pair| (pair.key().clone(), rows::pair(pair))).collect();
@@ -64,10 +64,12 @@ pub(super) fn range(
         0 => outbox.keys(|key| range.span.has(key.as_bytes())),
         _ => BTreeSet::new(),
     };
-    let now = replica.unix_ms();
+    let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
     // Without a leader, expired keys stay in the state.
     let needs_no_overlay = |state: &KvState| {
-        range.revision > 0 || (queued.is_empty() && state.first_due().is_none_or(|due| due > now))
+        let is_none_due = state.first_due().is_none_or(|due| due > now)
+            && (leaderless == 0 || state.leader_timed_leases() == 0);
+        range.revision > 0 || (queued.is_empty() && is_none_due)
     };
     let found = replica.local(|state| needs_no_overlay(state).then(|| (state.find(range), state.revision())));
     found.unwrap_or_else(|| {
@@ -82,10 +84,10 @@ fn overlaid(
     span: &Span,
     queued: BTreeSet<Arc<str>>,
 ) -> (Vec<Pair>, u64) {
-    let now = replica.unix_ms();
+    let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
     let (mut records, revision) = replica.local(|state| {
         let stored = state.find(&Range::now(span.clone())).unwrap_or_default();
-        let is_unexpired = |pair: &Pair| state.ends(&pair.key).is_none_or(|ends| ends > now);
+        let is_unexpired = |pair: &Pair| !state.is_overdue(&pair.key, now, leaderless);
         let unexpired = stored.pairs.into_iter().filter(is_unexpired);
         let records: BTreeMap<Key, Record> = unexpired.map(|pair| (pair.key, pair.record)).collect();
         (records, state.revision())

@@ -75,6 +75,11 @@ impl WatchIndex {
         (index, task)
     }
 
+    /// The number of watches on all streams.
+    pub(super) fn watches(&self) -> usize {
+        self.spans().by_prefix.values().map(BTreeMap::len).sum()
+    }
+
     async fn run(
         index: Weak<Self>,
         mut has_streams: watch::Receiver<bool>,

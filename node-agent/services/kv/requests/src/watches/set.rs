@@ -240,6 +240,11 @@ impl<T> WatchSet<T> {
         let mut compacted = Vec::new();
         let (mut scan, found) = self.source.replica.local(|state| {
             let oldest = (policy.oldest)(state);
+            for (cursor, _) in watches.values_mut() {
+                if cursor.next < oldest && state.is_quiet_since(&cursor.span, cursor.next) {
+                    cursor.next = oldest;
+                }
+            }
             compacted.extend(watches.extract_if(.., |_, (cursor, _)| cursor.next < oldest));
             let scan = WatchScan {
                 compacted: Vec::new(),

@@ -1,4 +1,4 @@
-//! Keeps a client from using the leases of another token.
+//! Has the state machine check what may change while a proposal is in flight: who owns a lease, and what a user may do.
 
 use std::borrow::Cow;
 
@@ -22,6 +22,10 @@ pub(super) async fn guard<'a>(
     change: &'a Change,
     requester: Requester<'_>,
 ) -> Result<Cow<'a, Change>, RequestError> {
+    if let Some((user, stamp)) = requester.grant.user() {
+        let (user, change) = (user.clone(), Box::new(change.clone()));
+        return Ok(Cow::Owned(Change::AsUser { user, stamp, change }));
+    }
     let (owner, revokes) = (requester.owner(), matches!(change, Change::Revoke { .. }));
     let is_exempt = owner == Owner::NONE
         || match revokes {

@@ -4,7 +4,7 @@ use replication::RestoreError;
 
 use super::Pair;
 use crate::history::History;
-use crate::{Item, KvState, Lifetime, Lineage, Owner};
+use crate::{Item, KvState, Lifetime, Lineage, NewLease, Owner};
 
 /// Size limit of the MVCC history in bytes, until the first leader derives one from its quota.
 const HISTORY_BYTES_MAX: u64 = 64 << 20;
@@ -13,11 +13,11 @@ impl KvState {
     /// Builds a state at `revision` that holds `pairs`, whose keys must be unique. MVCC history starts at that
     /// revision.
     ///
-    /// Each lease is an ID and a TTL in milliseconds. All TTLs count from `unix_ms`, which also becomes the write time
-    /// of the values. As in etcd, a key whose lease is missing never expires.
+    /// Each lease is an ID and a TTL in milliseconds. The TTLs start when the group has its first leader. `unix_ms` becomes
+    /// the write time of the values. As in etcd, a key whose lease is missing never expires.
     ///
     /// # Errors
-    /// If there are too many leases, or two leases have the same ID.
+    /// If two leases have the same ID.
     pub fn import(
         revision: u64,
         unix_ms: u64,
@@ -30,16 +30,17 @@ impl KvState {
             ..Self::default()
         };
         state.history.enable_mvcc(revision, HISTORY_BYTES_MAX);
-        for (id, ttl_ms) in leases {
-            let reason = match state.leases.grant_as(id, Owner::NONE, ttl_ms, unix_ms) {
-                Some(true) => continue,
-                Some(false) => format!("two leases have the ID {id:x}"),
-                None => format!(
-                    "the snapshot has more leases than {}, the store's limit",
-                    state.leases()
-                ),
+        state.upgrade();
+        for (lease, ttl_ms) in leases {
+            let new = NewLease {
+                lease,
+                above: 0,
+                ttl_ms,
             };
-            return Err(RestoreError { reason });
+            let opened = state.leases.open(new, Owner::NONE, 0);
+            opened.ok_or_else(|| RestoreError {
+                reason: format!("two leases have the ID {lease:x}"),
+            })?;
         }
         for Pair { key, record } in pairs {
             let lifetime = Lifetime::Lease(record.lease);
@@ -133,18 +134,18 @@ mod tests {
         let record = state.record(b"a").unwrap();
         assert_eq!((record.created, record.modified, record.version), (2, next, 4));
 
-        // The lease gets its full TTL, counted from the restore.
-        apply(&mut state, 60_999, set("d"));
+        // The leader times the lease.
+        apply(&mut state, 100_000, set("d"));
         assert!(state.get("b").is_some());
-        apply(&mut state, 61_000, set("d"));
+        let due = vec![state.lease_start(9).unwrap()];
+        apply(&mut state, 100_000, Change::ExpireLeases(due));
         assert!(state.get("b").is_none());
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn any_number_of_leases_is_kept() {
         let leases = (1..=70_000).map(|id| (id, 1000));
-        let error = KvState::import(1, 0, leases, []).unwrap_err();
-        assert!(error.reason.contains("more leases than 65536"), "{error}");
+        assert_eq!(KvState::import(1, 0, leases, []).unwrap().leases(), 70_000);
     }
 
     #[test]

@@ -547,7 +547,7 @@ fn only_commands_that_may_go_through_a_large_store_take_long() {
         (0, txn(delete("k", End::Here)), false),
         (0, txn(delete("", End::Nowhere)), true),
         (0, txn(Step::Range(everything(0))), true),
-        (0, Change::Compact { revision: 9 }, true),
+        (0, Change::Compact { revision: 9 }, false),
         (0, Change::Revoke { lease: 1 }, true),
         (1000, txn(put("k", "v")), true),
     ] {

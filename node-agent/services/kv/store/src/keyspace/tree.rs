@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 use crate::Key;
 
 /// A node is split when it reaches this many entries or children.
@@ -13,7 +15,7 @@ const WIDTH_MIN: usize = WIDTH_MAX / 4;
 
 /// An ordered map from keys to `V`.
 #[derive(Debug, Clone)]
-pub(super) struct Tree<V>(Child<V>);
+pub(crate) struct Tree<V>(Child<V>);
 
 #[derive(Debug, Clone)]
 struct Child<V> {
@@ -52,12 +54,29 @@ impl<V> Default for Tree<V> {
     }
 }
 
+/// Stored as a list of keys with their values, which in postcard equals a map.
+impl<V: Clone + Serialize> Serialize for Tree<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.starting_at(b""))
+    }
+}
+
+impl<'de, V: Clone + Deserialize<'de>> Deserialize<'de> for Tree<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut tree = Self::default();
+        for (key, value) in Vec::<(Key, V)>::deserialize(deserializer)? {
+            tree.upsert(key, |_| value);
+        }
+        Ok(tree)
+    }
+}
+
 impl<V: Clone> Tree<V> {
-    pub(super) const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.0.len
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         let mut node = &*self.0.node;
         loop {
             match node {
@@ -68,7 +87,7 @@ impl<V: Clone> Tree<V> {
     }
 
     /// The entries from `first` on.
-    pub(super) fn starting_at(&self, first: &[u8]) -> Iter<'_, V> {
+    pub(crate) fn starting_at(&self, first: &[u8]) -> Iter<'_, V> {
         let (start, front) = self.0.seek(first);
         Iter {
             root: &self.0,
@@ -80,7 +99,7 @@ impl<V: Clone> Tree<V> {
     }
 
     /// Stores the value that `build` derives from the previous one. Returns the tree's copy of the key, and the previous value.
-    pub(super) fn upsert(&mut self, key: Key, build: impl FnOnce(Option<&V>) -> V) -> (Key, Option<V>) {
+    pub(crate) fn upsert(&mut self, key: Key, build: impl FnOnce(Option<&V>) -> V) -> (Key, Option<V>) {
         let stored = self.0.upsert(key, build);
         if let Some(right) = self.0.split() {
             let (len, left) = (self.0.len + right.len, std::mem::take(self).0);
@@ -89,7 +108,7 @@ impl<V: Clone> Tree<V> {
         stored
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<(Key, V)> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<(Key, V)> {
         let removed = self.0.remove(key)?;
         if let Node::Branch(children) = &*self.0.node
             && let [only] = &children[..]
@@ -100,7 +119,7 @@ impl<V: Clone> Tree<V> {
     }
 
     /// Visits all values in key order.
-    pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut V)) {
+    pub(crate) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut V)) {
         self.0.for_each_mut(&mut visit);
     }
 }
@@ -249,13 +268,13 @@ fn split_child<V: Clone>(children: &mut Vec<Child<V>>, place: usize) {
 
 impl<V: Clone> Iter<'_, V> {
     /// Ends the iteration before the key `end`.
-    pub(super) fn before(mut self, end: &[u8]) -> Self {
+    pub(crate) fn before(mut self, end: &[u8]) -> Self {
         self.end = self.root.seek(end).0.max(self.start);
         self
     }
 
     /// Ends the iteration after its first entry if that has the key, and otherwise at once.
-    pub(super) fn only(mut self, key: &[u8]) -> Self {
+    pub(crate) fn only(mut self, key: &[u8]) -> Self {
         self.end = self.start + usize::from(self.front.first().is_some_and(|(first, _)| **first == *key));
         self
     }

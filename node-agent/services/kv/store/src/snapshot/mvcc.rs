@@ -56,7 +56,10 @@ impl StoredMvcc {
         let events = state.history.events_mut();
         let untraced = events.len().saturating_sub(self.traces.len());
         let mut written: BTreeMap<Key, Option<Record>> = BTreeMap::new();
-        for (event, stored) in events.iter_mut().skip(untraced).zip(self.traces) {
+        let mut plain = std::mem::take(events);
+        let mut plain = std::iter::from_fn(|| plain.pop_oldest());
+        plain.by_ref().take(untraced).for_each(|event| events.push(event));
+        for (mut event, stored) in plain.zip(self.traces) {
             let before = match written.get(&event.key) {
                 Some(record) => record.clone(),
                 None => stored.before,
@@ -67,8 +70,9 @@ impl StoredMvcc {
                 lease: stored.lease,
                 before,
             };
-            written.insert(event.key.clone(), record_after(event, &trace));
+            written.insert(event.key.clone(), record_after(&event, &trace));
             event.trace = Some(trace.into());
+            events.push(event);
         }
         state.history.set_mvcc(self.mvcc);
     }

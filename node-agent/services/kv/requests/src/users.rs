@@ -1,0 +1,237 @@
+//! Users and roles of etcd's Auth API: changes, passwords and logins.
+//!
+//! A user's token is a second bcrypt hash of the password, and the store holds only the token's digest. So a token is valid
+//! on every member and edge cache until the password changes, only the first login writes to the log, and a backup
+//! contains no credential.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::blocking;
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bcrypt::{HashParts, Version};
+use futures::future::join_all;
+use kv_store::auth::{Auth, AuthChange, AuthError, PasswordHash, User};
+use kv_store::{Change, Declined, Outcome};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::access::TokenDigest;
+use crate::consensus::batcher::Batcher;
+use crate::consensus::leader::{LeaderClient, wait_before_retry};
+use crate::consensus::may_write_format_5;
+use crate::deadline::{Deadline, reached};
+use crate::peer::PeerRequest;
+use crate::reads::ReadBarrier;
+use crate::writes::Writes;
+use crate::{RequestError, Requester};
+
+/// The bcrypt cost of new passwords, as in etcd: about 0.1 s.
+const COST: u32 = 10;
+/// The highest cost of a hash that a client supplies. Each step doubles the time of a login.
+const COST_MAX: u32 = 16;
+/// bcrypt ignores the bytes of a password beyond this length.
+const PASSWORD_BYTES_MAX: usize = 72;
+/// Maximum number of passwords that a member hashes at a time. Further logins wait until their deadlines.
+const HASHES_MAX: usize = 2;
+/// How long the response to a change waits for the other members to apply it.
+const SPREAD_WAIT: Duration = Duration::from_millis(500);
+
+/// Why a request about users failed.
+#[derive(Debug, thiserror::Error)]
+pub enum UserError {
+    /// The request failed like any other.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// A member cannot read log entries about users yet.
+    #[error("users and roles need every member of the group upgraded, and running at least once since")]
+    Outdated,
+    /// Authentication is disabled.
+    #[error("authentication is not enabled")]
+    Disabled,
+    /// The user does not exist, has no password, or has another one.
+    #[error("invalid user name or password")]
+    WrongPassword,
+    /// The password or its hash cannot be used.
+    #[error("{0}")]
+    Unusable(String),
+    /// The member is hashing too many passwords.
+    #[error("this member is busy with other logins: retry")]
+    Busy,
+}
+
+/// Serves the requests about users and roles.
+pub struct Users {
+    leader: Arc<LeaderClient>,
+    barrier: Arc<ReadBarrier>,
+    batcher: Batcher,
+    writes: Arc<Writes>,
+    hashing: Arc<Semaphore>,
+}
+
+impl Users {
+    pub(crate) fn new(
+        leader: Arc<LeaderClient>,
+        barrier: Arc<ReadBarrier>,
+        batcher: Batcher,
+        writes: Arc<Writes>,
+    ) -> Self {
+        Self {
+            leader,
+            barrier,
+            batcher,
+            writes,
+            hashing: Arc::new(Semaphore::new(HASHES_MAX)),
+        }
+    }
+
+    /// Reads the users and roles linearizably. The caller checks the client's rights.
+    ///
+    /// # Errors
+    /// When no quorum responds in time.
+    pub async fn current(&self, deadline: Deadline) -> Result<Arc<Auth>, RequestError> {
+        let read = self.barrier.linearizable(deadline, |state| state.auth().clone());
+        read.await.ok_or(RequestError::Timeout)
+    }
+
+    /// Commits a change, which needs an administrator. It is in force on all reachable members when this returns.
+    ///
+    /// # Errors
+    /// Those of [`Writes::submit`], and when the group has an older member.
+    pub async fn change(&self, change: AuthChange, requester: Requester<'_>) -> Result<(), UserError> {
+        // The heartbeats of this read also tell a member that has just started which formats the others read.
+        self.current(requester.deadline).await?;
+        if !may_write_format_5(&self.leader.replica) {
+            return Err(UserError::Outdated);
+        }
+        self.writes
+            .submit(&Change::Auth(Box::new(change)), requester)
+            .await?;
+        self.spread().await;
+        Ok(())
+    }
+
+    /// Waits until all members have applied what is committed, so that none refuses a new user or permission.
+    async fn spread(&self) {
+        let replica = &self.leader.replica;
+        let spreading = async {
+            let index = self.leader.read_index().await.ok()?;
+            let (request, peers) = (PeerRequest::AwaitApplied(index), replica.peers());
+            let others = join_all(peers.iter().map(|peer| self.leader.ask_member(peer.id, &request)));
+            Some(tokio::join!(replica.applied_to(index), others))
+        };
+        timeout(SPREAD_WAIT, spreading).await.ok();
+    }
+
+    /// Hashes a new password.
+    ///
+    /// # Errors
+    /// When it is longer than 72 bytes, or the deadline passes.
+    pub async fn hash(&self, password: String, deadline: Deadline) -> Result<PasswordHash, UserError> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(UserError::Unusable(format!(
+                "a password may have at most {PASSWORD_BYTES_MAX} bytes"
+            )));
+        }
+        let hash = self
+            .slowly(deadline, move || bcrypt::hash_with_result(password, COST))
+            .await?;
+        let hash = hash.map_err(|error| UserError::Unusable(error.to_string()))?;
+        Ok(PasswordHash(
+            hash.format_for_version(Version::TwoA).as_str().into(),
+        ))
+    }
+
+    /// Accepts a hash that the client has computed.
+    ///
+    /// # Errors
+    /// When it is not a bcrypt hash with a cost of 4 to 16.
+    pub fn checked_hash(hash: &[u8]) -> Result<PasswordHash, UserError> {
+        let hash = PasswordHash(hash.into());
+        match cost(&hash) {
+            Some(4..=COST_MAX) => Ok(hash),
+            _ => Err(UserError::Unusable(format!(
+                "the hashed password must be a bcrypt hash with a cost of 4 to {COST_MAX}, in base64"
+            ))),
+        }
+    }
+
+    /// Checks a password, and returns the user's token. Only the first login with a password needs a quorum.
+    ///
+    /// # Errors
+    /// When the password is wrong, authentication is disabled, or the deadline passes.
+    pub async fn login(&self, name: &str, password: String, deadline: Deadline) -> Result<String, UserError> {
+        if !self.barrier.recovered(deadline).await {
+            return Err(RequestError::Recovering.into());
+        }
+        let auth = self.leader.replica.local(|state| state.auth().clone());
+        if !auth.is_enabled {
+            return Err(UserError::Disabled);
+        }
+        let user = auth.users.get(name).cloned().ok_or(UserError::WrongPassword)?;
+        let (stamp, is_known) = (user.stamp, user.token.is_some());
+        let token = self.slowly(deadline, move || token_of(&user, &password)).await?;
+        let token = token.ok_or(UserError::WrongPassword)?;
+        if !is_known {
+            let change = AuthChange::SetToken(name.into(), stamp, TokenDigest::of(token.as_bytes()).0);
+            tokio::select! {
+                recorded = self.record(Change::Auth(Box::new(change))) => recorded?,
+                () = reached(deadline.at) => return Err(RequestError::Timeout.into()),
+            }
+            self.spread().await;
+        }
+        Ok(token)
+    }
+
+    /// Commits the digest of a token. That is idempotent, so it is retried until it has an outcome.
+    async fn record(&self, change: Change) -> Result<(), UserError> {
+        loop {
+            match self.batcher.propose_internal(change.clone()).await {
+                Ok(Outcome::Declined(Declined::Auth(AuthError::Outdated | AuthError::NoUser))) => {
+                    return Err(UserError::WrongPassword);
+                }
+                Ok(_) => return Ok(()),
+                Err(_) => wait_before_retry(&self.leader.replica, None).await,
+            }
+        }
+    }
+
+    /// Runs bcrypt on another thread.
+    async fn slowly<T: Send + 'static>(
+        &self,
+        deadline: Deadline,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, UserError> {
+        let permit = tokio::select! {
+            biased;
+            permit = self.hashing.clone().acquire_owned() => permit,
+            () = reached(deadline.at) => return Err(UserError::Busy),
+        };
+        // The thread owns the permit, because it continues if the client disconnects.
+        let done = blocking(move || (work(), drop(permit)).0).await;
+        done.map_err(|_| UserError::Busy)
+    }
+}
+
+fn cost(hash: &PasswordHash) -> Option<u32> {
+    let parts: HashParts = str::from_utf8(hash.0.as_ref()).ok()?.parse().ok()?;
+    Some(parts.get_cost())
+}
+
+/// The token for a password; `None` if the password is wrong.
+fn token_of(user: &User, password: &str) -> Option<String> {
+    let hash = user.password.as_ref()?;
+    let salt = Sha256::new()
+        .chain_update("quorate kv login\0")
+        .chain_update(&hash.0)
+        .finalize();
+    let second = bcrypt::hash_with_salt(password, cost(hash)?, *salt.first_chunk()?).ok()?;
+    let token = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(second.format_for_version(Version::TwoA)));
+    let is_right = match user.token {
+        Some(known) => known == TokenDigest::of(token.as_bytes()).0,
+        None => bcrypt::verify(password, str::from_utf8(hash.0.as_ref()).ok()?).ok()?,
+    };
+    is_right.then_some(token)
+}

@@ -1,0 +1,382 @@
+//! Users, roles and permissions on key ranges, with the rules of etcd's Auth API. They need log format 5.
+//!
+//! Members hash passwords before they propose a change, so the log holds only hashes. All types here are stored on disk,
+//! and their encoding must stay compatible.
+
+mod needs;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use replication::LogTime;
+use serde::{Deserialize, Serialize};
+
+use crate::{Change, Declined, End, Key, KvState, Outcome, Owner, Span, Value};
+pub use needs::Need;
+
+/// The role with all rights, and the user who must have it while authentication is enabled.
+pub const ROOT: &str = "root";
+/// Maximum size of all users, roles and permissions. A change that adds to a larger table is refused.
+pub const AUTH_BYTES_MAX: usize = 4 << 20;
+/// What each user, role, membership and permission counts towards [`AUTH_BYTES_MAX`], besides its name or keys.
+const ENTRY_COST: usize = 64;
+
+/// The SHA-256 digest of the token that a user gets for the password.
+pub type UserToken = [u8; 32];
+
+/// All users and roles.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Auth {
+    /// Whether clients must authenticate, and users can.
+    pub is_enabled: bool,
+    /// The number of changes so far.
+    pub revision: u64,
+    /// The users by name.
+    pub users: BTreeMap<Arc<str>, User>,
+    /// The permissions of each role, sorted by their first keys.
+    pub roles: BTreeMap<Arc<str>, Vec<Permission>>,
+    #[serde(skip)]
+    by_token: BTreeMap<UserToken, Arc<str>>,
+}
+
+/// One user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    /// `None` for a user who authenticates only by a client certificate.
+    pub password: Option<PasswordHash>,
+    /// The names of the user's roles. [`ROOT`] need not exist as a role.
+    pub roles: BTreeSet<Arc<str>>,
+    /// The [`Auth::revision`] at which the password was set. Requests under an earlier password are declined.
+    pub stamp: u64,
+    /// `None` until the first login with this password.
+    pub token: Option<UserToken>,
+}
+
+/// A bcrypt hash in its textual form. `Debug` hides it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordHash(pub Value);
+
+impl std::fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PasswordHash")
+    }
+}
+
+/// The right to use a range of keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Permission {
+    /// The keys.
+    pub span: Span,
+    /// What may be done with them.
+    pub access: Access,
+}
+
+/// What a [`Permission`] allows. Writing does not imply reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Access {
+    /// Read and watch.
+    Read,
+    /// Put and delete.
+    Write,
+    /// Both.
+    ReadWrite,
+}
+
+/// A change of users or roles.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AuthChange {
+    /// Requires authentication from now on.
+    Enable,
+    /// Stops requiring it. Users and roles stay.
+    Disable,
+    /// Adds a user with this name and password.
+    AddUser(Arc<str>, Option<PasswordHash>),
+    /// Deletes a user.
+    DeleteUser(Arc<str>),
+    /// Replaces a user's password, unless the user has none.
+    SetPassword(Arc<str>, PasswordHash),
+    /// Gives a user (first) a role (second).
+    GrantRole(Arc<str>, Arc<str>),
+    /// Takes a role (second) from a user (first).
+    RevokeRole(Arc<str>, Arc<str>),
+    /// Adds a role without permissions.
+    AddRole(Arc<str>),
+    /// Deletes a role, and takes it from all users.
+    DeleteRole(Arc<str>),
+    /// Gives a role a permission, or replaces the one for the same keys.
+    GrantPermission(Arc<str>, Permission),
+    /// Takes the permission for exactly these keys from a role.
+    RevokePermission(Arc<str>, Span),
+    /// Records a user's token, if the password still has this [`User::stamp`].
+    SetToken(Arc<str>, u64, UserToken),
+}
+
+/// Why a change was declined on account of users or roles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant's message says what it means")]
+pub enum AuthError {
+    #[error("the store requires authentication")]
+    Anonymous,
+    #[error("the user's token is no longer valid")]
+    Outdated,
+    #[error("the user lacks a permission")]
+    Denied,
+    #[error("the user `root` does not exist")]
+    NoRootUser,
+    #[error("the user `root` does not have the role `root`")]
+    NoRootRole,
+    #[error("`root` must keep its rights while authentication is enabled")]
+    RootNeeded,
+    #[error("the user already exists")]
+    UserExists,
+    #[error("the user does not exist")]
+    NoUser,
+    #[error("the role already exists")]
+    RoleExists,
+    #[error("the role does not exist")]
+    NoRole,
+    #[error("the user does not have the role")]
+    RoleNotGranted,
+    #[error("the role does not have the permission")]
+    PermissionNotGranted,
+    #[error("users, roles and permissions have reached their limit of 4 MiB: delete some")]
+    Full,
+}
+
+impl Auth {
+    /// Recomputes the index of tokens, which is not stored.
+    pub(crate) fn indexed(mut self) -> Self {
+        let tokens = self
+            .users
+            .iter()
+            .filter_map(|(name, user)| Some((user.token?, name.clone())));
+        self.by_token = tokens.collect();
+        self
+    }
+
+    /// The name of the user with this token.
+    #[must_use]
+    pub fn user_of(&self, token: &UserToken) -> Option<&Arc<str>> {
+        self.by_token.get(token)
+    }
+
+    /// Whether a user has the role [`ROOT`].
+    #[must_use]
+    pub fn is_root(&self, user: &str) -> bool {
+        self.users.get(user).is_some_and(|user| user.roles.contains(ROOT))
+    }
+
+    /// The permissions of all roles of a user.
+    pub fn permissions<'a>(&'a self, user: &str) -> impl Iterator<Item = &'a Permission> + use<'a> {
+        let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
+        roles.filter_map(|role| self.roles.get(role)).flatten()
+    }
+
+    /// Whether a user has a right. Several permissions may together cover a span.
+    #[must_use]
+    pub fn permits(&self, user: &str, need: Need<'_>) -> bool {
+        let without = |excluded| self.permissions(user).filter(move |one| one.access != excluded);
+        self.is_root(user)
+            || match need {
+                Need::Read(span) => covers(without(Access::Write), span),
+                Need::Write(span) => covers(without(Access::Read), span),
+                Need::WriteSomewhere => without(Access::Read).next().is_some(),
+                Need::Admin => false,
+            }
+    }
+
+    fn bytes(&self) -> usize {
+        let hash_bytes = |user: &User| user.password.as_ref().map_or(0, |hash| hash.0.len());
+        let users = self.users.iter().flat_map(|(name, user)| {
+            user.roles
+                .iter()
+                .map(|role| role.len())
+                .chain([name.len() + hash_bytes(user)])
+        });
+        let roles = self
+            .roles
+            .iter()
+            .flat_map(|(name, all)| all.iter().map(|one| one.span.bytes()).chain([name.len()]));
+        users.chain(roles).map(|bytes| bytes + ENTRY_COST).sum()
+    }
+
+    fn user_mut(&mut self, name: &str) -> Result<&mut User, AuthError> {
+        self.users.get_mut(name).ok_or(AuthError::NoUser)
+    }
+
+    fn role_mut(&mut self, name: &str) -> Result<&mut Vec<Permission>, AuthError> {
+        self.roles.get_mut(name).ok_or(AuthError::NoRole)
+    }
+
+    /// The table after a change.
+    fn changed(mut self, change: AuthChange) -> Result<Self, AuthError> {
+        let ensure = |holds: bool, otherwise| if holds { Ok(()) } else { Err(otherwise) };
+        let (bytes, stamp) = (self.bytes(), self.revision + 1);
+        let is_login = matches!(change, AuthChange::SetToken(..));
+        match change {
+            AuthChange::Enable => {
+                ensure(self.users.contains_key(ROOT), AuthError::NoRootUser)?;
+                ensure(self.is_root(ROOT), AuthError::NoRootRole)?;
+                self.is_enabled = true;
+            }
+            AuthChange::Disable => self.is_enabled = false,
+            AuthChange::AddUser(name, password) => {
+                let user = User {
+                    password,
+                    stamp,
+                    ..User::default()
+                };
+                ensure(self.users.insert(name, user).is_none(), AuthError::UserExists)?;
+            }
+            AuthChange::DeleteUser(name) => ensure(self.users.remove(&name).is_some(), AuthError::NoUser)?,
+            AuthChange::SetPassword(name, hash) => {
+                let user = self.user_mut(&name)?;
+                (user.password, user.stamp, user.token) = (user.password.take().map(|_| hash), stamp, None);
+            }
+            AuthChange::GrantRole(name, role) => {
+                let exists = &*role == ROOT || self.roles.contains_key(&role);
+                self.user_mut(&name)?.roles.insert(role);
+                ensure(exists, AuthError::NoRole)?;
+            }
+            AuthChange::RevokeRole(name, role) => {
+                ensure(
+                    self.user_mut(&name)?.roles.remove(&role),
+                    AuthError::RoleNotGranted,
+                )?;
+            }
+            AuthChange::AddRole(name) => ensure(
+                self.roles.insert(name, Vec::new()).is_none(),
+                AuthError::RoleExists,
+            )?,
+            AuthChange::DeleteRole(name) => {
+                ensure(!self.is_enabled || &*name != ROOT, AuthError::RootNeeded)?;
+                ensure(self.roles.remove(&name).is_some(), AuthError::NoRole)?;
+                for user in self.users.values_mut() {
+                    user.roles.remove(&name);
+                }
+            }
+            AuthChange::GrantPermission(role, new) => {
+                let all = self.role_mut(&role)?;
+                all.retain(|other| other.span != new.span);
+                all.insert(all.partition_point(|other| other.span.key <= new.span.key), new);
+            }
+            AuthChange::RevokePermission(role, span) => {
+                let revoked = self
+                    .role_mut(&role)?
+                    .extract_if(.., |one| one.span == span)
+                    .count();
+                ensure(revoked > 0, AuthError::PermissionNotGranted)?;
+            }
+            AuthChange::SetToken(name, stamp, token) => {
+                let user = self.user_mut(&name)?;
+                ensure(user.stamp == stamp, AuthError::Outdated)?;
+                user.token = Some(token);
+            }
+        }
+        ensure(!self.is_enabled || self.is_root(ROOT), AuthError::RootNeeded)?;
+        ensure(self.bytes() <= bytes.max(AUTH_BYTES_MAX), AuthError::Full)?;
+        self.revision += u64::from(!is_login);
+        Ok(self.indexed())
+    }
+}
+
+/// Whether the permissions together contain every key of the span.
+fn covers<'a>(permissions: impl Iterator<Item = &'a Permission>, span: &Span) -> bool {
+    let mut spans = permissions.map(|permission| &permission.span);
+    if span.end == End::Here {
+        return spans.any(|one| one.has(&span.key));
+    }
+    let mut spans: Vec<&Span> = spans.collect();
+    spans.sort_by_key(|one| &one.key);
+    // The empty key does not exist, so etcd's permission on all keys starts at the zero byte.
+    let mut uncovered = span.key.clone().max(Key::from("\0"));
+    for one in spans {
+        if one.key > uncovered {
+            break;
+        }
+        uncovered = match &one.end {
+            End::Nowhere => return true,
+            End::Before(end) => uncovered.max(end.clone()),
+            End::Here => uncovered.max(Key::from(&[&one.key[..], &[0]].concat()[..])),
+        };
+        if matches!(&span.end, End::Before(end) if *end <= uncovered && uncovered > span.key) {
+            return true;
+        }
+    }
+    false
+}
+
+impl KvState {
+    /// The users and roles. Each change replaces the allocation, so [`Arc::ptr_eq`] shows that a copy is current.
+    #[must_use]
+    pub const fn auth(&self) -> &Arc<Auth> {
+        &self.auth
+    }
+
+    /// Replaces the users and roles of an imported state.
+    #[must_use]
+    pub fn with_auth(mut self, auth: Auth) -> Self {
+        self.upgrade();
+        self.auth = Arc::new(auth.indexed());
+        self
+    }
+
+    pub(crate) fn change_auth(&mut self, change: AuthChange) -> Outcome {
+        self.upgrade();
+        match Auth::clone(&self.auth).changed(change) {
+            Ok(auth) => {
+                self.auth = Arc::new(auth);
+                self.done()
+            }
+            Err(why) => Outcome::Declined(Declined::Auth(why)),
+        }
+    }
+
+    /// Applies a user's change if the user may make it now. The proposing member may have checked older permissions.
+    pub(crate) fn apply_as_user(
+        &mut self,
+        at: LogTime,
+        owner: Owner,
+        (user, stamp): (&str, u64),
+        change: Change,
+    ) -> Outcome {
+        let auth = &self.auth;
+        if !auth.is_enabled || auth.users.get(user).is_none_or(|user| user.stamp != stamp) {
+            return Outcome::Declined(Declined::Auth(AuthError::Outdated));
+        }
+        let permitted = change.check_needs(&mut |need| auth.permits(user, need).then_some(()).ok_or(()));
+        if permitted.is_err() || !self.user_may_use_leases(owner, user, &change) {
+            return Outcome::Declined(Declined::Auth(AuthError::Denied));
+        }
+        match change {
+            // As in etcd, a user's lease has no owner.
+            Change::OpenLease(new) => self.open_lease(at, new, Owner::NONE),
+            change => self.apply_change(at, owner, change),
+        }
+    }
+
+    /// As in etcd, revoking a lease or attaching a key to it needs the right to write all of its keys.
+    fn user_may_use_leases(&self, owner: Owner, user: &str, change: &Change) -> bool {
+        let leases = match change {
+            _ if self.auth.is_root(user) => return true,
+            Change::KeepAlive { lease } => return !self.is_foreign_lease(*lease, owner),
+            Change::Revoke { lease } => vec![*lease],
+            change => change.leases(),
+        };
+        let may_write = |span: Span| self.auth.permits(user, Need::Write(&span));
+        let may_write_all = |keys: &BTreeSet<Key>| {
+            let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
+                return true;
+            };
+            // One check usually covers all keys, however many there are.
+            let is_within_one = may_write(Span {
+                key: first.clone(),
+                end: End::Before(last.clone()),
+            }) && may_write(Span::one(last.clone()));
+            is_within_one || keys.iter().all(|key| may_write(Span::one(key.clone())))
+        };
+        leases.into_iter().all(|lease| {
+            !self.is_foreign_lease(lease, owner) && self.leases.keys(lease).is_none_or(may_write_all)
+        })
+    }
+}

@@ -1,0 +1,117 @@
+//! The events of the history, in copy-on-write chunks. A clone or a compaction takes time per chunk, not per event.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use serde::ser::SerializeSeq as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Event;
+
+/// Maximum number of events in a chunk.
+const CHUNK_EVENTS_MAX: usize = if cfg!(test) { 4 } else { 512 };
+
+/// A queue of events in revision order.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct EventLog {
+    /// No chunk is empty.
+    chunks: VecDeque<Arc<Chunk>>,
+    len: usize,
+    bytes: u64,
+}
+
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Chunk {
+    events: VecDeque<Event>,
+    bytes: u64,
+}
+
+impl EventLog {
+    pub(crate) const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The sum of [`Event::cost`].
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
+        self.since(0)
+    }
+
+    /// The events from `revision` on.
+    pub(crate) fn since(&self, revision: u64) -> impl Iterator<Item = &Event> {
+        let first = self.chunks.partition_point(|chunk| chunk.ends_before(revision));
+        self.chunks.range(first..).flat_map(move |chunk| {
+            let skipped = chunk.events.partition_point(|event| event.revision < revision);
+            chunk.events.range(skipped..)
+        })
+    }
+
+    pub(crate) fn push(&mut self, event: Event) {
+        let (cost, last) = (event.cost(), self.chunks.back());
+        if last.is_none_or(|last| last.events.len() >= CHUNK_EVENTS_MAX) {
+            self.chunks.push_back(Arc::default());
+        }
+        if let Some(last) = self.chunks.back_mut().map(Arc::make_mut) {
+            last.events.push_back(event);
+            last.bytes += cost;
+        }
+        (self.len, self.bytes) = (self.len + 1, self.bytes + cost);
+    }
+
+    pub(crate) fn pop_oldest(&mut self) -> Option<Event> {
+        let first = Arc::make_mut(self.chunks.front_mut()?);
+        let event = first.events.pop_front()?;
+        let cost = event.cost();
+        first.bytes -= cost;
+        if first.events.is_empty() {
+            self.chunks.pop_front();
+        }
+        (self.len, self.bytes) = (self.len - 1, self.bytes - cost);
+        Some(event)
+    }
+
+    /// Removes the events before `revision`. Whole chunks are returned instead of freed.
+    pub(crate) fn remove_before(&mut self, revision: u64) -> Vec<Arc<Chunk>> {
+        let whole = self.chunks.partition_point(|chunk| chunk.ends_before(revision));
+        let removed: Vec<_> = self.chunks.drain(..whole).collect();
+        for chunk in &removed {
+            (self.len, self.bytes) = (self.len - chunk.events.len(), self.bytes - chunk.bytes);
+        }
+        while self.iter().next().is_some_and(|event| event.revision < revision) {
+            self.pop_oldest();
+        }
+        removed
+    }
+}
+
+impl Chunk {
+    fn ends_before(&self, revision: u64) -> bool {
+        self.events.back().is_none_or(|last| last.revision < revision)
+    }
+}
+
+impl FromIterator<Event> for EventLog {
+    fn from_iter<I: IntoIterator<Item = Event>>(events: I) -> Self {
+        let mut log = Self::default();
+        events.into_iter().for_each(|event| log.push(event));
+        log
+    }
+}
+
+/// Stored as a list of events.
+impl Serialize for EventLog {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut list = serializer.serialize_seq(Some(self.len))?;
+        self.iter().try_for_each(|event| list.serialize_element(event))?;
+        list.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for EventLog {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::<Event>::deserialize(deserializer).map(Self::from_iter)
+    }
+}

@@ -1,0 +1,151 @@
+//! Users of etcd's Auth API on the native API, on an edge cache, and beside a tokens file.
+
+#![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
+
+mod support;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use kv::AccessFiles;
+use serde_json::{Value, json};
+use support::{Events, Group, eventually};
+
+/// The only token in the tokens file.
+const ADMIN: &str = "0123456789abcdef";
+
+async fn call(group: &Group, token: &str, path: &str, body: Value) -> Value {
+    let answer = group
+        .ask_as(token, 0, "POST", &format!("/v3/auth/{path}"), &body.to_string())
+        .await;
+    assert_eq!(answer.status, 200, "{path}: {answer:?}");
+    answer.json
+}
+
+/// Enables authentication, and returns the token of a user who may use the prefix `app/` and the key `one`.
+async fn enable(group: &Group) -> String {
+    let permit = |key: &str, end: &str| {
+        let (key, end) = (BASE64_STANDARD.encode(key), BASE64_STANDARD.encode(end));
+        json!({"name": "app", "perm": {"permType": "READWRITE", "key": key, "range_end": end}})
+    };
+    for (path, body) in [
+        (
+            "user/add",
+            json!({"name": "root", "options": {"no_password": true}}),
+        ),
+        ("user/grant", json!({"user": "root", "role": "root"})),
+        ("user/add", json!({"name": "app", "password": "pw"})),
+        ("role/add", json!({"name": "app"})),
+        ("role/grant", permit("app/", "app0")),
+        ("role/grant", permit("one", "")),
+        ("user/grant", json!({"user": "app", "role": "app"})),
+        ("enable", json!({})),
+    ] {
+        call(group, ADMIN, path, body).await;
+    }
+    let login = call(
+        group,
+        "",
+        "authenticate",
+        json!({"name": "app", "password": "pw"}),
+    )
+    .await;
+    login["token"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn permissions_hold_on_the_native_api_and_on_an_edge_cache() {
+    let mut group = Group::of_three().await;
+    let cache = group.start_cache("").await;
+    let mut open = Events::of(group.address(1), "/v1/watch/app/", "").await;
+    open.next("event: ").await;
+    let token = enable(&group).await;
+    open.next("event: refused").await;
+    let status = async |member, method, path: &str| {
+        let path = format!("/v1/{path}&timeoutMs=60000");
+        group
+            .ask_as(
+                &token,
+                member,
+                method,
+                &path,
+                if method == "PUT" { "v" } else { "" },
+            )
+            .await
+            .status
+    };
+    for (method, path, expected) in [
+        ("PUT", "kv/app/x?consistent=true", 200),
+        ("PUT", "kv/one?consistent=true", 200),
+        ("GET", "kv?prefix=app/", 200),
+        ("GET", "kv?prefix=one", 403),
+        ("PUT", "kv/one2?consistent=false", 403),
+        ("GET", "journal/other?consistent=true", 403),
+    ] {
+        assert_eq!(status(2, method, path).await, expected, "{path}");
+    }
+    assert_eq!(group.ask(1, "GET", "/v1/kv/one", "").await.status, 401);
+    assert_eq!(group.detail(1)["journalTail"], Value::Null);
+
+    eventually("the cache knows the user", async || {
+        status(cache, "GET", "kv/app/x?consistent=false").await == 200
+            && status(cache, "GET", "kv/other?consistent=false").await == 403
+    })
+    .await;
+    assert_eq!(
+        group
+            .ask(cache, "GET", "/v1/kv/app/x?consistent=false", "")
+            .await
+            .status,
+        401
+    );
+    assert_eq!(status(cache, "PUT", "kv/app/y?consistent=true").await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_file_and_users_coexist_and_a_lagging_member_grants_nothing_revoked() {
+    let group = Group::with(|directory| {
+        let (file, entry) = (
+            directory.join("tokens.json"),
+            json!({"name": "ops", "token": ADMIN, "access": "admin"}),
+        );
+        std::fs::write(&file, json!({"tokens": [entry]}).to_string()).unwrap();
+        AccessFiles {
+            tokens: Some(file),
+            ..AccessFiles::default()
+        }
+    })
+    .await;
+    let token = enable(&group).await;
+    assert_eq!(
+        call(&group, ADMIN, "user/list", json!({})).await["users"],
+        json!(["app", "ops", "root"])
+    );
+    assert!(
+        group
+            .ask_as(ADMIN, 0, "PUT", "/v1/kv/one?timeoutMs=60000", "old")
+            .await
+            .valid()
+    );
+
+    let lagging = if group.leader().await == 1 { 2 } else { 1 };
+    let held = group.hold_back(lagging).await;
+    call(
+        &group,
+        ADMIN,
+        "user/changepw",
+        json!({"name": "app", "password": "new"}),
+    )
+    .await;
+    let (read, written, ()) = tokio::join!(
+        group.ask_as(&token, lagging, "GET", "/v1/kv/one?timeoutMs=60000", ""),
+        group.ask_as(&token, lagging, "PUT", "/v1/kv/one?timeoutMs=60000", "new"),
+        async {
+            // This write takes as long as the two requests need to reach the lagging member.
+            group
+                .ask_as(ADMIN, 0, "PUT", "/v1/kv/other?timeoutMs=60000", "v")
+                .await;
+            drop(held);
+        }
+    );
+    assert_eq!((read.status, written.status), (401, 401), "{read:?} {written:?}");
+}
