@@ -1,5 +1,7 @@
 //! Benchmark: Quorate's etcd API compared with etcd in the same run, using etcd's own load generator.
 
+mod scale;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -31,6 +33,12 @@ pub(crate) struct Arguments {
     /// Puts on 10,000 keys before memory is measured.
     #[arg(long, default_value_t = 250_000)]
     fill: usize,
+    /// Number of keys of 100 bytes that are listed in pages.
+    #[arg(long, default_value_t = 200_000)]
+    listed: usize,
+    /// Number of keys of 10 KB in the large store.
+    #[arg(long, default_value_t = 100_000)]
+    large: usize,
     #[command(flatten)]
     writer: ResultWriter,
 }
@@ -39,9 +47,14 @@ pub(crate) struct Arguments {
 struct Bench {
     quorate: RunningStore,
     etcd: RunningStore,
-    /// The directory of etcd's binaries.
-    programs: PathBuf,
+    tools: Tools,
 }
+
+/// The directory of etcd's binaries.
+struct Tools(PathBuf);
+
+/// Number of idle watch streams beside which puts are measured.
+const IDLE_WATCHERS: usize = 5000;
 
 /// Many clients that share connections to the leader.
 const MANY: [&str; 3] = ["--clients=1000", "--conns=100", "--target-leader"];
@@ -77,23 +90,44 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     );
     bench.on_both(|store| {
         bench
+            .tools
             .etcdctl(store, &["put", READ_KEY, &"x".repeat(256)])
             .map(drop)
     })?;
     let measure = |clients: &[&str], load: Vec<String>| bench.rounds(arguments.rounds, clients, &load);
+    let tools = Tools(programs()?);
     let results = Results {
+        idle_cpu: Some(bench.on_both(scale::idle_cpu)?),
         many_puts: measure(&MANY, puts(arguments.puts))?,
         lone_puts: measure(&ONE, puts(arguments.puts / 20))?,
         reads: measure(&MANY, reads("l"))?,
         serializable_reads: measure(&MANY, reads("s"))?,
         events: measure(&WATCHERS, watched)?,
+        watched_puts: {
+            let _watchers = bench.on_both(|store| scale::idle_watchers(store, IDLE_WATCHERS))?;
+            Some(measure(&ONE, puts(arguments.puts / 20))?)
+        },
         compacted_mib: {
             drop(bench);
             memory(&puts(arguments.fill))?
         },
+        list_seconds: Some(one_by_one(|kind| {
+            scale::paged_list(&tools, kind, arguments.listed)
+        })?),
+        large: Some(one_by_one(|kind| {
+            scale::large_store(&tools, kind, arguments.large)
+        })?),
     };
     println!("\n{}", arguments.writer.save(&results)?);
     Ok(())
+}
+
+/// Measures each store while the other does not run.
+fn one_by_one<T>(measure: impl Fn(Store) -> anyhow::Result<T>) -> anyhow::Result<Pair<T>> {
+    Ok(Pair {
+        quorate: measure(Store::Quorate)?,
+        etcd: measure(Store::Etcd)?,
+    })
 }
 
 fn words(first: &[&str], then: &[&str]) -> Vec<String> {
@@ -107,10 +141,12 @@ const REST: Duration = Duration::from_secs(20);
 fn memory(puts: &[String]) -> anyhow::Result<Pair<f64>> {
     let bench = Bench::start()?;
     bench.on_both(|store| {
-        bench.load(store, &MANY, puts)?;
-        let read = bench.etcdctl(store, &["get", "none", "--write-out=json"])?;
+        bench.tools.load(store, &MANY, puts)?;
+        let read = bench.tools.etcdctl(store, &["get", "none", "--write-out=json"])?;
         let Read { header } = serde_json::from_str(&read).context("reading what etcdctl printed")?;
-        bench.etcdctl(store, &["compaction", "--physical", &header.revision.to_string()])?;
+        bench
+            .tools
+            .etcdctl(store, &["compaction", "--physical", &header.revision.to_string()])?;
         std::thread::sleep(REST);
         largest_resident_mib(&store.pids)
     })
@@ -132,7 +168,7 @@ impl Bench {
         Ok(Self {
             quorate: Store::Quorate.start(3)?,
             etcd: Store::Etcd.start(3)?,
-            programs: programs()?,
+            tools: Tools(programs()?),
         })
     }
 
@@ -154,17 +190,23 @@ impl Bench {
         for round in 0..rounds {
             // Alternate the order, so that neither store always runs on a warm machine.
             if round % 2 == 0 {
-                ours.push(self.load(&self.quorate, clients, load)?);
-                theirs.push(self.load(&self.etcd, clients, load)?);
+                ours.push(self.tools.load(&self.quorate, clients, load)?);
+                theirs.push(self.tools.load(&self.etcd, clients, load)?);
             } else {
-                theirs.push(self.load(&self.etcd, clients, load)?);
-                ours.push(self.load(&self.quorate, clients, load)?);
+                theirs.push(self.tools.load(&self.etcd, clients, load)?);
+                ours.push(self.tools.load(&self.quorate, clients, load)?);
             }
         }
         Ok(Pair {
             quorate: median(ours)?,
             etcd: median(theirs)?,
         })
+    }
+}
+
+impl Tools {
+    fn program(&self, name: &str) -> Command {
+        Command::new(self.0.join(name))
     }
 
     /// Puts a load on one store.
@@ -195,7 +237,7 @@ impl Bench {
     /// Returns a command that runs one of etcd's tools against this store.
     fn command(&self, program: &str, store: &RunningStore) -> Command {
         let endpoints = store.members.iter().map(|port| format!("127.0.0.1:{port}"));
-        let mut command = Command::new(self.programs.join(program));
+        let mut command = self.program(program);
         command.args(["--endpoints", &endpoints.collect::<Vec<_>>().join(",")]);
         command
     }

@@ -67,6 +67,37 @@ pub(crate) struct Results {
     pub(crate) events: Pair<EtcdMeasurement>,
     /// Resident memory of the largest member, in MiB, after 250,000 puts on 10,000 keys and a compaction.
     pub(crate) compacted_mib: Pair<f64>,
+    /// Puts by one client beside 5,000 idle watch streams.
+    pub(crate) watched_puts: Option<Pair<EtcdMeasurement>>,
+    /// CPU time of all members without clients, in milliseconds per second.
+    pub(crate) idle_cpu: Option<Pair<f64>>,
+    /// Seconds to list 200,000 keys of 100 bytes in pages of 500.
+    pub(crate) list_seconds: Option<Pair<f64>>,
+    /// A store with 100,000 keys of 10 KB.
+    pub(crate) large: Option<Pair<LargeStore>>,
+}
+
+/// One store's results with large values.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LargeStore {
+    /// CPU time of all members per put while the store is filled, in microseconds.
+    pub(crate) put_cpu_us: f64,
+    /// What all members wrote to disk, in gigabytes.
+    pub(crate) written_gb: f64,
+    /// The longest put of one client during `etcdctl snapshot save` at the leader, in milliseconds.
+    pub(crate) longest_put_ms: f64,
+    /// Seconds from the start of all killed members until each has served a linearizable read.
+    pub(crate) restart_seconds: f64,
+}
+
+impl<T> Pair<T> {
+    fn map(self, read: impl Fn(T) -> f64) -> Pair<f64> {
+        Pair {
+            quorate: read(self.quorate),
+            etcd: read(self.etcd),
+        }
+    }
 }
 
 impl Summary for Results {
@@ -96,12 +127,34 @@ impl Summary for Results {
         ] {
             figures.pair(name, Some(read(&pair.quorate)), Some(read(&pair.etcd)));
         }
-        let memory = self.compacted_mib;
-        figures.pair(
-            "memory 20 s after 250,000 puts and a compaction, MiB",
-            Some(memory.quorate),
-            Some(memory.etcd),
-        );
+        let large = |read: fn(LargeStore) -> f64| self.large.map(|large| large.map(read));
+        for (name, pair) in [
+            (
+                "memory 20 s after 250,000 puts and a compaction, MiB",
+                Some(self.compacted_mib),
+            ),
+            (
+                "CPU time per put, 1 client, 5,000 idle watchers, us",
+                self.watched_puts.map(|puts| puts.map(|one| one.cpu_us)),
+            ),
+            ("CPU time of an idle group, ms/s", self.idle_cpu),
+            ("200,000 keys of 100 B in pages of 500, s", self.list_seconds),
+            (
+                "100,000 keys of 10 KB: CPU time per put, us",
+                large(|store| store.put_cpu_us),
+            ),
+            ("the same: written to disk, GB", large(|store| store.written_gb)),
+            (
+                "the same: longest put during `snapshot save`, ms",
+                large(|store| store.longest_put_ms),
+            ),
+            (
+                "the same: restart after all were killed, s",
+                large(|store| store.restart_seconds),
+            ),
+        ] {
+            figures.pair(name, pair.map(|pair| pair.quorate), pair.map(|pair| pair.etcd));
+        }
         figures
     }
 }

@@ -1,0 +1,187 @@
+//! The cases of `bench/run etcd` that etcd's load generator cannot produce alone: idle groups and watchers, long lists, and
+//! a large store.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use e2e::clock::now;
+use e2e::etcd::{RunningStore, Store};
+use e2e::process::cpu_time;
+use etcd_api::etcdserverpb::kv_client::KvClient;
+use etcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use tokio::runtime::Runtime;
+use tonic::transport::Channel;
+
+use super::{Tools, words};
+use crate::results::etcd::LargeStore;
+
+/// How long an idle group rests before it is measured, and how long it is measured.
+const IDLE: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(10)];
+/// The keys of one page of a list.
+const PAGE_KEYS: i64 = 500;
+/// Clients that fill a store. With more, etcd refuses large values because it falls behind in applying them.
+const FILLERS: [&str; 3] = ["--clients=100", "--conns=10", "--target-leader"];
+/// How long a large store may take to serve again.
+const RESTART_MAX: Duration = Duration::from_secs(120);
+
+/// CPU time of all members without clients, in milliseconds per second.
+pub(super) fn idle_cpu(store: &RunningStore) -> anyhow::Result<f64> {
+    let cpu = || {
+        store
+            .pids
+            .iter()
+            .copied()
+            .map(cpu_time)
+            .sum::<anyhow::Result<Duration>>()
+    };
+    std::thread::sleep(IDLE[0]);
+    let before = cpu()?;
+    std::thread::sleep(IDLE[1]);
+    Ok((cpu()? - before).as_secs_f64() * 1e3 / IDLE[1].as_secs_f64())
+}
+
+/// Opens streams that each watch a key that is never written, spread over the members. They end when they are dropped.
+pub(super) fn idle_watchers(store: &RunningStore, count: usize) -> anyhow::Result<Vec<TcpStream>> {
+    let watch = |(number, port): (usize, &u16)| {
+        let key = BASE64_STANDARD.encode(format!("idle/{number}"));
+        let body = format!(r#"{{"create_request":{{"key":"{key}"}}}}"#);
+        let (mut stream, mut status) = (TcpStream::connect(("127.0.0.1", *port))?, [0; 12]);
+        let request = format!(
+            "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(request.as_bytes())?;
+        stream.read_exact(&mut status)?;
+        ensure!(status.ends_with(b"200"), "a watch was refused");
+        Ok(stream)
+    };
+    (0..count).zip(store.members.iter().cycle()).map(watch).collect()
+}
+
+fn runtime() -> anyhow::Result<Runtime> {
+    Ok(tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?)
+}
+
+async fn client(port: u16) -> anyhow::Result<KvClient<Channel>> {
+    let endpoint = Channel::from_shared(format!("http://127.0.0.1:{port}"))?;
+    Ok(KvClient::new(endpoint.connect().await?))
+}
+
+fn fill(keys: usize, value_bytes: usize) -> Vec<String> {
+    let (keys, bytes) = (keys.to_string(), value_bytes.to_string());
+    words(
+        &["put", "--sequential-keys", "--key-space-size", &keys],
+        &["--total", &keys, "--val-size", &bytes],
+    )
+}
+
+/// Seconds that it takes to list a fresh store of this many keys in pages at one revision, as Kubernetes does.
+pub(super) fn paged_list(tools: &Tools, kind: Store, keys: usize) -> anyhow::Result<f64> {
+    let store = kind.start(3)?;
+    tools.load(&store, &super::MANY, &fill(keys, 100))?;
+    runtime()?.block_on(async {
+        let (mut client, mut listed) = (client(store.leader).await?, 0);
+        let mut request = RangeRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            limit: PAGE_KEYS,
+            ..RangeRequest::default()
+        };
+        let began = now();
+        loop {
+            let page = client.range(request.clone()).await?.into_inner();
+            listed += page.kvs.len();
+            let Some(last) = page.kvs.last().filter(|_| page.more) else {
+                ensure!(listed == keys, "{listed} of {keys} keys were listed");
+                return Ok(began.elapsed().as_secs_f64());
+            };
+            request.key = [&last.key[..], &[0]].concat().into();
+            request.revision = page.header.unwrap_or_default().revision;
+        }
+    })
+}
+
+/// Fills a fresh store with values of 10 KB, saves a snapshot beside a writer, and restarts all members.
+pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Result<LargeStore> {
+    let (mut store, runtime) = (kind.start(3)?, runtime()?);
+    let filled = tools.load(&store, &FILLERS, &fill(keys, 10_000))?;
+    let file = tempfile::tempdir()?;
+    let mut save = tools.program("etcdctl");
+    save.arg(format!("--endpoints=127.0.0.1:{}", store.leader));
+    save.args(["snapshot", "save"])
+        .arg(file.path().join("snapshot.db"));
+    let saving = std::thread::spawn(|| super::stdout_of(save));
+    let longest = runtime.block_on(longest_put(store.leader, || saving.is_finished()))?;
+    saving.join().ok().context("saving a snapshot")??;
+    // By now, the snapshots that the load has caused are on the disk too.
+    let written: u64 = store
+        .pids
+        .iter()
+        .map(|pid| written_bytes(*pid))
+        .sum::<anyhow::Result<_>>()?;
+    drop(file);
+
+    store.kill()?;
+    let began = now();
+    store.launch()?;
+    let serving = async { tokio::time::timeout(RESTART_MAX, all_serve(&store.members)).await };
+    runtime
+        .block_on(serving)
+        .context("waiting for the restarted members")?;
+    #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
+    Ok(LargeStore {
+        put_cpu_us: filled.cpu_us,
+        written_gb: written as f64 / 1e9,
+        longest_put_ms: longest.as_secs_f64() * 1e3,
+        restart_seconds: began.elapsed().as_secs_f64(),
+    })
+}
+
+async fn longest_put(port: u16, is_over: impl Fn() -> bool) -> anyhow::Result<Duration> {
+    let (mut client, mut longest) = (client(port).await?, Duration::ZERO);
+    while !is_over() {
+        let began = now();
+        client
+            .put(PutRequest {
+                key: "probe".into(),
+                ..PutRequest::default()
+            })
+            .await?;
+        longest = longest.max(began.elapsed());
+    }
+    Ok(longest)
+}
+
+/// Waits until each member has served a linearizable read.
+async fn all_serve(ports: &[u16]) {
+    let read = async |port| {
+        let probe = RangeRequest {
+            key: "probe".into(),
+            ..RangeRequest::default()
+        };
+        anyhow::Ok(client(port).await?.range(probe).await?)
+    };
+    for port in ports {
+        while !matches!(
+            tokio::time::timeout(Duration::from_secs(1), read(*port)).await,
+            Ok(Ok(_))
+        ) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+/// Bytes that a process has caused to be written to disk; see proc_pid_io(5).
+fn written_bytes(pid: u32) -> anyhow::Result<u64> {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
+    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+    Ok(bytes
+        .context("the kernel does not count written bytes")?
+        .parse()?)
+}
