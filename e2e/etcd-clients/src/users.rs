@@ -17,6 +17,7 @@ use crate::{Load, MemberConnection, RETRY_PAUSE, answered};
 
 const PASSWORD: &str = "pw";
 /// Its bcrypt hash with the lowest cost, in base64. A hash that a member computes has a random salt, and takes long.
+/// Both users get this one, which must not give them the same token.
 const HASHED: &str = "JDJhJDA0JHF1b3JhdGVxdW9yYXRlcXVvcmF0ZXV4RzV2SmI1bE9qVTVRQWRDOXZIWVh4UGtockVTVWJx";
 /// The user whose permissions change, and the name of its role.
 const USER: &str = "guest";

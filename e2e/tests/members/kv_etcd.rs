@@ -495,17 +495,6 @@ fn etcdctl_is_told_why_where_it_cannot_do_what_it_does_on_etcd() {
         "member remove 1",
         "member update 1 --peer-urls=http://127.0.0.1:1",
         "member promote 1",
-        "user add other:secret",
-        "user delete other",
-        "user passwd other --interactive=false <<< secret",
-        "user grant-role other role",
-        "user revoke-role other role",
-        "role add role",
-        "role delete role",
-        "role grant-permission role read key",
-        "role revoke-permission role key",
-        "auth enable",
-        "auth disable",
         "downgrade validate 3.5",
         "downgrade enable 3.5",
         "downgrade cancel",
@@ -518,7 +507,6 @@ fn etcdctl_is_told_why_where_it_cannot_do_what_it_does_on_etcd() {
         {
             "Error: rpc error: code = Unimplemented desc = members are managed by the operator (`spec.replicas`), or by `quorate-agent members`",
             "Error: rpc error: code = Unimplemented desc = the version is determined by the deployed binary: see `kubectl quorate upgrade --check`",
-            "Error: rpc error: code = Unimplemented desc = users and roles are defined in the tokens file: edit that file to change them",
         }
     "#]].assert_debug_eq(&reasons);
 }

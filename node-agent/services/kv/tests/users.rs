@@ -57,7 +57,7 @@ async fn permissions_hold_on_the_native_api_and_on_an_edge_cache() {
     let mut group = Group::of_three().await;
     let cache = group.start_cache("").await;
     let mut open = Events::of(group.address(1), "/v1/watch/app/", "").await;
-    open.next("event: ").await;
+    open.next(": ").await;
     let token = enable(&group).await;
     open.next("event: refused").await;
     let status = async |member, method, path: &str| {

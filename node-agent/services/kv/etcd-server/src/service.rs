@@ -148,7 +148,11 @@ impl EtcdService {
 
     /// Authenticates the client of a call that touches keys. The first such call enables the MVCC history.
     pub(crate) async fn begin(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
-        let caller = self.caller(metadata)?;
+        let caller = match self.caller(metadata) {
+            Ok(caller) if !caller.grant.ignores_credential() => caller,
+            _ if self.handles.users.may_be_stale() => Box::pin(self.caller_once_current(metadata)).await?,
+            judged => judged?,
+        };
         match self.handles.history.enable(caller.deadline).await {
             Ok(()) => Ok(caller),
             Err(HistoryError::Late) => Err(Error::NoLeader.into()),
@@ -156,6 +160,16 @@ impl EtcdService {
                 "member {member} runs a version that does not support etcd's API: upgrade it"
             ))),
         }
+    }
+
+    /// Like [`EtcdService::caller`], after this member has caught up on users and roles.
+    async fn caller_once_current(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
+        let deadline = self.anonymous(metadata)?.deadline;
+        self.handles.users.current(deadline).await.map_err(status)?;
+        Ok(EtcdCaller {
+            deadline,
+            ..self.caller(metadata)?
+        })
     }
 
     /// Like [`EtcdService::begin`], for a read. A serializable one needs no quorum.

@@ -88,6 +88,12 @@ impl NativeApi {
         until: &Shutdown,
     ) -> Result<(NativeResponse, Reserved), Refusal> {
         let (claim, mut terms) = (self.handles.limits.responses.claim(), *terms);
+        let renewed = self.renew_if_stale(grant, &mut terms).await?;
+        let grant = renewed.as_ref().unwrap_or(grant);
+        renewed
+            .as_ref()
+            .map(|grant| grant.check_operation(&operation))
+            .transpose()?;
         let mut has_room = claim.covers(self.expected_bytes(&operation));
         loop {
             if !has_room {
@@ -111,6 +117,29 @@ impl NativeApi {
                 _ => return Ok((reply, claim.settle(bytes))),
             }
         }
+    }
+
+    /// The client's rights after this member has caught up, if it has ignored the client's token and may not know yet that
+    /// authentication is enabled. The wait counts against the request's timeout.
+    async fn renew_if_stale(
+        &self,
+        grant: &Grant,
+        terms: &mut RequestOptions,
+    ) -> Result<Option<Grant>, Refusal> {
+        if !grant.ignores_credential()
+            || terms.local
+            || self.edge.is_some()
+            || !self.handles.users.may_be_stale()
+        {
+            return Ok(None);
+        }
+        let (began, timeout) = (now(), terms.timeout.unwrap_or(DEFAULT_TIMEOUT));
+        // If this times out, so does the operation.
+        Box::pin(self.handles.users.current(Deadline::new(timeout, Duration::ZERO)))
+            .await
+            .ok();
+        terms.timeout = Some(timeout.saturating_sub(began.elapsed()));
+        self.handles.authenticator.renew(grant).map(Some)
     }
 
     /// Executes an operation that has passed [`Grant::check_operation`]. A waiting read and a stream end as soon as the

@@ -264,6 +264,12 @@ impl Grant {
         self.granted.as_ref().map_or(Owner::NONE, |granted| granted.owner)
     }
 
+    /// Whether the client has sent a credential, and this member has ignored it because authentication is off.
+    #[must_use]
+    pub const fn ignores_credential(&self) -> bool {
+        self.credential.is_some() && self.granted.is_none()
+    }
+
     /// Whether the client has `level` on all names with this prefix.
     #[must_use]
     pub fn allows(&self, level: Level, prefix: &str) -> bool {

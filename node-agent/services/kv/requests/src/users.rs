@@ -96,6 +96,13 @@ impl Users {
         read.await.ok_or(RequestError::Timeout)
     }
 
+    /// Whether this member may be too far behind to know that authentication is enabled, or to know a client's token. Call
+    /// [`Users::current`] before such a member refuses a token or ignores it.
+    #[must_use]
+    pub fn may_be_stale(&self) -> bool {
+        !self.leader.replica.is_caught_up()
+    }
+
     /// Commits a change, which needs an administrator. It is in force on all reachable members when this returns.
     ///
     /// # Errors
@@ -171,8 +178,10 @@ impl Users {
             return Err(UserError::Disabled);
         }
         let user = auth.users.get(name).cloned().ok_or(UserError::WrongPassword)?;
-        let (stamp, is_known) = (user.stamp, user.token.is_some());
-        let token = self.slowly(deadline, move || token_of(&user, &password)).await?;
+        let (stamp, is_known, salt_name) = (user.stamp, user.token.is_some(), name.to_owned());
+        let token = self
+            .slowly(deadline, move || token_of(&salt_name, &user, &password))
+            .await?;
         let token = token.ok_or(UserError::WrongPassword)?;
         if !is_known {
             let change = AuthChange::SetToken(name.into(), stamp, TokenDigest::of(token.as_bytes()).0);
@@ -221,11 +230,13 @@ fn cost(hash: &PasswordHash) -> Option<u32> {
 }
 
 /// The token for a password; `None` if the password is wrong.
-fn token_of(user: &User, password: &str) -> Option<String> {
+fn token_of(name: &str, user: &User, password: &str) -> Option<String> {
     let hash = user.password.as_ref()?;
+    // A client may supply the same hash for two users, who must not share a token.
     let salt = Sha256::new()
         .chain_update("quorate kv login\0")
         .chain_update(&hash.0)
+        .chain_update(name)
         .finalize();
     let second = bcrypt::hash_with_salt(password, cost(hash)?, *salt.first_chunk()?).ok()?;
     let token = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(second.format_for_version(Version::TwoA)));

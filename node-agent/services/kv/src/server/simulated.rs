@@ -111,7 +111,7 @@ impl Front {
                 doubt: DOUBT,
                 policies: Vec::new(),
                 tokens: None,
-                etcd: std::sync::Arc::default(),
+                etcd: Arc::default(),
             },
             retention: retention.map(with_planted_bugs),
             outbox_file,

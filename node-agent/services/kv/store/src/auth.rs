@@ -212,7 +212,8 @@ impl Auth {
     fn changed(mut self, change: AuthChange) -> Result<Self, AuthError> {
         let ensure = |holds: bool, otherwise| if holds { Ok(()) } else { Err(otherwise) };
         let (bytes, stamp) = (self.bytes(), self.revision + 1);
-        let is_login = matches!(change, AuthChange::SetToken(..));
+        // These two take no revision in etcd either.
+        let keeps_revision = matches!(change, AuthChange::SetToken(..) | AuthChange::Enable);
         match change {
             AuthChange::Enable => {
                 ensure(self.users.contains_key(ROOT), AuthError::NoRootUser)?;
@@ -275,7 +276,7 @@ impl Auth {
         }
         ensure(!self.is_enabled || self.is_root(ROOT), AuthError::RootNeeded)?;
         ensure(self.bytes() <= bytes.max(AUTH_BYTES_MAX), AuthError::Full)?;
-        self.revision += u64::from(!is_login);
+        self.revision += u64::from(!keeps_revision);
         Ok(self.indexed())
     }
 }

@@ -14,10 +14,10 @@ pub(crate) const JOURNALS_MAX: usize = 1024;
 const ENTRIES_MAX: usize = 10_000;
 /// Maximum total size of a journal's entries.
 const BYTES_MAX: usize = 4 << 20;
-/// A log index at or above this value shows that the group was restored from a backup. A restored group continues its
+/// A log index or revision at or above this value shows that the group was restored from a backup. A restored group continues its
 /// indexes from the time of the restore in microseconds since the Unix epoch, and that time passed this value in
 /// 2005.
-const RESTORED_INDEX_MIN: u64 = 1 << 50;
+const RESTORED_COUNTER_MIN: u64 = 1 << 50;
 
 /// An entry of a journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,11 +255,12 @@ impl KvState {
             unix_ms: at.unix_ms,
             value,
         };
-        // In a restored group, number a new journal's entries from the store's revision. The original group may have
-        // had a journal of the same name, and its entry numbers must not be reused.
-        let is_restored = at.index.max(self.revision) >= RESTORED_INDEX_MIN;
-        let start = if is_restored { self.revision } else { 0 };
-        self.journals.append(journal, entry, start)
+        // In a restored group, number a new journal's entries from a counter that has jumped to the time of the restore.
+        // The original group may have had a journal of the same name, and its entry numbers must not be reused.
+        let start = [self.revision, at.index]
+            .into_iter()
+            .find(|counter| *counter >= RESTORED_COUNTER_MIN);
+        self.journals.append(journal, entry, start.unwrap_or_default())
     }
 }
 

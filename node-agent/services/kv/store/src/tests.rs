@@ -291,9 +291,13 @@ fn restored_group_reuses_no_number() {
         [1, BEGIN + 1]
     );
     // The old group may have had a journal of this name after the backup, so its numbers are not used again.
+    let at = LogTime {
+        unix_ms: 0,
+        index: BEGIN + 5,
+    };
     assert_eq!(
-        apply(&mut state, append("k")),
-        Outcome::Appended { index: BEGIN + 2 }
+        state.append(at, "k".into(), "e".into()),
+        Outcome::Appended { index: BEGIN + 6 }
     );
     let Outcome::Leased { lease, .. } = apply(&mut state, Change::Grant { ttl_ms: 1 }) else {
         panic!();
@@ -302,7 +306,7 @@ fn restored_group_reuses_no_number() {
         panic!();
     };
     assert_eq!((lease, session), (BEGIN + 1, BEGIN + 1));
-    assert_eq!(state.changes(BEGIN + 1).unwrap().count(), 1);
+    assert_eq!(state.changes(oldest).unwrap().count(), 1);
 }
 
 #[test]
