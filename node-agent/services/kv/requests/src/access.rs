@@ -169,6 +169,11 @@ impl Grant {
         }
     }
 
+    /// Whether this is [`Grant::of_member`]. Every client with rights has a credential.
+    fn is_of_member(&self) -> bool {
+        self.credential.is_none() && self.granted.is_some() && self.owner() == Self::of_member().owner()
+    }
+
     /// Whether the client is a user of etcd's Auth API, and not a name in the tokens file.
     #[must_use]
     pub fn is_user(&self) -> bool {
