@@ -80,7 +80,19 @@ impl Fault {
             Self::PauseFollower => pause(load, follower),
             Self::TerminateLeader => {
                 new_lives(group, load, &[&leader])?;
-                signal(pid(&leader)?, Signal::TERM)
+                let stopping = pid(&leader)?;
+                signal(stopping, Signal::TERM)?;
+                // It reports itself ready for a moment longer, which must not count as its return.
+                eventually("the leader has ended", DEADLINE, || {
+                    let statuses = group.statuses();
+                    ensure!(
+                        statuses
+                            .iter()
+                            .flatten()
+                            .all(|status| status.pid != Some(stopping))
+                    );
+                    Ok(())
+                })
             }
             Self::Transfer => group.transfer(),
             Self::OneAlone => leave_alone(group, load, &members, rng),

@@ -146,7 +146,10 @@ fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
             };
             machines.leader(&ALL, 3)?;
             await_alarm(machines, 1, None)?;
-            let status = machines.run(2, &["status"])?;
+            // The witness has formed the group, which is down until a server takes over and reports that.
+            let status = eventually("a group that is not down", DEADLINE, || {
+                machines.run(2, &["status"])
+            })?;
             ensure!(status.contains("witness"), "{status}");
 
             // Only machine 2 and the witness get this file. The witness must win the election to pass it on.
