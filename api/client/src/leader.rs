@@ -11,6 +11,9 @@ use tokio::time::Instant;
 
 use super::{AdminClient, ClientError};
 
+/// How many long attempts of one request may fail without their duration counting as time without a leader.
+const INTERRUPTIONS_MAX: u32 = 3;
+
 /// A client of one group's current leader.
 #[derive(Debug, Clone)]
 pub struct Leader {
@@ -50,14 +53,15 @@ impl Leader {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let deadline = Instant::now() + self.wait;
+        let mut deadline = Instant::now() + self.wait;
         let mut hint: Option<String> = None;
-        let mut attempt = 0;
+        let (mut attempt, mut interruptions) = (0, 0);
         loop {
             let address = match hint.take() {
                 Some(address) => Ok(address),
                 None => self.find().await,
             };
+            let began = Instant::now();
             let error = match address {
                 Ok(address) => match request(self.client.at(&address), attempt).await {
                     Ok(response) => return Ok(response),
@@ -69,6 +73,11 @@ impl Leader {
                         } = &error
                         {
                             hint = (leader != address).then(|| leader.clone());
+                        }
+                        // A large upload takes longer than `wait`, and still deserves a retry after a failover.
+                        if began.elapsed() > self.wait / 2 && interruptions < INTERRUPTIONS_MAX {
+                            deadline += began.elapsed();
+                            interruptions += 1;
                         }
                         attempt += 1;
                         anyhow::Error::new(error)
@@ -201,6 +210,44 @@ mod tests {
             }),
         };
         (["", "asked:1", "asked:2", "asked:3"][usize::from(port)], status)
+    }
+
+    #[tokio::test]
+    async fn request_that_outlasts_the_wait_is_retried_a_few_times() {
+        use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let members = vec![listener.local_addr().unwrap().to_string()];
+        let status = serde_json::to_string(&response(1, 1, Role::Leader, true, Some(1)).1).unwrap();
+        let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length";
+        let reply = format!("{head}: {}\r\n\r\n{status}", status.len());
+        let mut server = tokio::task::JoinSet::new();
+        server.spawn(async move {
+            loop {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                while lines
+                    .next_line()
+                    .await
+                    .unwrap()
+                    .is_some_and(|line| !line.is_empty())
+                {}
+                lines.get_mut().write_all(reply.as_bytes()).await.unwrap();
+            }
+        });
+        let (wait, mut attempts) = (Duration::from_mins(1), 0);
+        let leader = Leader::new(members, None, wait).unwrap();
+        let asked = leader.ask(|_, _| {
+            attempts += 1;
+            async move {
+                tokio::time::pause();
+                tokio::time::advance(2 * wait).await;
+                tokio::time::resume();
+                let (address, leader) = (String::new(), None);
+                Err::<(), _>(ClientError::NotLeader { address, leader })
+            }
+        });
+        asked.await.unwrap_err();
+        assert_eq!(attempts, INTERRUPTIONS_MAX + 1);
     }
 
     #[test]
