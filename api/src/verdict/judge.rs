@@ -201,9 +201,15 @@ impl View<'_> {
 
     /// Voters that the leader reaches, but that cannot reach each other. They could not elect the next leader.
     fn broken_links(&self) -> Vec<Finding> {
+        // A member that is still starting has not asked the others yet, nor they it. It has its own finding.
+        let is_ready = |voter: &&SeenMember| {
+            self.report(voter.node_id)
+                .is_none_or(|report| report.not_ready.is_none())
+        };
         let reached: Vec<_> = self
             .voters()
             .filter(|voter| voter.unreachable.is_none())
+            .filter(is_ready)
             .collect();
         let pairs = reached
             .iter()

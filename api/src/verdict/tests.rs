@@ -85,6 +85,16 @@ fn followers_that_cannot_reach_each_other_cannot_replace_the_leader() {
 }
 
 #[test]
+fn a_member_that_is_starting_is_not_blamed_on_a_firewall() {
+    let starting = |all: &mut [MemberReport]| {
+        all[1].not_ready = Some("it has not caught up with a leader".to_owned());
+        cut(all, 1, 0);
+        cut(all, 1, 2);
+    };
+    assert_eq!(judged(3, starting), "degraded 0 MemberNotReady");
+}
+
+#[test]
 fn a_failure_is_survivable_only_if_an_eligible_voter_remains() {
     assert_eq!(judged(3, |all| all[2].is_eligible = false), "healthy 1");
     assert_eq!(

@@ -22,10 +22,35 @@ const BLOCKED_FOR: Duration = Duration::from_secs(600);
 /// The part of the member's health that says that its port was blocked. A reload clears it.
 pub(crate) const HEALTH_PART: &str = "firewall";
 
+/// The probes that have failed in a row. They count only against the leader of the term in which they were sent.
+#[derive(Debug, Default)]
+pub(super) struct FailedProbes {
+    term: u64,
+    count: u32,
+}
+
+impl FailedProbes {
+    /// Records a probe that has ended in `term`.
+    fn record(&mut self, term: u64, has_failed: bool) {
+        // A probe during a failover says nothing about the new leader.
+        let is_same_leader = std::mem::replace(&mut self.term, term) == term;
+        self.count = if has_failed && is_same_leader {
+            self.count.saturating_add(1)
+        } else {
+            0
+        };
+    }
+
+    /// Whether the client port of the leader of `term` counts as blocked.
+    pub(super) const fn is_blocked_in(&self, term: u64) -> bool {
+        self.term == term && self.count >= FAILURES_MAX
+    }
+}
+
 impl Monitor {
     /// Never returns.
     pub(super) async fn probe_client_port(&self) {
-        let (mut failures, mut term, mut blocked) = (0, 0, None);
+        let mut blocked = None;
         loop {
             let probed = async {
                 let (service, address) = self.leaders_port()?;
@@ -36,17 +61,10 @@ impl Monitor {
                 }
             };
             let (is_reachable, ()) = tokio::join!(probed, sleep(PROBE_INTERVAL));
-            // A probe during a failover says nothing about the new leader.
-            let now = self.0.observed.node.status().term;
-            let is_same_leader = std::mem::replace(&mut term, now) == now;
-            failures = if is_reachable == Some(false) && is_same_leader {
-                failures + 1
-            } else {
-                0
-            };
+            let term = self.0.observed.node.status().term;
             {
                 let mut recent = lock(&self.0.recent);
-                recent.misses_client_port = failures >= FAILURES_MAX;
+                recent.failed_probes.record(term, is_reachable == Some(false));
                 recent.has_reached_client_port |= is_reachable == Some(true);
             }
             self.hand_over_if_blocked(&mut blocked);
@@ -115,5 +133,26 @@ async fn probe(service: &ServiceConfig, address: SocketAddr) -> io::Result<()> {
             socket.recv(&mut [0; 128]).await.map(drop)
         }
         _ => TcpStream::connect(address).await.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_leader_is_not_blamed_for_the_firewall_of_the_former_one() {
+        let mut probes = FailedProbes::default();
+        probes.record(4, false);
+        probes.record(4, true);
+        assert!(!probes.is_blocked_in(4));
+        probes.record(4, true);
+        assert!(probes.is_blocked_in(4));
+        assert!(!probes.is_blocked_in(5), "no probe has ended since the failover");
+        probes.record(5, true);
+        probes.record(5, true);
+        assert!(!probes.is_blocked_in(5), "the first of them began before it");
+        probes.record(5, true);
+        assert!(probes.is_blocked_in(5));
     }
 }

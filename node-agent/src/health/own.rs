@@ -7,6 +7,7 @@ use operator_api::verdict::{MemberReport, SeenMember};
 use replication::{MemberInfo, NodeStatus};
 use tokio::time::Instant;
 
+use super::client_port::FailedProbes;
 use super::{Monitor, Peer, lock};
 
 /// A follower that lacks entries which were committed this long ago does not catch up. A member that has been ready may
@@ -25,7 +26,7 @@ pub(super) struct Recent {
     /// Why the service was not ready at the last sample.
     lacks: Option<String>,
     is_disk_full: bool,
-    pub(super) misses_client_port: bool,
+    pub(super) failed_probes: FailedProbes,
     pub(super) has_reached_client_port: bool,
 }
 
@@ -92,7 +93,7 @@ impl Monitor {
             alarms: status.alarm.iter().cloned().chain(health.reasons()).collect(),
             members: status.members.iter().map(seen).collect(),
             troubles: neighbours.troubles.clone(),
-            misses_client_port: recent.misses_client_port,
+            misses_client_port: recent.failed_probes.is_blocked_in(status.term),
             has_reached_client_port: recent.has_reached_client_port,
             options: observed.config.digests(),
             needs_restart: observed.config.status().needs_restart,
