@@ -12,6 +12,8 @@ use crate::{Comparison, Condition, KEY_BYTES_MAX, Operation, Refusal, STEPS_MAX,
 
 /// Worst-case growth of a value in JSON: an escape turns one byte into six.
 const JSON_FACTOR: usize = 6;
+/// Room in a JSON body for field names, punctuation and white space.
+const JSON_SYNTAX_BYTES: usize = 1024;
 
 /// Maximum body size for an operation, given the maximum value size; `None` if the operation has no body.
 #[must_use]
@@ -23,7 +25,9 @@ pub fn body_bytes_max(operation: &Operation, value_bytes_max: usize) -> Option<u
         | Operation::Send { .. }
         | Operation::Reply { .. }
         | Operation::Extract { .. } => Some(value_bytes_max),
-        Operation::Swap { .. } | Operation::Transact(_) => Some(JSON_FACTOR * 2 * value_bytes_max),
+        Operation::Swap { .. } | Operation::Transact(_) => {
+            Some(JSON_FACTOR * 2 * value_bytes_max + JSON_SYNTAX_BYTES)
+        }
         _ => None,
     }
 }

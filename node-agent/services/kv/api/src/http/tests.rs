@@ -232,3 +232,19 @@ fn every_operation_is_read_back_from_its_request() {
         assert_eq!((read.operation, read.terms), (operation, terms));
     }
 }
+
+#[test]
+fn swap_of_the_largest_values_fits_its_body_even_if_every_byte_is_escaped() {
+    let value = Value::from(&[1_u8; 100][..]);
+    let swap = Operation::Swap {
+        key: "k".into(),
+        old: value.clone(),
+        new: value,
+        lifetime: Lifetime::Forever,
+    };
+    let bytes = body::write(&swap).len();
+    assert!(
+        (1200..=body_bytes_max(&swap, 100).unwrap()).contains(&bytes),
+        "{bytes}"
+    );
+}
