@@ -269,7 +269,11 @@ async fn offline_write_without_a_token_is_dropped_if_the_group_asks_for_tokens_b
     assert_eq!(write.status, 202);
     let file = group.directory().join("tokens");
     allow(&file, &[APP], "");
-    start_members(&mut group, file).await;
+    // The third member stays down, so the others cannot learn its version again.
+    group.use_tokens(Some(file));
+    for number in 0..2 {
+        group.start(number).await;
+    }
     assert_eq!(
         group.ask_as(APP, cache, "GET", "/v1/kv/held/a", "").await.value(),
         "v"

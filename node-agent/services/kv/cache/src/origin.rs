@@ -165,7 +165,9 @@ impl CacheOrigin {
             }
             let copy = TokensCopy {
                 tokens: self.handles.authenticator.for_caches(),
-                is_upgraded: self.replica.group_format() >= DIGESTS_FORMAT,
+                // After a restart, the format is unknown while another member is down, but the state still shows it.
+                is_upgraded: self.replica.group_format() >= DIGESTS_FORMAT
+                    || self.replica.local(KvState::is_upgraded),
             };
             if known != Some(copy.fingerprint()) {
                 return Ok(Some(copy));

@@ -48,6 +48,9 @@ struct TokensShared {
 #[derive(Default)]
 struct CopyState {
     copy: Option<Arc<TokensCopy>>,
+    /// Whether an earlier copy said that all members are upgraded. A member that has just restarted does not know it
+    /// until it has heard from the others.
+    was_upgraded: bool,
     /// Consecutive responses from members that cannot list their tokens.
     old_responses: u32,
     /// Why the copy could not be stored on disk.
@@ -93,7 +96,8 @@ impl CopiedTokens {
     /// Whether all members accept token digests and check the owners of offline writes; see
     /// [`TokensCopy::is_upgraded`].
     pub(crate) fn is_upgraded(&self) -> bool {
-        self.get().is_some_and(|copy| copy.is_upgraded)
+        let state = self.state();
+        state.was_upgraded || state.copy.as_ref().is_some_and(|copy| copy.is_upgraded)
     }
 
     /// Why the group's tokens are not fully enforced here, and the consequence; `None` if they are.
@@ -180,7 +184,10 @@ impl CopiedTokens {
         if let Ok(Some(copy)) = &fetched
             && self.get().as_deref() != Some(copy)
         {
-            self.state().copy = Some(Arc::new(copy.clone()));
+            let mut state = self.state();
+            let former = state.copy.replace(Arc::new(copy.clone()));
+            state.was_upgraded |= former.is_some_and(|former| former.is_upgraded);
+            drop(state);
             self.0.changed.send_replace(());
         }
         self.store().await;
