@@ -230,6 +230,13 @@ impl<S: State> Replica<S> {
         self.member.is_caught_up()
     }
 
+    /// Whether this member is still receiving its first copy of the state, because it is new or has lost its disk. Its
+    /// applied state may then be arbitrarily old.
+    #[must_use]
+    pub fn is_joining(&self) -> bool {
+        self.member.running().is_none_or(Running::is_joining)
+    }
+
     /// Whether this member has joined and has applied all that it knew to be committed when it started.
     #[must_use]
     pub fn has_recovered(&self) -> bool {

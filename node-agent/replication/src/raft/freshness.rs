@@ -32,6 +32,11 @@ impl Freshness {
         }
     }
 
+    /// Whether the follower has been up to date at any time since its start.
+    pub(crate) const fn has_been_current(&self) -> bool {
+        self.complete_at.is_some()
+    }
+
     pub(crate) fn is_current(&self, now: Instant) -> bool {
         self.complete_at
             .is_some_and(|at| now.duration_since(at) < LAG_MAX)

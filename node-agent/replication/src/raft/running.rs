@@ -56,6 +56,22 @@ impl Running {
         self.capabilities.common_format(members.map(|(id, _)| *id))
     }
 
+    /// Whether this member is still receiving its first copy of the state.
+    pub(crate) fn is_joining(&self) -> bool {
+        if self.freshness().has_been_current() {
+            return false;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let members = &metrics.membership_config;
+        let is_voter = members.membership().voter_ids().any(|id| id == metrics.id);
+        // A new member learns of its promotion before it has applied the entries that precede it.
+        let has_state = self.committed_at_start > 0
+            || metrics.state.is_leader()
+            || metrics.last_applied >= *members.log_id();
+        !(is_voter && has_state)
+    }
+
     /// Records that an RPC from a leader has just arrived.
     pub(crate) fn hear_leader(&self) {
         *self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();

@@ -149,3 +149,18 @@ async fn tokens_file_and_users_coexist_and_a_lagging_member_grants_nothing_revok
     );
     assert_eq!((read.status, written.status), (401, 401), "{read:?} {written:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_lacks_the_users_queues_no_write() {
+    let mut group = Group::of_three().await;
+    let token = enable(&group).await;
+    let joining = group.add_unreachable_member().await;
+    let path = "/v1/kv/secret?consistent=false";
+    let anonymous = group.ask(joining, "PUT", path, "v").await;
+    let forbidden = group.ask_as(&token, joining, "DELETE", path, "").await;
+    assert_eq!(
+        (anonymous.status, forbidden.status),
+        (503, 503),
+        "{anonymous:?} {forbidden:?}"
+    );
+}

@@ -187,6 +187,9 @@ async fn put_or_queue(
     metadata: &MetadataMap,
     put: Put,
 ) -> Result<Response<PutResponse>, Status> {
+    let deadline = service.anonymous(metadata)?.deadline;
+    let users = &service.handles.users;
+    users.await_first_copy(deadline).await.map_err(status)?;
     let caller = service.caller(metadata)?.local();
     let (Some(key), Some(value), Some(0), false) =
         (native_key(&put), put.value.clone(), put.lease, put.previous)

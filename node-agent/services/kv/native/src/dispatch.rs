@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use hyper::StatusCode;
 use hyper::header::HeaderMap;
 use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, Row, Step, Value};
 use kv_requests::access::{Grant, Level, ended_by};
@@ -88,7 +89,7 @@ impl NativeApi {
         until: &Shutdown,
     ) -> Result<(NativeResponse, Reserved), Refusal> {
         let (claim, mut terms) = (self.handles.limits.responses.claim(), *terms);
-        let renewed = self.renew_if_stale(grant, &mut terms).await?;
+        let renewed = self.renew_if_stale(&operation, grant, &mut terms).await?;
         let grant = renewed.as_ref().unwrap_or(grant);
         renewed
             .as_ref()
@@ -106,7 +107,8 @@ impl NativeApi {
                 terms.timeout = deadline.map(|at| at.saturating_duration_since(now()));
             }
             let again = is_read(&operation).then(|| operation.clone());
-            let reply = self.execute(operation, &terms, grant, until).await?;
+            let reply = self.execute(operation, &terms, grant, until).await;
+            let reply = reply.map_err(|refusal| self.doubting_lost_session(refusal, grant))?;
             let bytes = match &reply {
                 NativeResponse::Answer(answer) => memory(answer),
                 NativeResponse::Outbox(outbox) => outbox.writes.iter().map(|write| write.key.len()).sum(),
@@ -119,27 +121,50 @@ impl NativeApi {
         }
     }
 
-    /// The client's rights after this member has caught up, if it has ignored the client's token and may not know yet that
-    /// authentication is enabled. The wait counts against the request's timeout.
+    /// The client's current rights, if they may have changed since it was authenticated. A member that may not know yet
+    /// that authentication is enabled catches up first, within the request's timeout.
+    ///
+    /// # Errors
+    /// When the client has lost its token, or a member that is still joining is asked to queue a write.
     async fn renew_if_stale(
         &self,
+        operation: &Operation,
         grant: &Grant,
         terms: &mut RequestOptions,
     ) -> Result<Option<Grant>, Refusal> {
-        if !grant.ignores_credential()
-            || terms.local
-            || self.edge.is_some()
-            || !self.handles.users.may_be_stale()
-        {
+        if self.edge.is_some() {
             return Ok(None);
         }
-        let (began, timeout) = (now(), terms.timeout.unwrap_or(DEFAULT_TIMEOUT));
-        // If this times out, so does the operation.
-        Box::pin(self.handles.users.current(Deadline::new(timeout, Duration::ZERO)))
-            .await
-            .ok();
-        terms.timeout = Some(timeout.saturating_sub(began.elapsed()));
-        self.handles.authenticator.renew(grant).map(Some)
+        let (users, authenticator) = (&self.handles.users, &self.handles.authenticator);
+        let timeout = terms.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let deadline = || Deadline::new(timeout, Duration::ZERO);
+        if terms.local && matches!(operation, Operation::Set { .. } | Operation::Delete { .. }) {
+            let waited = Box::pin(users.await_first_copy(deadline())).await;
+            waited.map_err(|error| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+        } else if !terms.local && grant.ignores_credential() && users.may_be_stale() {
+            let began = now();
+            // If this times out, so does the operation.
+            Box::pin(users.current(deadline())).await.ok();
+            terms.timeout = Some(timeout.saturating_sub(began.elapsed()));
+        }
+        let renewed = authenticator
+            .is_outdated(grant)
+            .then(|| authenticator.renew(grant));
+        renewed.transpose()
+    }
+
+    /// Turns "no such session" into a request to retry if this member may have ignored the token that owns the session.
+    fn doubting_lost_session(&self, refusal: Refusal, grant: &Grant) -> Refusal {
+        let is_stale = || self.handles.users.may_be_stale() || self.handles.authenticator.is_outdated(grant);
+        if refusal.status == StatusCode::GONE
+            && self.edge.is_none()
+            && grant.ignores_credential()
+            && is_stale()
+        {
+            let sentence = "this member is still catching up on the group's users: retry";
+            return Refusal::new(StatusCode::SERVICE_UNAVAILABLE, sentence);
+        }
+        refusal
     }
 
     /// Executes an operation that has passed [`Grant::check_operation`]. A waiting read and a stream end as soon as the

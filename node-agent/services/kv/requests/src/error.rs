@@ -70,7 +70,7 @@ pub enum RequestError {
     /// The request was applied earlier, and the group no longer keeps its outcome.
     #[error("request {} of session {} was already processed, and its response is no longer stored", .0.seq, .0.session)]
     Forgotten(Ticket),
-    /// An offline write needs a node ID, which this member does not have yet.
+    /// An offline write needs a node ID and the group's users, which this member does not have yet.
     #[error("this member has not joined its group yet, so it cannot queue offline writes")]
     NotJoined,
     /// The outbox is full or its file cannot be written.

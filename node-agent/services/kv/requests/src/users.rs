@@ -103,6 +103,17 @@ impl Users {
         !self.leader.replica.is_caught_up()
     }
 
+    /// Waits until this member has received the group's users at least once. Call it before authenticating a write that
+    /// may be queued: the group merges such a write without checking the client's rights again.
+    ///
+    /// # Errors
+    /// [`RequestError::NotJoined`] when the member has no node ID yet, or is still joining at the deadline.
+    pub async fn await_first_copy(&self, deadline: Deadline) -> Result<(), RequestError> {
+        let replica = &self.leader.replica;
+        let has_copy = !replica.is_joining() || replica.id() != 0 && self.current(deadline).await.is_ok();
+        has_copy.then_some(()).ok_or(RequestError::NotJoined)
+    }
+
     /// Commits a change, which needs an administrator. It is in force on all reachable members when this returns.
     ///
     /// # Errors

@@ -134,21 +134,7 @@ impl Group {
         }
         group.members[&0].node.initialize(Uuid::new_v4()).await.unwrap();
         for number in 1..3 {
-            let identity = within("an admission", async {
-                // On a busy machine a leader loses its lease now and then.
-                loop {
-                    let leader = &group.members[&group.leader().await].node;
-                    let peer = group.addresses[number].0.to_string();
-                    let admitted =
-                        leader.add_learner(format!("kv-{number}"), peer, format!("admin-{number}"));
-                    match admitted.await {
-                        Ok(identity) => return identity,
-                        Err(MembershipError::NotLeader { .. }) => {}
-                        Err(error) => panic!("{error}"),
-                    }
-                }
-            })
-            .await;
+            let identity = group.admit(number, group.addresses[number].0).await;
             group.members[&number].node.join(identity).await.unwrap();
             within("a promotion", async {
                 loop {
@@ -163,6 +149,37 @@ impl Group {
             .await;
         }
         group
+    }
+
+    /// Adds a member that has its node ID but gets no entries, because the leader has a wrong address for it. Returns
+    /// its number.
+    pub(crate) async fn add_unreachable_member(&mut self) -> usize {
+        let number = self.addresses.len();
+        self.addresses.push((free_port(), free_port()));
+        self.start(number).await;
+        let identity = self.admit(number, free_port()).await;
+        self.members[&number].node.join(identity).await.unwrap();
+        number
+    }
+
+    async fn admit(&self, number: usize, peer: SocketAddr) -> replication::Identity {
+        within("an admission", async {
+            // On a busy machine a leader loses its lease now and then.
+            loop {
+                let leader = &self.members[&self.leader().await].node;
+                let admitted = leader.add_learner(
+                    format!("kv-{number}"),
+                    peer.to_string(),
+                    format!("admin-{number}"),
+                );
+                match admitted.await {
+                    Ok(identity) => return identity,
+                    Err(MembershipError::NotLeader { .. }) => {}
+                    Err(error) => panic!("{error}"),
+                }
+            }
+        })
+        .await
     }
 
     /// Starts a cache of the keys with this prefix. Returns its number: it is asked as members are.
