@@ -48,6 +48,13 @@ impl Store {
     }
 }
 
+/// Environment for `etcdctl` on a busy machine. By default it gives a login, which hashes a password and commits an entry,
+/// only 2 s. `etcdctl` refuses a flag that repeats one of these variables.
+pub const ETCDCTL_TIMEOUTS: [(&str, &str); 2] = [
+    ("ETCDCTL_DIAL_TIMEOUT", "20s"),
+    ("ETCDCTL_COMMAND_TIMEOUT", "20s"),
+];
+
 /// The folder of etcd, its tools and the API server's tests, which `e2e/etcd.d/build` builds if they are missing.
 pub fn programs() -> anyhow::Result<PathBuf> {
     let output = Command::new(source_root().join("e2e/etcd.d/build"))

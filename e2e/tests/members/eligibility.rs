@@ -146,11 +146,15 @@ fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
             };
             machines.leader(&ALL, 3)?;
             await_alarm(machines, 1, None)?;
-            // The witness has formed the group, which is down until a server takes over and reports that.
-            let status = eventually("a group that is not down", DEADLINE, || {
-                machines.run(2, &["status"])
+            // The witness forms the group, and is listed as its leader until it hears of a server that has taken over.
+            eventually("a healthy group with a witness", DEADLINE, || {
+                let status = machines.run(2, &["status"])?;
+                ensure!(
+                    status.contains("witness") && status.contains("tftp is healthy"),
+                    "{status}"
+                );
+                Ok(())
             })?;
-            ensure!(status.contains("witness"), "{status}");
 
             // Only machine 2 and the witness get this file. The witness must win the election to pass it on.
             machines.kill(3);

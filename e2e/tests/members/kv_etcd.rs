@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::etcd::{Store, programs};
+use e2e::etcd::{ETCDCTL_TIMEOUTS, Store, programs};
 use e2e::process::{Process, signal};
 use e2e::{Group, GroupOptions};
 use expect_test::expect;
@@ -169,6 +169,7 @@ fn transcript(store: Store, script: &str) -> String {
             .env("PATH", &path)
             .env("ENDPOINT", &endpoint)
             .env("ETCDCTL_ENDPOINTS", &endpoint)
+            .envs(ETCDCTL_TIMEOUTS)
             .output()
             .unwrap();
         let status = output.status.code().unwrap();

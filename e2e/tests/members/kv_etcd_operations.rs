@@ -238,7 +238,8 @@ fn health_checks_and_alerts_on_etcds_metrics_notice_lost_members() -> anyhow::Re
     let second = group.signal_leader(Signal::STOP)?;
     let fired = await_output(&group, &query("ALERTS"), "NoLeader");
     for member in [first, second] {
-        e2e::process::signal(member.pid.context("no process")?, Signal::CONT)?;
+        // The supervisor may have replaced a member that was paused for long.
+        e2e::process::signal(member.pid.context("no process")?, Signal::CONT).ok();
     }
     fired
 }

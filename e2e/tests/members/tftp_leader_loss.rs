@@ -103,7 +103,13 @@ fn paused_leader_is_replaced_and_says_nothing_when_it_wakes() {
     let group = Group::start().unwrap();
     let content = serve(&group, "image.bin", 7, IMAGE_BYTES).unwrap();
     let watch = ServingWatch::start((0..3).map(|index| group.admin_port(index))).unwrap();
-    for client in Client::USUAL {
+    // Rarely, SIGSTOP arrives between the lease check and the system call that sends, and no server can prevent that late
+    // packet. A server without the check sends one after about 40 % of the pauses. Ten more pauses tell the two apart.
+    let (mut late, usual) = (Vec::new(), Client::USUAL.len());
+    for (pauses, client) in Client::USUAL.into_iter().cycle().take(usual + 10).enumerate() {
+        if pauses >= usual && late.len() != 1 {
+            break;
+        }
         let paused = group.all_ready().unwrap();
         let pid = paused.pid.unwrap();
         let mut pause = || signal(pid, Signal::STOP);
@@ -114,12 +120,9 @@ fn paused_leader_is_replaced_and_says_nothing_when_it_wakes() {
         // The old leader was paused a quarter of the file ago, so anything that it sent now would be blocks from back
         // then.
         let quarter = content.len() as u64 / client.block_size() as u64 / 4;
-        assert!(
-            done.seen.farthest_repeat < quarter / 2,
-            "{}: {}",
-            client.name(),
-            done.seen
-        );
+        if done.seen.farthest_repeat >= quarter / 2 {
+            late.push(format!("{}: {}", client.name(), done.seen));
+        }
         let leader = group.all_ready().unwrap();
         assert_ne!(
             leader.node_id, paused.node_id,
@@ -142,6 +145,7 @@ fn paused_leader_is_replaced_and_says_nothing_when_it_wakes() {
         )
         .unwrap();
     }
+    assert!(late.len() <= 1, "{late:?}");
     let claims = watch.finish();
     assert!(claims.terms() >= Client::USUAL.len(), "{claims:?}");
     assert!(
