@@ -65,6 +65,9 @@ const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     allow_many_files()?;
+    let tools = Tools(programs()?);
+    let large = one_by_one(|kind| scale::large_store(&tools, kind, arguments.large))?;
+    let list_seconds = one_by_one(|kind| scale::paged_list(&tools, kind, arguments.listed))?;
     let bench = Bench::start()?;
     let puts = |total: usize| {
         let keys = ["--sequential-keys", "--key-space-size", KEYS];
@@ -95,7 +98,6 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             .map(drop)
     })?;
     let measure = |clients: &[&str], load: Vec<String>| bench.rounds(arguments.rounds, clients, &load);
-    let tools = Tools(programs()?);
     let results = Results {
         idle_cpu: Some(bench.on_both(scale::idle_cpu)?),
         many_puts: measure(&MANY, puts(arguments.puts))?,
@@ -111,12 +113,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             drop(bench);
             memory(&puts(arguments.fill))?
         },
-        list_seconds: Some(one_by_one(|kind| {
-            scale::paged_list(&tools, kind, arguments.listed)
-        })?),
-        large: Some(one_by_one(|kind| {
-            scale::large_store(&tools, kind, arguments.large)
-        })?),
+        list_seconds: Some(list_seconds),
+        large: Some(large),
     };
     println!("\n{}", arguments.writer.save(&results)?);
     Ok(())
@@ -230,7 +228,8 @@ impl Tools {
 
     fn etcdctl(&self, store: &RunningStore, words: &[&str]) -> anyhow::Result<String> {
         let mut etcdctl = self.command("etcdctl", store);
-        etcdctl.args(words);
+        // etcd's physical compaction can take longer than the default of 5 s.
+        etcdctl.arg("--command-timeout=120s").args(words);
         stdout_of(etcdctl)
     }
 
