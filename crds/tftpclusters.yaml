@@ -508,6 +508,17 @@ spec:
                     required:
                     - secretRef
                     type: object
+                  usersSecretRef:
+                    description: 'A Secret whose key `users` has a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit. Changes need no restart. Default: no client can log in.'
+                    properties:
+                      name:
+                        description: The object's name.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
                 type: object
               ignoreCase:
                 description: 'Whether to fall back to a case-insensitive match if no file has the exact name. Default: false.'
@@ -740,7 +751,7 @@ spec:
                       description: 'Treat the file as a template and render it for each client; see docs/reference/tftp-templates.md. Default: the file is sent unchanged.'
                       properties:
                         tables:
-                          description: 'JSON files, stored in the group, that the template may read; at most 8. Each becomes a variable named after its file: `lab/phones.json` becomes `phones`.'
+                          description: 'CSV or JSON files, stored in the group, that the template may read; at most 8. Each becomes a variable named after its file: `lab/phones.json` becomes `phones`.'
                           items:
                             maxLength: 500
                             minLength: 1
@@ -758,6 +769,16 @@ spec:
                       minItems: 1
                       type: array
                       x-kubernetes-list-type: atomic
+                    users:
+                      description: 'The only users who may download or upload matching names, at most 16. They log in over HTTP with Basic authentication; TFTP clients are refused. `*` is any user, and capture groups expand as in `to`. Default: no password is needed.'
+                      items:
+                        maxLength: 128
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      minItems: 1
+                      type: array
+                      x-kubernetes-list-type: set
                     windowSizeMax:
                       description: 'The largest `windowsize` (RFC 7440) that these clients get, in blocks. Default: `limits.windowSizeMax`.'
                       format: int32
@@ -969,6 +990,14 @@ spec:
                     description: 'Labels of the PodMonitor, at most 32, in addition to those in the operator''s settings. Prometheus often selects PodMonitors by a label such as `release: prometheus`.'
                     maxProperties: 32
                     type: object
+                type: object
+              proxyDhcp:
+                description: Tell network boot clients where to boot from, beside the site's DHCP server. It needs an IPv4 address in `service.addresses`. Disabled if unset.
+                properties:
+                  answerAll:
+                    default: false
+                    description: 'Whether to answer devices that have no boot profile of their own. They boot the default profile, which may reinstall every machine that tries network boot first. Default: false.'
+                    type: boolean
                 type: object
               replicas:
                 default: 3
@@ -1658,6 +1687,8 @@ spec:
               rule: '!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
             - message: '`backup.archive` must be set if `restoreFrom.type` is ''Archive'''
               rule: '!has(self.restoreFrom) || self.restoreFrom.type != ''Archive'' || has(self.backup)'
+            - message: '`proxyDhcp` needs an IPv4 address in `service.addresses`: DHCP broadcasts do not pass a Service'
+              rule: '!has(self.proxyDhcp) || has(self.service.addresses) && self.service.addresses.exists(address, !address.contains('':''))'
             - message: '`restoreFrom.type` must be ''Archive'': only archived backups contain the files of a TftpCluster'
               rule: '!has(self.restoreFrom) || self.restoreFrom.type == ''Archive'''
             - message: the `directory.path` of each source must be in one of `pod.volumeMounts`

@@ -74,6 +74,7 @@ install_programs() {
         { echo "rustfmt or clippy is missing: run \`rustup component add rustfmt clippy\`" >&2; exit 1; }
     command -v cc >/dev/null || missing+=(gcc libc6-dev)
     command -v curl >/dev/null || missing+=(curl)
+    command -v jq >/dev/null || missing+=(jq)
     command -v atftp >/dev/null || missing+=(atftp)
     # Another package has a program of the same name, which knows other options.
     tftp -V 2>/dev/null | grep -q '^tftp-hpa' || missing+=(tftp-hpa)
@@ -84,10 +85,14 @@ install_programs() {
     command -v eiskaltdcpp-daemon >/dev/null || missing+=(eiskaltdcpp-daemon)
     command -v tmux >/dev/null || missing+=(tmux)
     command -v uhub >/dev/null || missing+=(uhub)
+    # Reads uhub's database for `adc import`.
+    command -v sqlite3 >/dev/null || missing+=(sqlite3)
     # Runs the health check for Argo CD.
     command -v lua5.1 >/dev/null || missing+=(lua5.1)
     # Archives of what releases stored.
     command -v xz >/dev/null || missing+=(xz-utils)
+    # The reference for templates.
+    /usr/bin/python3 -c 'import jinja2' 2>/dev/null || missing+=(python3-jinja2)
     # What the unpacked Patroni and PostgreSQL need: libraries, none of which runs by itself.
     /usr/bin/python3 -c 'import dateutil, etcd, psutil, psycopg2, yaml' 2>/dev/null ||
         missing+=(python3-dateutil python3-etcd python3-psutil python3-psycopg2 python3-yaml)
@@ -125,6 +130,12 @@ install_files() {
     # What the machines boot. It is no program, so `command` would not find it.
     [[ -f $tools/usr/bin/vmlinuz ]] || unpack linux-image-cloud-amd64 './boot/vmlinuz-*' "$tools/usr/bin/vmlinuz"
     [[ -d $tools/patroni ]] || unpack_whole "$tools/patroni" patroni postgresql postgresql-client
+}
+
+# Unpacks Debian's network installer, which has 130 MB and which only a long test needs.
+install_debian_installer() {
+    local place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/installer
+    [[ -d $place ]] || unpack_whole "$place" debian-installer-12-netboot-amd64
 }
 
 # Makes cargo-deny findable. Debian has no package of it; conda-forge's takes seconds, and building it takes minutes.

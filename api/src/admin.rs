@@ -1,6 +1,7 @@
 //! Bodies of the agent's admin API (`/v1/...` on the admin port).
 
 pub mod config;
+pub mod devices;
 pub mod hub;
 
 use serde::{Deserialize, Serialize};
@@ -429,6 +430,37 @@ pub struct NameExplained {
     pub steps: Vec<String>,
     /// Name of the file that the client gets; `None` if the request would fail.
     pub file: Option<String>,
+}
+
+/// The whole response of `GET /v1/names`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamePreview {
+    /// Which file the client gets, and why.
+    #[serde(flatten)]
+    pub explained: NameExplained,
+    /// If that file is a template: the first 256 KiB of its output, with U+FFFD for bytes that are not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rendered: Option<String>,
+}
+
+/// The request that `GET /v1/names` explains, as its query.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NameQuery {
+    /// The name as the client requests it.
+    pub name: String,
+    /// The client's address.
+    pub from: std::net::IpAddr,
+    /// The address that the client sends the request to. Default: 127.0.0.1.
+    pub server: Option<std::net::IpAddr>,
+    /// The query of an HTTP request, without the `?`.
+    #[serde(default)]
+    pub query: String,
+    /// The `User-Agent` of an HTTP request.
+    #[serde(default)]
+    pub user_agent: String,
+    /// The user as whom an HTTP client has logged in. It counts only with the group's token.
+    pub user: Option<String>,
 }
 
 /// A file of the TFTP service. `GET /v1/files` returns a list of these, sorted by path.

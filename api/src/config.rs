@@ -11,12 +11,14 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub use crate::services::adc::{
-    AdcAdmission, AdcConfig, AdcFloodLimits, AdcFrontends, AdcHubOptions, AdcHybrid, AdcLimits, AdcRate,
+    AdcAdmission, AdcClass, AdcConfig, AdcFloodLimits, AdcFrontends, AdcHubOptions, AdcHybrid, AdcLimits,
+    AdcRate,
 };
 pub use crate::services::kv::{KV_STORAGE_BYTES_MAX, KvConfig, KvConflictPolicy, KvConflicts, KvLimits};
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};
 pub use crate::services::tftp::http::{HttpConfig, HttpLimits};
 pub use crate::services::tftp::names::{NameRule, Template};
+pub use crate::services::tftp::proxy_dhcp::ProxyDhcp;
 pub use crate::services::tftp::sources::{FileSource, LOCAL_ROOT};
 pub use crate::services::tftp::uploads::UploadRule;
 pub use crate::services::tftp::{TftpConfig, TftpLimits};

@@ -36,7 +36,8 @@ pub fn strip_bom(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Text from a client, for a terminal or a page. Characters that would break the line, control the terminal or reorder
-/// what follows become escapes such as `\n` and `\u{202e}`. All others stay, also the backslash.
+/// what follows become escapes such as `\n` and `\u{202e}`. A byte that is not UTF-8 becomes `\xff`. All
+/// others stay, also the backslash.
 #[must_use]
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
@@ -47,7 +48,9 @@ pub fn printable(text: &str) -> String {
             character,
             '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
         );
-        if character.is_control() || is_layout {
+        if let Some(byte) = crate::bytes::escaped_byte(character) {
+            shown.push_str(&format!("\\x{byte:02x}"));
+        } else if character.is_control() || is_layout {
             shown.extend(character.escape_default());
         } else {
             shown.push(character);

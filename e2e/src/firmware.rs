@@ -30,7 +30,7 @@ pub const FIRST_MACHINE: &str = "10.99.7.20";
 /// The switch's IPv6 network, in which nothing is served.
 const NETWORK: &str = "fd00:7::";
 /// Boot timeout. On an idle host, the emulated Linux runs after 8 to 20 s.
-const BOOT_WITHIN: Duration = Duration::from_secs(240);
+pub const BOOT_WITHIN: Duration = Duration::from_secs(240);
 /// Where Debian's packages install the boot loaders.
 const GRUB_MODULES: &str = "/usr/lib/grub/i386-pc";
 const GRUB_FOR_UEFI: &str = "/usr/lib/grub/x86_64-efi/monolithic/grubnetx64.efi";
@@ -156,17 +156,19 @@ impl Switch {
         Self::with_dhcp("lan", "10.0.0.150,10.0.0.199", server, scratch)
     }
 
+    /// Like [`Switch::of_machines`], with a DHCP server that hands out addresses and knows nothing of booting.
+    pub fn without_boot_options(scratch: &Path) -> anyhow::Result<Self> {
+        Self::running(
+            "lan",
+            dhcp_server("lan", "10.0.0.150,10.0.0.199", scratch)?,
+            scratch,
+        )
+    }
+
     fn with_dhcp(bridge: &'static str, range: &str, server: &str, scratch: &Path) -> anyhow::Result<Self> {
-        let mut dhcp = ends_with_us(&stock("dnsmasq", "dnsmasq-base")?);
-        dhcp.args("--no-daemon --log-facility=- --conf-file=/dev/null --port=0".split(' '));
-        dhcp.args("--dhcp-authoritative --dhcp-sequential-ip --no-ping".split(' '));
-        // iPXE waits 13 s for an IPv6 router and 3 s for a second DHCP server, unless it is told that there is none.
-        ip(&format!("addr replace {NETWORK}1/64 dev {bridge} nodad"))?;
-        dhcp.args(["--enable-ra", &format!("--ra-param={bridge},high,0,0")])
-            .arg(format!("--dhcp-range={NETWORK},ra-only"))
-            .arg("--dhcp-option=encap:175,176,1b");
-        dhcp.arg(format!("--interface={bridge}"))
-            .arg(format!("--dhcp-range={range}"))
+        let mut dhcp = dhcp_server(bridge, range, scratch)?;
+        // iPXE waits 3 s for a second DHCP server, unless it is told that there is none.
+        dhcp.arg("--dhcp-option=encap:175,176,1b")
             .arg(format!("--dhcp-boot=boot,,{server}"));
         // UEFI's HTTP client sends its vendor class and expects it echoed (UEFI specification, 24.7.3). It recognises
         // boot images by their file extension.
@@ -181,7 +183,10 @@ impl Switch {
             "--dhcp-match=set:uefi,option:client-arch,7",
         ])
         .arg(format!("--dhcp-boot=tag:ipxe,tag:uefi,http://{server}:69/boot"));
-        dhcp.arg(format!("--dhcp-leasefile={}", scratch.join("leases").display()));
+        Self::running(bridge, dhcp, scratch)
+    }
+
+    fn running(bridge: &'static str, dhcp: Command, scratch: &Path) -> anyhow::Result<Self> {
         Ok(Self {
             bridge,
             _dhcp: Process::start("dnsmasq", dhcp, scratch.join("dhcp.output"))?,
@@ -190,8 +195,37 @@ impl Switch {
 
     /// Powers on a machine that boots the files that [`Firmware::fill`] put into `root`.
     pub fn boot(&self, firmware: Firmware, root: &Path, scratch: &Path) -> anyhow::Result<Machine> {
-        Machine::start(self.bridge, firmware, root, scratch)
+        let mut machine = Machine::start(self.bridge, firmware, &[], scratch)?;
+        for name in firmware.large_files() {
+            let content = fs::read(root.join(name)).with_context(|| format!("reading {name}"))?;
+            machine
+                .downloads
+                .push(Download::new(name, content, machine.cable.clone()));
+        }
+        Ok(machine)
     }
+
+    /// Powers on a machine with these further arguments for QEMU. Its downloads are not checked.
+    pub fn power_on(&self, firmware: Firmware, hardware: &[&str], scratch: &Path) -> anyhow::Result<Machine> {
+        Machine::start(self.bridge, firmware, hardware, scratch)
+    }
+}
+
+/// The command for a DHCP server that hands out the addresses of `range`.
+fn dhcp_server(bridge: &str, range: &str, scratch: &Path) -> anyhow::Result<Command> {
+    let mut dhcp = ends_with_us(&stock("dnsmasq", "dnsmasq-base")?);
+    dhcp.args("--no-daemon --log-facility=- --conf-file=/dev/null --port=0".split(' '));
+    dhcp.args("--dhcp-authoritative --dhcp-sequential-ip --no-ping".split(' '));
+    // Without a name server, Debian's installer stops to ask for one. 0.0.0.0 stands for dnsmasq's own address.
+    dhcp.arg("--dhcp-option=option:dns-server,0.0.0.0");
+    // iPXE waits 13 s for an IPv6 router, unless it is told that there is none.
+    ip(&format!("addr replace {NETWORK}1/64 dev {bridge} nodad"))?;
+    dhcp.args(["--enable-ra", &format!("--ra-param={bridge},high,0,0")])
+        .arg(format!("--dhcp-range={NETWORK},ra-only"))
+        .arg(format!("--interface={bridge}"))
+        .arg(format!("--dhcp-range={range}"))
+        .arg(format!("--dhcp-leasefile={}", scratch.join("leases").display()));
+    Ok(dhcp)
 }
 
 /// Returns a command whose process dies with this one, even if this one is killed.
@@ -205,13 +239,17 @@ fn ends_with_us(program: &Path) -> Command {
 #[derive(Debug)]
 pub struct Machine {
     console: PathBuf,
+    /// The capture of all frames to and from the machine.
+    cable: PathBuf,
     process: Process,
     downloads: Vec<Download>,
 }
 
 impl Machine {
-    fn start(bridge: &str, firmware: Firmware, root: &Path, scratch: &Path) -> anyhow::Result<Self> {
+    fn start(bridge: &str, firmware: Firmware, hardware: &[&str], scratch: &Path) -> anyhow::Result<Self> {
         let place = scratch.join(format!("{firmware:?}"));
+        // An earlier machine's console and capture must not pass for this one's.
+        fs::remove_dir_all(&place).ok();
         fs::create_dir_all(&place).context("creating the machine's directory")?;
         ip("tuntap add guest mode tap")?;
         ip(&format!("link set guest master {bridge} up"))?;
@@ -249,13 +287,10 @@ impl Machine {
                 machine.args(["-fw_cfg", &format!("name=opt/org.tianocore/{client},string=no")]);
             }
         }
-        let files = firmware.large_files().iter();
-        let downloads = files.map(|name| {
-            let content = fs::read(root.join(name)).with_context(|| format!("reading {name}"))?;
-            Ok(Download::new(name, content, cable.clone()))
-        });
+        machine.args(hardware);
         Ok(Self {
-            downloads: downloads.collect::<anyhow::Result<_>>()?,
+            downloads: Vec::new(),
+            cable,
             console,
             process: Process::start("a machine", machine, place.join("output"))?,
         })
@@ -304,6 +339,34 @@ impl Machine {
             longest = longest.max(download.longest_pause);
         }
         Ok(longest)
+    }
+
+    /// Waits until the console shows `text`.
+    pub fn says(&self, text: &str) -> anyhow::Result<()> {
+        eventually(text, BOOT_WITHIN, || {
+            let said = self.said()?;
+            ensure!(said.contains(text), "the console says {said:?}");
+            Ok(())
+        })
+    }
+
+    /// Waits until the machine has sent and received this many bytes, and then stops its CPU until [`Machine::resume`].
+    pub fn pause_after(&self, bytes: u64) -> anyhow::Result<()> {
+        eventually("the download runs", BOOT_WITHIN, || {
+            let captured = fs::metadata(&self.cable).context("reading the capture")?.len();
+            ensure!(
+                captured >= bytes,
+                "{captured} bytes; the console says {:?}",
+                self.said()?
+            );
+            Ok(())
+        })?;
+        self.process.signal(Signal::STOP)
+    }
+
+    /// Continues after [`Machine::pause_after`].
+    pub fn resume(&self) -> anyhow::Result<()> {
+        self.process.signal(Signal::CONT)
     }
 
     fn alive(&self) -> anyhow::Result<()> {

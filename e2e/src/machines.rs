@@ -170,7 +170,7 @@ impl Machines {
     }
 
     /// Builds a `quorate-agent` command with these arguments for a machine, which has a private `/var/lib/quorate`.
-    fn command(&self, number: usize, words: &[&str]) -> anyhow::Result<Command> {
+    pub fn command(&self, number: usize, words: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &format!("m{number}"), "sh", "-c"])

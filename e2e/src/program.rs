@@ -72,7 +72,8 @@ pub fn unpacked(package: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// The directory into which `e2e/run` unpacks Debian packages.
-fn tools() -> Option<PathBuf> {
+#[must_use]
+pub fn tools() -> Option<PathBuf> {
     let named = std::env::var_os("XDG_CACHE_HOME").filter(|folder| !folder.is_empty());
     let cache = named.map(PathBuf::from);
     let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
@@ -93,4 +94,12 @@ pub fn source_root() -> &'static Path {
         root.expect("start this program in the source tree").to_owned()
     });
     &ROOT
+}
+
+/// The code blocks in `language` of the guide `docs/guides/NAME.md`, for tests that follow it literally.
+pub fn guide_blocks(name: &str, language: &str) -> anyhow::Result<Vec<String>> {
+    let guide = std::fs::read_to_string(source_root().join(format!("docs/guides/{name}.md")))?;
+    let blocks = guide.split("```").skip(1).step_by(2);
+    let blocks = blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
+    Ok(blocks.map(str::to_owned).collect())
 }

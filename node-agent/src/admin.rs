@@ -8,6 +8,7 @@ mod archived;
 mod backup;
 mod changes;
 mod config;
+pub(crate) mod devices;
 pub(crate) mod files;
 pub(crate) mod hub;
 mod membership;
@@ -157,6 +158,8 @@ pub(crate) struct Admin {
     pub lacks: Lacks,
     /// `None` when the service has no files.
     pub files: Option<Arc<dyn FileStore>>,
+    /// `None` when the service has no files.
+    pub devices: Option<devices::DeviceHistory>,
     /// `None` when the service is not a hub.
     pub hub: Option<Arc<dyn HubControl>>,
     /// The archived backup from which this member restores its group at bootstrap, if any.
@@ -192,6 +195,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/v1/status", get(status))
         .merge(membership::routes())
         .merge(files::routes())
+        .merge(devices::routes())
         .merge(hub::routes())
         .merge(backup::routes())
         .merge(recovery::routes())

@@ -57,6 +57,15 @@ enum Command {
     /// Store, read, list and remove the files of a TFTP group.
     #[cfg(feature = "tftp")]
     Files(cli::files::Args),
+    /// Boot machines over the network: store a profile and assign it to them. Without a group, also run a boot server.
+    #[cfg(feature = "tftp")]
+    Boot(local::boot::Args),
+    /// List, assign and remove the boot profiles of a TFTP group.
+    #[cfg(feature = "tftp")]
+    Profiles(cli::profiles::Args),
+    /// Show which device requested which file from a TFTP group, and the names most often missed.
+    #[cfg(feature = "tftp")]
+    Devices(cli::devices::Args),
     /// List a chat hub's users and bans, and moderate it.
     #[cfg(feature = "adc")]
     Adc(cli::adc::Args),
@@ -114,7 +123,7 @@ fn main() -> ExitCode {
 fn reject_command_of_missing_service() {
     let command = std::env::args_os().nth(1).unwrap_or_default();
     let service = match command.to_str() {
-        Some("files") => ServiceKind::Tftp,
+        Some("files" | "boot" | "profiles" | "devices") => ServiceKind::Tftp,
         Some("kv") => ServiceKind::Kv,
         Some("adc") => ServiceKind::Adc,
         _ => return,
@@ -136,6 +145,12 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Status(args) => cli::status::run(args).await,
         #[cfg(feature = "tftp")]
         Command::Files(args) => cli::files::run(args).await.map(|()| ExitCode::SUCCESS),
+        #[cfg(feature = "tftp")]
+        Command::Boot(args) => local::boot::run(args).await.map(|()| ExitCode::SUCCESS),
+        #[cfg(feature = "tftp")]
+        Command::Profiles(args) => cli::profiles::run(args).await.map(|()| ExitCode::SUCCESS),
+        #[cfg(feature = "tftp")]
+        Command::Devices(args) => cli::devices::run(args).await.map(|()| ExitCode::SUCCESS),
         #[cfg(feature = "adc")]
         Command::Adc(args) => cli::adc::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Members(args) => cli::members::run(args).await.map(|()| ExitCode::SUCCESS),

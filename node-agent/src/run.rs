@@ -8,6 +8,7 @@ mod background;
 mod read_only;
 mod reload;
 mod restart;
+mod stale_connections;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -244,6 +245,10 @@ impl Member {
             // then follow it.
             let handed_over = self.node.status().serving && hand_over(&self.node, &config.name).await;
             self.node.set_candidacy(Candidacy::Leaving);
+            if !handed_over {
+                // The virtual IPs are released next, and then nothing can be sent to their clients.
+                self.node.notify_of_transfer().await;
+            }
             let drain_end = Instant::now() + drain;
             // The EndpointSlices may still name this member even if it is a follower, because the operator transfers
             // leadership just before it deletes a pod.
@@ -311,6 +316,7 @@ fn admin_of(
         detail: started.detail.clone(),
         lacks: started.lacks.clone(),
         files: started.files.clone(),
+        devices: started.devices.clone(),
         hub: started.hub.clone(),
         archived,
         sent_backup: own.restore_from.clone().filter(|_| own.accepts_backup),

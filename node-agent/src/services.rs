@@ -26,6 +26,7 @@ use replication::edge::UpstreamLink;
 use replication::{Candidacy, Node, NodeOptions, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{oneshot, watch};
 
+use crate::admin::devices::DeviceHistory;
 use crate::admin::files::FileStore;
 use crate::admin::hub::HubControl;
 use crate::admin::{Detail, Lacks};
@@ -48,8 +49,23 @@ pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
             until.requested().await;
             Ok(())
         });
+    } else {
+        started.lacks = await_ports(&started);
     }
     Ok(started)
+}
+
+/// Keeps the member unready until its ports are open. Raft can catch up before the service has started, and a client that
+/// is sent to a ready member must not be refused.
+fn await_ports(started: &Started) -> Lacks {
+    let (health, lacks) = (started.node.health(), started.lacks.clone());
+    for port in &started.ports {
+        health.expect_part(port);
+    }
+    Arc::new(move || match health.starting_part() {
+        Some(port) => Some(format!("the {port} is not open yet")),
+        None => lacks(),
+    })
 }
 
 async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
@@ -144,12 +160,16 @@ pub(crate) struct Started {
     pub serving: BoxFuture<'static, Result<(), ServeError>>,
     /// Where clients reach the leader.
     pub client_address: String,
+    /// The ports that `serving` opens whether or not the member leads, by their names in the member's health.
+    pub ports: Vec<&'static str>,
     /// What the service adds to the status.
     pub detail: Detail,
     /// Says what is missing before this member counts as ready; returns `None` when nothing is.
     pub lacks: Lacks,
     /// `None` when the service has no files.
     pub files: Option<Arc<dyn FileStore>>,
+    /// `None` when the service has no files.
+    pub devices: Option<DeviceHistory>,
     /// `None` when the service is not a hub.
     pub hub: Option<Arc<dyn HubControl>>,
 }

@@ -5,6 +5,7 @@
 
 mod body;
 mod config;
+mod devices;
 pub mod leader;
 mod membership;
 mod transport;
@@ -18,9 +19,10 @@ use futures::Stream;
 use hyper::http::request::Builder;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, header};
-use operator_api::admin::hub::{HubDone, HubOrder};
+use operator_api::admin::hub::{HubDone, HubImport, HubImported, HubOrder};
 use operator_api::admin::{
-    AddLearner, FileInfo, Holdings, Identity, Initialize, MemberRef, NameExplained, Problem, Recover,
+    AddLearner, FileInfo, Holdings, Identity, Initialize, MemberRef, NameExplained, NamePreview, NameQuery,
+    Problem, Recover,
 };
 use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -225,7 +227,28 @@ impl AdminClient {
 
     /// `GET /v1/names`: which file `client` gets for a name.
     pub async fn explain(&self, name: &str, client: IpAddr) -> Result<NameExplained, ClientError> {
-        let query = format!("?name={}&from={client}", encoded(name));
+        let asked = NameQuery {
+            name: name.to_owned(),
+            from: client,
+            server: None,
+            query: String::new(),
+            user_agent: String::new(),
+            user: None,
+        };
+        Ok(self.explain_request(&asked).await?.explained)
+    }
+
+    /// Like [`Self::explain`], with all that a template can see of the request.
+    pub async fn explain_request(&self, asked: &NameQuery) -> Result<NamePreview, ClientError> {
+        let mut query = format!(
+            "?name={}&from={}&query={}&userAgent={}",
+            encoded(&asked.name),
+            asked.from,
+            encoded(&asked.query),
+            encoded(&asked.user_agent)
+        );
+        query.extend(asked.user.iter().map(|user| format!("&user={}", encoded(user))));
+        query.extend(asked.server.map(|server| format!("&server={server}")));
         let request = self.request_with(Method::GET, &["v1", "names"], &query)?;
         self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
             .await
@@ -285,7 +308,7 @@ impl AdminClient {
         self.send(request, Body::new("")).await
     }
 
-    /// `GET /v1/adc/{what}`: users, bans, accounts or audit.
+    /// `GET /v1/adc/{what}`: users, bans, mutes, logins, accounts or audit.
     pub async fn hub_list<T: DeserializeOwned>(&self, what: &str) -> Result<Vec<T>, ClientError> {
         self.get(&["v1", "adc", what], LIST_BYTES_MAX).await
     }
@@ -298,6 +321,12 @@ impl AdminClient {
             MESSAGE_BYTES_MAX,
         )
         .await
+    }
+
+    /// `POST /v1/adc/import`, to the leader: adds another hub's accounts and bans. Safe to retry.
+    pub async fn hub_import(&self, import: &HubImport) -> Result<HubImported, ClientError> {
+        self.json(self.post(&["v1", "adc", "import"], import).await?, LIST_BYTES_MAX)
+            .await
     }
 
     async fn change_member(&self, step: &str, node_id: Option<u64>) -> Result<(), ClientError> {

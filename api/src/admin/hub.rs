@@ -64,7 +64,113 @@ pub struct HubAudit {
     pub what: String,
 }
 
+/// A mute. `GET /v1/adc/mutes` returns a list of these.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HubMute {
+    /// The muted nick, in the form in which nicks are compared.
+    pub nick: String,
+    /// Expiry time in Unix seconds; `None` if the mute lasts until it is lifted.
+    pub until_unix_seconds: Option<u64>,
+    /// Who made the mute.
+    pub by: String,
+}
+
+/// A session that has ended. `GET /v1/adc/logins` returns a list of these, in the order of their ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HubLogin {
+    /// The user's nick.
+    pub nick: String,
+    /// The user's client id (CID).
+    pub cid: String,
+    /// The IP address that the user connected from.
+    pub address: String,
+    /// `guest`, `registered`, `operator` or `owner`.
+    pub class: String,
+    /// Login time in Unix seconds.
+    pub since_unix_seconds: u64,
+    /// Departure time in Unix seconds.
+    pub until_unix_seconds: u64,
+    /// How the session ended, such as `left` or `kicked by ann`.
+    pub ending: String,
+}
+
+/// The response to `GET /v1/adc/events`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HubEvents {
+    /// The events, oldest first; empty if none happened during the wait.
+    pub events: Vec<HubEvent>,
+    /// The value of `from` for the next request.
+    pub next: u64,
+    /// Whether events since `from` are missing, because the leader no longer has them.
+    pub missed: bool,
+}
+
+/// One event in the hub.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HubEvent {
+    /// The event's number, which is the same on every member.
+    pub number: u64,
+    /// Time of the event in Unix seconds.
+    pub unix_seconds: u64,
+    /// `login`, `departure`, `chat` or `order`. Later versions may add kinds.
+    pub kind: String,
+    /// The user's nick; for an order, its author.
+    pub nick: String,
+    /// The user's client id (CID); `None` for an order.
+    pub cid: Option<String>,
+    /// The user's IP address; `None` for an order.
+    pub address: Option<String>,
+    /// The user's class; `None` for an order.
+    pub class: Option<String>,
+    /// The chat message, how the session ended, or what the order did. Empty for a login.
+    pub text: String,
+}
+
+/// The body of `POST /v1/adc/import`, sent to the leader: accounts and bans of another hub. It changes no existing ones.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct HubImport {
+    /// The accounts to create.
+    pub accounts: Vec<HubNewAccount>,
+    /// The targets to ban permanently, as in [`HubOrder::Ban`].
+    pub bans: Vec<String>,
+    /// Whether to report the result without changing anything.
+    pub dry_run: bool,
+}
+
+/// An account in a [`HubImport`].
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct HubNewAccount {
+    /// The nick.
+    pub nick: String,
+    /// `registered`, `operator` or `owner`.
+    pub class: String,
+    /// The password, 1 to 256 bytes.
+    pub password: String,
+}
+
+/// The response to a [`HubImport`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HubImported {
+    /// Number of new accounts.
+    pub accounts: usize,
+    /// Number of new bans.
+    pub bans: usize,
+    /// Number of entries that the hub already had.
+    pub unchanged: usize,
+    /// The entries that were left out, each with the reason.
+    pub conflicts: Vec<String>,
+}
+
 /// A moderation command: the body of `POST /v1/adc/orders`, sent to the leader. The response is a [`HubDone`].
+///
+/// An order about a user also accepts `cid:CID`, `sid:SID` or `nick:NICK` in place of the nick.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum HubOrder {
@@ -77,7 +183,7 @@ pub enum HubOrder {
     },
     /// Bans a nick, a client or a network.
     Ban {
-        /// A nick, `cid:CID`, an address, or a network such as `10.0.0.0/8`.
+        /// A nick, `cid:CID`, an address, a network such as `10.0.0.0/8`, or a range such as `10.0.0.7-10.0.0.9`.
         target: String,
         /// Duration in seconds; permanent if unset.
         #[serde(default)]
@@ -136,6 +242,25 @@ pub enum HubOrder {
         /// The user's nick.
         nick: String,
     },
+    /// Sends a message from the hub to all users.
+    Announce {
+        /// The message, at most 1024 bytes.
+        text: String,
+    },
+    /// Sends a message from the hub to one user. The audit log does not record it.
+    Tell {
+        /// The user's nick.
+        nick: String,
+        /// The message, at most 1024 bytes.
+        text: String,
+    },
+    /// Sends a message to the operators' chat. The audit log does not record it.
+    TellOperators {
+        /// The message, at most 1024 bytes.
+        text: String,
+    },
+    /// Deletes the chat history.
+    ClearHistory,
 }
 
 /// Response to a successful [`HubOrder`].

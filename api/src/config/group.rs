@@ -16,12 +16,15 @@ pub const STORED: &str = "@stored";
 
 /// The options that name a file whose content the group stores.
 pub const FILE_OPTIONS: [&str; 5] = [
-    "service.mapFile",
+    MAP_FILE,
     "service.tokensFile",
     "service.usersFile",
     "service.tls.certFile",
     "service.tls.keyFile",
 ];
+
+/// The only one of [`FILE_OPTIONS`] whose file need not be UTF-8.
+pub const MAP_FILE: &str = "service.mapFile";
 
 /// Options by name.
 pub type Options = BTreeMap<String, Value>;

@@ -83,6 +83,11 @@ options! {
 
         /// Lines of chat history sent to each user at login.
         history_lines_on_join: u16 = 5, 0..=1000;
+
+        /// Hours for which the login history keeps a departed user's nick, CID and address; 0 keeps none. Default: 168,
+        /// which is a week.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        login_history_hours: Option<u16> = None;
     }
 }
 
@@ -141,6 +146,71 @@ options! {
         /// Minimum length of a search in characters, except searches by hash. Chinese characters and Korean syllables
         /// count twice.
         search_chars_min: u32 = 3, 0..=100;
+
+        // The options below are omitted at their defaults, because members of older versions reject unknown options.
+
+        /// Lowest class that may write in the main chat: `guest` (the default), `registered`, `operator` or `owner`.
+        #[serde(skip_serializing_if = "is_default")]
+        chat_class_min: AdcClass = AdcClass::Guest;
+
+        /// Lowest class that may send private messages, as in `chatClassMin`. Every user may write to operators.
+        #[serde(skip_serializing_if = "is_default")]
+        private_class_min: AdcClass = AdcClass::Guest;
+
+        /// Lowest class that may search, as in `chatClassMin`.
+        #[serde(skip_serializing_if = "is_default")]
+        search_class_min: AdcClass = AdcClass::Guest;
+
+        /// Lowest class that may ask another user for a connection, as in `chatClassMin`. Every user may upload.
+        #[serde(skip_serializing_if = "is_default")]
+        download_class_min: AdcClass = AdcClass::Guest;
+
+        /// Nicks that guests may not use, in any case; `*` stands for any text. At most 256, of 1 to 64 characters.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[cfg_attr(feature = "resources", schemars(
+            length(max = 256),
+            inner(length(min = 1, max = 64)),
+            extend("x-kubernetes-list-type" = "set")
+        ))]
+        forbidden_nicks: Vec<String> = Vec::new();
+
+        /// Texts that messages may not contain, in any case. Operators are exempt. At most 256, of 1 to 64 characters.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[cfg_attr(feature = "resources", schemars(
+            length(max = 256),
+            inner(length(min = 1, max = 64)),
+            extend("x-kubernetes-list-type" = "set")
+        ))]
+        forbidden_words: Vec<String> = Vec::new();
+
+        /// Maximum lines of one message in the main chat; 0 for no limit. Operators are exempt. Default: 30.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        chat_lines_max: Option<u16> = None;
+
+        /// Lowest class that must connect with TLS: `guest` for all users, `registered` for all who have a password.
+        /// Such a user is redirected from `adc://` to `adcs://`. If unset, TLS is optional.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "resources", schemars(
+            with = "Option<String>",
+            length(max = 10),
+            regex(pattern = "^(guest|registered|operator|owner)$")
+        ))]
+        tls_class_min: Option<AdcClass> = None;
+
+        /// IPv4 CIDRs behind the hub's own NAT, such as `192.168.0.0/16`, at most 32. Their users may name the address
+        /// at which other users reach them.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[cfg_attr(feature = "resources", schemars(
+            length(max = 32),
+            inner(length(min = 1, max = 64)),
+            extend("x-kubernetes-list-type" = "set")
+        ))]
+        nat_networks: Vec<String> = Vec::new();
+
+        /// The public IPv4 address that is shown for a user of `natNetworks` who names none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "resources", schemars(with = "Option<String>", length(min = 7, max = 15)))]
+        nat_address: Option<Ipv4Addr> = None;
     }
 }
 
@@ -234,10 +304,30 @@ pub struct AdcConfig {
     /// imports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users_file: Option<PathBuf>,
-    /// The certificate for `adcs://`, the same on every member, because clients pin it. Without it there are
-    /// only plain connections.
+    /// The certificate for `adcs://`, the same on every member, because clients pin it. Without it the hub
+    /// makes its own, if it has a `passwordKeyFile`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
+}
+
+/// A class of users. Each has the rights of those before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum AdcClass {
+    /// A user without an account.
+    #[default]
+    Guest,
+    /// A user with an account.
+    Registered,
+    /// A user who may moderate.
+    Operator,
+    /// A user who may also manage accounts and options.
+    Owner,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Which members accept users.
@@ -344,6 +434,11 @@ impl AdcConfig {
     /// Maximum of `usersMax` plus `reservedPlaces`. ADC has 2^20 session ids (SIDs), and most must stay free so that
     /// none is reused soon.
     const PLACES_MAX: u32 = 100_000;
+    /// Maximum entries of a filter, and characters of each. Every message is searched for every word.
+    const FILTER_ENTRIES_MAX: usize = 256;
+    const FILTER_CHARS_MAX: usize = 64;
+    /// Maximum entries of `natNetworks`.
+    const NAT_NETWORKS_MAX: usize = 32;
 
     /// The defaults, listening on `listen`, and on `member_listen` if there is one.
     #[must_use]
@@ -391,7 +486,31 @@ impl AdcConfig {
         if let Some(hybrid) = &self.hub.hybrid {
             hybrid.unknown.refuse("adc option hybrid")?;
         }
+        self.validate_rights()?;
         self.limits.flood_limits.validate()
+    }
+
+    fn validate_rights(&self) -> Result<(), String> {
+        let admission = &self.admission;
+        let (entries_max, chars_max) = (Self::FILTER_ENTRIES_MAX, Self::FILTER_CHARS_MAX);
+        let is_invalid = |entry: &String| entry.trim().is_empty() || entry.chars().count() > chars_max;
+        for (option, entries) in [
+            ("forbiddenNicks", &admission.forbidden_nicks),
+            ("forbiddenWords", &admission.forbidden_words),
+        ] {
+            if entries.len() > entries_max || entries.iter().any(is_invalid) {
+                return Err(format!(
+                    "adc option {option} may have at most {entries_max} entries, each of 1 to {chars_max} characters"
+                ));
+            }
+        }
+        if admission.nat_networks.len() > Self::NAT_NETWORKS_MAX {
+            return Err(format!(
+                "adc option natNetworks may have at most {} entries",
+                Self::NAT_NETWORKS_MAX
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -445,6 +564,10 @@ mod tests {
         refused(|config| config.admission.users_max = 99_999, "reservedPlaces");
         refused(|config| config.limits.line_bytes_max = Bytes(80), "lineBytesMax");
         refused(|config| config.hub.name = String::new(), "name");
+        refused(
+            |config| config.admission.forbidden_words = vec![" ".to_owned()],
+            "forbiddenWords",
+        );
         refused(|config| config.hub.history_lines_max = 1001, "historyLinesMax");
         refused(
             |config| config.limits.flood_limits.search.burst = 2,

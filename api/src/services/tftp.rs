@@ -4,6 +4,7 @@ pub mod caches;
 pub mod http;
 pub mod names;
 mod networks;
+pub mod proxy_dhcp;
 #[cfg(feature = "resources")]
 pub mod resource;
 pub mod sources;
@@ -20,6 +21,7 @@ use crate::Bytes;
 use crate::config::ServerTls;
 use http::HttpConfig;
 use names::NameRule;
+use proxy_dhcp::ProxyDhcp;
 use sources::FileSource;
 use uploads::UploadRule;
 
@@ -112,12 +114,18 @@ pub struct TftpConfig {
     /// A remap file in the format of tftpd-hpa's `--map-file`. Its rules apply before those of `names`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_file: Option<PathBuf>,
+    /// A file with a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users_file: Option<PathBuf>,
     /// Whether to fall back to a case-insensitive match if no file has the exact name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignore_case: bool,
     /// Also serve the files over HTTP. Disabled if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpConfig>,
+    /// Tell network boot clients where to boot from, beside the site's DHCP server. Disabled if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy_dhcp: Option<ProxyDhcp>,
 }
 
 impl TftpConfig {
@@ -131,8 +139,10 @@ impl TftpConfig {
             uploads: Vec::new(),
             names: Vec::new(),
             map_file: None,
+            users_file: None,
             ignore_case: false,
             http: None,
+            proxy_dhcp: None,
         }
     }
 
@@ -149,6 +159,12 @@ impl TftpConfig {
         names::validate(&self.names)?;
         if let Some(http) = &self.http {
             http.limits.validate("tftp: http")?;
+            if self.users_file.is_none() && self.names.iter().any(|rule| rule.users.is_some()) {
+                return Err(
+                    "names: a rule has `users`, so set `usersFile` (in a TftpCluster: `http.usersSecretRef`)"
+                        .to_owned(),
+                );
+            }
         }
         sources::validate(&self.sources)
     }

@@ -170,7 +170,7 @@ pub fn relay(swarm: &mut Swarm, window: usize, lasts: Duration) -> anyhow::Resul
             let from = sent * 7919 % count;
             let to = (from + 1 + sent % (count - 1)) % count;
             let line = format!(
-                "DMSG {} {} {}\n",
+                "DMSG {0} {1} {2} PM{0}\n",
                 swarm.sid(from),
                 swarm.sid(to),
                 stamp(sent, swarm.clock())

@@ -205,3 +205,47 @@ fn guesses_are_in_the_audit_and_their_victim_comes_in() {
     // The guesses do not keep the owner out, although it comes from the same address.
     AdcUser::log_in(ports[1], &AdcIdentity::new("owner").with_password("secret")).unwrap();
 }
+
+#[test]
+fn queued_private_message_outlives_the_member_that_queued_it() {
+    let group = group();
+    let (ports, members) = (group.adc_member_ports(), group.statuses());
+    let stop = |index: usize| signal(pid(members[index].as_ref().unwrap()).unwrap(), Signal::TERM).unwrap();
+    let who = AdcIdentity::new("reader");
+    let mut reader = AdcUser::log_in(ports[0], &who).unwrap();
+    let mut writer = AdcUser::log_in(ports[1], &AdcIdentity::new("writer")).unwrap();
+    let (from, to) = (writer.sid.clone(), reader.sid.clone());
+    stop(0);
+    reader
+        .expect("the farewell", |line| line.starts_with("IQUI"))
+        .unwrap();
+    drop(reader);
+    eventually("the member has restarted", DEADLINE, || {
+        group.all_ready()?;
+        let pid_now = group.statuses()[0].as_ref().and_then(|member| member.pid);
+        ensure!(pid_now.is_some() && pid_now != members[0].as_ref().unwrap().pid);
+        Ok(())
+    })
+    .unwrap();
+    writer.send(&format!("DMSG {from} {to} kept PM{from}")).unwrap();
+    writer
+        .expect("it is queued", |line| line.contains("is\\saway"))
+        .unwrap();
+    stop(1);
+    writer
+        .expect("the farewell", |line| line.starts_with("IQUI"))
+        .unwrap();
+    drop(writer);
+    eventually("the queue's member has ended", DEADLINE, || {
+        let pid_now = group.statuses()[1].as_ref().and_then(|member| member.pid);
+        ensure!(pid_now.is_some() && pid_now != members[1].as_ref().unwrap().pid);
+        Ok(())
+    })
+    .unwrap();
+    let mut reader = eventually("a login", DEADLINE, || AdcUser::log_in(ports[2], &who)).unwrap();
+    if !reader.seen.iter().any(|line| line.contains("kept")) {
+        reader
+            .expect("the message", |line| line.contains("kept"))
+            .unwrap();
+    }
+}

@@ -180,3 +180,33 @@ fn damage(group: &Group, member: &str) {
     segment.read_exact_at(&mut byte, FIRST_BATCH + 40).unwrap();
     segment.write_all_at(&[byte[0] ^ 1], FIRST_BATCH + 40).unwrap();
 }
+
+#[test]
+fn member_whose_disk_stalls_its_start_is_not_ready_before_its_port_is_open() {
+    let mut group = prepare();
+    group.launch().unwrap();
+    group.stop().unwrap();
+    // Reading a FIFO blocks. The service reads the outbox before it opens its port, while Raft already runs.
+    let outbox = group.member_dir("kv-1").join("data/outbox");
+    fs::remove_file(&outbox).unwrap();
+    let made = std::process::Command::new("mkfifo").arg(&outbox).status();
+    assert!(made.unwrap().success());
+    group.launch_only().unwrap();
+    eventually("the member names the closed port", DEADLINE, || {
+        let reply = group.admin().get(group.admin_port(1), "/readyz", "text/plain")?;
+        ensure!(
+            reply.body == "the member port is not open yet\n",
+            "{}",
+            reply.body
+        );
+        Ok(())
+    })
+    .unwrap();
+
+    fs::remove_file(&outbox).unwrap();
+    group
+        .kill(&group.admin().status(group.admin_port(1)).unwrap())
+        .unwrap();
+    group.all_ready().unwrap();
+    std::net::TcpStream::connect(("127.0.0.1", group.kv_member_ports()[1])).unwrap();
+}

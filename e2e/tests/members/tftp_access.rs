@@ -44,7 +44,7 @@ fn write_only_upload_is_read_with_the_token_alone() {
     group.put("menu", b"{{ switch }}").unwrap();
     assert_eq!(
         curl(http, "/menu", &[]),
-        (500, "the table backup/switch is write-only\n".to_owned())
+        (500, "a template cannot use a write-only file\n".to_owned())
     );
     group.put("open", b"for all").unwrap();
     assert_eq!(curl(http, "/backup/switch", &[]), (200, "for all".to_owned()));
@@ -54,6 +54,88 @@ fn write_only_upload_is_read_with_the_token_alone() {
     }
     assert_eq!(curl(admin, "/v1/files/backup/switch", &[]).0, 401);
     assert_eq!(group.get("backup/switch").unwrap(), b"\"password\"");
+}
+
+#[test]
+fn phone_gets_only_its_own_file_and_only_with_its_password() {
+    let users = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(users.path(), "aa:secret-a\nbb:secret-b\n").unwrap();
+    let group = one_member(json!({
+        "usersFile": users.path(),
+        "uploads": [{"prefix": "phones/"}],
+        "names": [{"pattern": "^phones/(?<mac>[^.]+)", "users": ["$mac"]}],
+    }))
+    .unwrap();
+    for name in ["phones/aa.cfg", "phones/bb.cfg", "open"] {
+        group.put(name, b"content").unwrap();
+    }
+    let (http, admin) = (group.tftp_port(), group.admin_port(0));
+    let status = |path, user| curl(http, path, &["-u", user]).0;
+    // With `--anyauth`, curl sends its password only after a challenge, as most phones do.
+    let challenged = ["--anyauth", "-u", "AA:secret-a"];
+    assert_eq!(
+        curl(http, "/phones/aa.cfg", &challenged),
+        (200, "content".to_owned())
+    );
+    assert_eq!(status("/phones/aa.cfg", "aa:secret-b"), 401);
+    assert_eq!(status("/phones/aa.cfg", "bb:secret-b"), 403);
+    assert_eq!(status("/open", "aa:secret-wrong"), 200);
+    let listing = curl(http, "/phones/", &challenged).1;
+    assert!(
+        listing.contains("aa.cfg") && !listing.contains("bb.cfg"),
+        "{listing}"
+    );
+
+    let upload = ["-X", "PUT", "-d", "log"];
+    assert_eq!(curl(http, "/phones/aa.log", &upload).0, 401);
+    assert_eq!(
+        curl(http, "/phones/aa.log", &[&upload[..], &challenged].concat()).0,
+        201
+    );
+    let mut client = RawClient::connect(http).unwrap();
+    let refused = client.download_as("phones/aa.cfg", "octet", &[], |_| Ok(()));
+    assert_eq!(refused.unwrap().refusal().unwrap().0, 2);
+    assert_eq!(curl(admin, "/v1/files/phones/aa.cfg", &[]).0, 401);
+
+    std::fs::write(users.path(), "aa:secret-new\n").unwrap();
+    e2e::eventually("the password has changed", e2e::clock::DEADLINE, || {
+        anyhow::ensure!(status("/phones/aa.cfg", "aa:secret-new") == 200);
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(status("/phones/aa.cfg", "aa:secret-a"), 401);
+    let log = std::fs::read_to_string(group.member_dir("tftp-0").join("log")).unwrap();
+    assert!(log.contains("the password is wrong"), "{log}");
+    for shown in [
+        log,
+        curl(admin, "/v1/status", &[]).1,
+        group.succeed(&["config", "show"]).unwrap(),
+    ] {
+        assert!(!shown.contains("secret-"), "{shown}");
+    }
+}
+
+#[test]
+fn index_file_stands_for_its_directory_under_the_same_rules() {
+    let group = one_member(json!({"names": [
+        {"pattern": "^hidden/index", "refuse": true},
+        {"pattern": "^menus/.*", "to": ["$0", "menus/default"]},
+    ]}))
+    .unwrap();
+    for name in [
+        "index.html",
+        "site/index.html",
+        "hidden/index.html",
+        "menus/default",
+    ] {
+        group.put(name, name.as_bytes()).unwrap();
+    }
+    let get = |path| curl(group.tftp_port(), path, &[]);
+    assert_eq!(get("/"), (200, "index.html".to_owned()));
+    assert_eq!(get("/site/"), (200, "site/index.html".to_owned()));
+    assert_eq!((get("/site").0, get("/hidden/").0), (301, 404));
+    assert!(curl(group.tftp_port(), "/site/", &["-I"]).1.contains("text/html"));
+    assert!(get("/menus/").1.contains("href=\"./default\""));
 }
 
 #[test]

@@ -231,12 +231,20 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
         "{explained}"
     );
     // A changed map file takes effect without a restart.
-    std::fs::write(map_file.path(), "r ^/?tftpboot/ /\n").unwrap();
+    std::fs::write(map_file.path(), b"# caf\xe9\nr ^/?tftpboot/ /\n").unwrap();
     eventually("the new map file is in force", DEADLINE, || {
         ensure!(tftp("tftpboot/hosts/52-54") == "hosts/52-54");
         Ok(())
     })
     .unwrap();
+    std::fs::write(map_file.path(), "\nr (\n").unwrap();
+    eventually("an alarm names the invalid line", DEADLINE, || {
+        let said = group.supervisor()?.output();
+        ensure!(said.contains("line 2: `(`"), "{said}");
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(tftp("tftpboot/hosts/52-54"), "hosts/52-54");
 }
 
 #[test]
@@ -363,16 +371,11 @@ fn one_template_and_one_table_configure_all_phones() {
         })
         .unwrap();
     }
-    // The error tells the template's author what is missing.
-    assert!(
-        answer(&group, &[], "0004f2000003.cfg")
-            .unwrap()
-            .contains("line 1: undefined value")
-    );
+    let unknown = answer(&group, &[], "0004f2000003.cfg").unwrap();
+    assert!(unknown.starts_with("404"), "{unknown}");
     let mut client = RawClient::connect(group.tftp_port()).unwrap();
     let refused = client.download_as("0004f2000003.cfg", "octet", &[], |_| Ok(()));
-    let (_, message) = refused.unwrap().refusal().unwrap();
-    assert!(message.contains("line 1: undefined value"), "{message}");
+    assert_eq!(refused.unwrap().refusal().unwrap().0, 1);
     assert_eq!(
         group.ls().unwrap().len(),
         2,
@@ -398,7 +401,7 @@ fn what_clients_of_http_ask_for_beside_the_bytes() {
     assert!(ask(&["-I"], "boot/a%20b.txt").contains("Content-Length: 10\r\n"));
     assert!(ask(&["-L"], "boot").contains("<a href=\"./a%20b.txt\">a b.txt</a> 10\n"));
     assert!(ask(&["-d", "x"], "boot/a%20b.txt").starts_with("405 "));
-    assert!(ask(&["--path-as-is"], "../etc/passwd").starts_with("404 "));
+    assert!(ask(&["--path-as-is"], "../etc/passwd").starts_with("404 file name leads above"));
     let again = format!("http://127.0.0.1:{}/boot/a%20b.txt", group.tftp_port());
     let twice = curl(&group, &["-w", " %{num_connects}\n", &again], "boot/a%20b.txt").unwrap();
     assert_eq!(

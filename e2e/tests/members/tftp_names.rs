@@ -61,6 +61,10 @@ fn etc_passwd_is_not_served_by_any_spelling() {
             // RFC 1350 section 5: 1 is "File not found", 2 "Access violation". U-Boot retries forever on other codes.
             assert!(matches!(code, 1 | 2), "{name:?}: code {code}, {message}");
             assert!(!message.contains("root:"), "{name:?}: {message}");
+            assert!(
+                !name.starts_with("../") || message.contains("above the top"),
+                "{name:?}: {message}"
+            );
         }
     }
 }
@@ -118,4 +122,40 @@ fn directory_is_served_as_people_fill_it() {
     for name in ["passwd", "etc/passwd", "tabx"] {
         ask(&group, name, "octet").unwrap().refusal().unwrap();
     }
+}
+
+#[test]
+fn trees_are_imported_listed_exported_and_removed_by_prefix() {
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let (root, out) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let latin1 = OsStr::from_bytes(b"caf\xe9");
+    std::fs::write(root.path().join(latin1), "coffee").unwrap();
+    let files = |arguments: &[&str]| group.succeed(&[&["files"], arguments].concat());
+    files(&["import", root.path().to_str().unwrap(), "--prefix", "a/b"]).unwrap();
+    for name in ["a", "x", "y"] {
+        group.put(name, b"other").unwrap();
+    }
+    for protocol in ["tftp", "http"] {
+        let url = format!("{protocol}://127.0.0.1:{}/a/c/../b/caf%E9", group.tftp_port());
+        let mut curl = std::process::Command::new("curl");
+        let output = curl.args(["-sS", "--path-as-is", &url]).output().unwrap();
+        assert_eq!(output.stdout, b"coffee", "{url}");
+    }
+    let listed = files(&["ls", "--prefix", "a/"]).unwrap();
+    assert_eq!(listed.lines().count(), 2, "{listed}");
+    assert!(listed.contains(r"a/b/caf\xe9"), "{listed}");
+
+    let error = files(&["export", out.path().to_str().unwrap()]).unwrap_err();
+    assert!(format!("{error:#}").contains("`files get`: a"), "{error:#}");
+    assert!(out.path().join("a/b").join(latin1).is_file() && out.path().join("y").is_file());
+
+    files(&["rm", "--prefix", "a/"]).unwrap();
+    files(&["rm", "x", "absent", "y"]).unwrap_err();
+    let listed = files(&["ls"]).unwrap();
+    let names = listed.lines().filter_map(|line| line.split(' ').next());
+    assert_eq!(Vec::from_iter(names), ["NAME", "a"]);
 }

@@ -21,6 +21,8 @@ fn template_beyond_a_limit_fails_alone() {
     .unwrap();
     let member = group.leader().unwrap().pid;
     let ask = |template: &str| {
+        // A faulty template would not replace a working one.
+        group.command(&["files", "rm", "t"]).unwrap();
         group.put("t", template.as_bytes()).unwrap();
         let mut client = RawClient::connect(group.tftp_port()).unwrap();
         client.download_as("7", "octet", &[], |_| Ok(())).unwrap()

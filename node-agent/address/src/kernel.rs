@@ -4,6 +4,7 @@
 mod icmp_rule;
 mod interfaces;
 mod probe;
+pub(crate) mod tcp;
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};
@@ -54,18 +55,18 @@ pub(crate) struct Kernel {
 
 impl Kernel {
     pub(crate) fn open() -> Result<Self, Obstacle> {
-        let open = || {
-            let socket = socket_with(
-                AddressFamily::NETLINK,
-                SocketType::RAW,
-                SocketFlags::CLOEXEC,
-                // Protocol 0 is `NETLINK_ROUTE`.
-                None,
-            )?;
-            set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
-            Ok(socket)
-        };
-        let socket = open().map_err(|error: Errno| Obstacle::Read(error.into()))?;
+        // Protocol 0 is `NETLINK_ROUTE`.
+        Self::open_for(None).map_err(Obstacle::Read)
+    }
+
+    fn open_for(protocol: Option<Protocol>) -> io::Result<Self> {
+        let socket = socket_with(
+            AddressFamily::NETLINK,
+            SocketType::RAW,
+            SocketFlags::CLOEXEC,
+            protocol,
+        )?;
+        set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
         Ok(Self { socket, sequence: 0 })
     }
 

@@ -7,6 +7,7 @@
 //! virtual_mac.rs    pure: the virtual MAC address of a virtual IP
 //! announcement.rs   pure: gratuitous ARP and neighbour advertisements
 //! duplicate.rs      pure: duplicate address detection
+//! connections.rs    pure: TCP connections that a moved address leaves behind
 //! holder.rs         the thread that adds, renews and removes addresses
 //! kernel.rs         rtnetlink and raw sockets
 //! user.rs           dropping root while keeping capabilities
@@ -25,6 +26,7 @@
 
 mod addresses;
 mod announcement;
+mod connections;
 mod duplicate;
 mod holder;
 mod kernel;
@@ -35,10 +37,12 @@ mod virtual_mac;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use tokio::sync::watch;
 
 pub use addresses::{ADDRESSES_MAX, Addresses, InvalidAddresses};
+pub use connections::{Connection, OwnConnections, StaleConnections};
+pub use ipnet::IpNet;
+pub use kernel::tcp::{connections, tickle};
 pub use plan::Obstacle;
 pub use user::drop_root;
 #[doc(hidden)]

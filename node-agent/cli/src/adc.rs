@@ -1,12 +1,15 @@
 //! `quorate-agent adc`: lists a hub's users and moderates it. The hub records every change in its audit log.
 
+mod uhub;
+
 use std::io::{BufRead as _, Write as _};
+use std::path::PathBuf;
 
 use adc::date::utc;
 use adc::session::bot::parse_duration;
 use admin_client::leader::Leader;
-use anyhow::{Context, anyhow};
-use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubOrder, HubUser};
+use anyhow::{Context, anyhow, ensure};
+use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubUser};
 use operator_api::config::ServiceKind;
 
 use crate::table;
@@ -27,6 +30,33 @@ enum Command {
     Users,
     /// List the bans.
     Bans,
+    /// List the mutes.
+    Mutes,
+    /// List the users who have left, with their CIDs and addresses.
+    Logins,
+    /// Send all users a message from the hub.
+    Announce {
+        /// The message.
+        text: String,
+    },
+    /// Send one user a message from the hub.
+    Tell {
+        /// The user's nick.
+        nick: String,
+        /// The message.
+        text: String,
+    },
+    /// Delete the chat history.
+    ClearHistory,
+    /// Add uhub's users and bans. Existing accounts stay as they are, and conflicts are listed.
+    Import {
+        /// uhub's database (users.db), which needs the program sqlite3, or its access list (users.conf).
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+        /// Report what would be added, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Print the audit log of moderation actions.
     Audit,
     /// Disconnect a user, who may reconnect.
@@ -39,8 +69,8 @@ enum Command {
     },
     /// Ban a nick, a client, an address or a network.
     Ban {
-        /// A nick, `cid:CID`, an address, or a network such as 10.0.0.0/8. Banning a nick also bans the client that
-        /// uses it now.
+        /// A nick, `cid:CID`, an address, a network such as 10.0.0.0/8, or a range such as 10.0.0.7-10.0.0.9. Banning a
+        /// nick also bans the client that used it last.
         target: String,
         /// The reason, which banned users see.
         #[arg(default_value = "no reason was given")]
@@ -125,6 +155,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let text = match args.command {
         Command::Users => render_users(&list(&leader, "users").await?),
         Command::Bans => render_bans(&list(&leader, "bans").await?),
+        Command::Mutes => render_mutes(&list(&leader, "mutes").await?),
+        Command::Logins => render_logins(&list(&leader, "logins").await?),
+        Command::Import { files, dry_run } => return import(&leader, &files, dry_run).await,
         Command::Audit => render_audit(&list(&leader, "audit").await?),
         Command::Account { command: Account::Ls } => render_accounts(&list(&leader, "accounts").await?),
         command => {
@@ -139,6 +172,33 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         }
     };
     std::io::stdout().write_all(text.as_bytes())?;
+    Ok(())
+}
+
+async fn import(leader: &Leader, files: &[PathBuf], dry_run: bool) -> anyhow::Result<()> {
+    let mut found = uhub::Found::default();
+    for file in files {
+        found
+            .read(file)
+            .with_context(|| format!("reading {}", file.display()))?;
+    }
+    found.import.dry_run = dry_run;
+    let request = &found.import;
+    let imported = leader
+        .ask(|client, _| async move { client.hub_import(request).await })
+        .await?;
+    let conflicts = [found.skipped, imported.conflicts].concat();
+    let mut out = std::io::stdout();
+    for conflict in &conflicts {
+        writeln!(out, "left out: {}", base::printable(conflict))?;
+    }
+    let verb = if dry_run { "would add" } else { "added" };
+    let (accounts, bans, unchanged) = (imported.accounts, imported.bans, imported.unchanged);
+    writeln!(
+        out,
+        "{verb} {accounts} accounts and {bans} bans; the hub already had {unchanged} entries"
+    )?;
+    ensure!(conflicts.is_empty(), "{} entries were left out", conflicts.len());
     Ok(())
 }
 
@@ -175,6 +235,9 @@ fn order(command: Command) -> anyhow::Result<HubOrder> {
             permanent,
         },
         Command::Topic { topic } => HubOrder::Topic { topic },
+        Command::Announce { text } => HubOrder::Announce { text },
+        Command::Tell { nick, text } => HubOrder::Tell { nick, text },
+        Command::ClearHistory => HubOrder::ClearHistory,
         Command::Account {
             command: Account::Put { nick, class },
         } => HubOrder::PutAccount {
@@ -185,7 +248,13 @@ fn order(command: Command) -> anyhow::Result<HubOrder> {
         Command::Account {
             command: Account::Rm { nick },
         } => HubOrder::RemoveAccount { nick },
-        Command::Users | Command::Bans | Command::Audit | Command::Account { .. } => {
+        Command::Users
+        | Command::Bans
+        | Command::Mutes
+        | Command::Logins
+        | Command::Import { .. }
+        | Command::Audit
+        | Command::Account { .. } => {
             return Err(anyhow!(
                 "internal error: a read-only command was handled as a change to the hub"
             ));
@@ -236,6 +305,29 @@ fn render_bans(bans: &[HubBan]) -> String {
         })
         .collect();
     table::render(["ID", "TARGET", "UNTIL", "BY", "REASON"], &rows)
+}
+
+fn render_mutes(mutes: &[HubMute]) -> String {
+    let row = |mute: &HubMute| {
+        let until = mute.until_unix_seconds.map_or("for ever".to_owned(), utc);
+        [mute.nick.clone(), until, mute.by.clone()]
+    };
+    table::render(["NICK", "UNTIL", "BY"], &Vec::from_iter(mutes.iter().map(row)))
+}
+
+fn render_logins(logins: &[HubLogin]) -> String {
+    let row = |login: &HubLogin| {
+        [
+            utc(login.since_unix_seconds),
+            utc(login.until_unix_seconds),
+            login.nick.clone(),
+            login.address.clone(),
+            login.cid.clone(),
+            login.ending.clone(),
+        ]
+    };
+    let header = ["FROM", "TO", "NICK", "ADDRESS", "CID", "ENDING"];
+    table::render(header, &Vec::from_iter(logins.iter().map(row)))
 }
 
 fn render_accounts(accounts: &[HubAccount]) -> String {

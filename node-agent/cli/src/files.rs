@@ -5,6 +5,7 @@
 
 mod export;
 pub mod import;
+mod removal;
 
 use std::fs;
 use std::io::Write;
@@ -17,8 +18,9 @@ use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::printable;
+use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
 use futures::StreamExt;
-use operator_api::admin::{FileInfo, NameExplained};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
 use operator_api::config::ServiceKind;
 use tokio_util::io::ReaderStream;
 
@@ -46,13 +48,17 @@ enum Command {
     /// Download a file.
     Get {
         /// The file's name in the group.
+        #[arg(value_parser = any_bytes())]
         name: String,
         /// The file to write; by default standard output.
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
-    /// List all files.
+    /// List the files.
     Ls {
+        /// List only the files whose names have this prefix.
+        #[arg(long, default_value = "")]
+        prefix: String,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -66,24 +72,43 @@ enum Command {
         #[arg(long, default_value = "")]
         prefix: String,
     },
-    /// Show which file a client gets for a name, and which rules apply.
+    /// Show which file a client gets for a name, which rules apply, and what a template makes of it.
     Explain {
         /// The name as the client requests it.
         name: String,
         /// The client's address.
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
         from: IpAddr,
+        /// The address that the client sends its request to, for templates [default: 127.0.0.1]
+        #[arg(long, value_name = "ADDRESS")]
+        server: Option<IpAddr>,
+        /// The query of an HTTP request, such as `mac=52-54-00-12-34-56`, for templates.
+        #[arg(long, default_value = "", hide_default_value = true)]
+        query: String,
+        /// The User-Agent of an HTTP request, for templates.
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        user_agent: String,
+        /// The user as whom an HTTP client logs in.
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
     },
-    /// Remove a file.
+    /// Remove files.
     Rm {
-        /// The file's name in the group.
-        name: String,
+        /// The files' names in the group.
+        #[arg(value_name = "NAME", required_unless_present = "prefix", value_parser = any_bytes())]
+        names: Vec<String>,
+        /// Remove all files whose names have this prefix, such as `debian/`.
+        #[arg(long, conflicts_with = "names", value_parser = NonEmptyStringValueParser::new())]
+        prefix: Option<String>,
     },
     /// Upload all files below a directory, named by their relative paths.
     Import {
         /// The directory.
         #[arg(value_name = "DIR")]
         root: PathBuf,
+        /// The directory in the group to store the files in: `debian` gives `debian/NAME`.
+        #[arg(long, default_value = "")]
+        prefix: String,
     },
 }
 
@@ -106,28 +131,39 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             output: Some(file),
         } => get_into_file(&leader, &name, &file).await?,
         Command::Get { name, output: None } => get(&leader, &name, Box::new(out)).await?,
-        Command::Ls { json } => out.write_all(list(&leader, json).await?.as_bytes())?,
+        Command::Ls { prefix, json } => out.write_all(list(&leader, &prefix, json).await?.as_bytes())?,
         Command::Export { target, prefix } => {
             let exported = export::export(&leader, &target, &prefix).await?;
             writeln!(out, "{} files, {} bytes", exported.files, exported.bytes)?;
+            exported.check()?;
         }
-        Command::Explain { name, from } => {
-            let explained = leader.ask(|client, _| {
-                let name = name.clone();
-                async move { client.explain(&name, from).await }
-            });
-            let NameExplained { steps, file } = explained.await?;
-            for step in steps {
-                writeln!(out, "{}", printable(&step))?;
-            }
-            match file {
-                Some(file) => writeln!(out, "{from} gets {}", printable(&file))?,
-                None => anyhow::bail!("the client {from} gets no file for this request"),
-            }
+        Command::Explain {
+            name,
+            from,
+            server,
+            query,
+            user_agent,
+            user,
+        } => {
+            let asked = NameQuery {
+                name,
+                from,
+                server,
+                query,
+                user_agent,
+                user,
+            };
+            explain(&leader, &asked, &mut out).await?;
         }
-        Command::Rm { name } => remove(&leader, &name, None).await?,
-        Command::Import { root } => {
-            let imported = import::import(&leader, &root, None).await?;
+        Command::Rm { names, prefix: None } => removal::remove_named(&leader, &names).await?,
+        Command::Rm {
+            prefix: Some(prefix), ..
+        } => {
+            let removed = removal::remove_prefix(&leader, &prefix).await?;
+            writeln!(out, "{removed} files removed")?;
+        }
+        Command::Import { root, prefix } => {
+            let imported = import::import_into(&leader, &root, &prefix, None).await?;
             for left_out in &imported.left_out {
                 writeln!(std::io::stderr(), "left out: {left_out}")?;
             }
@@ -147,11 +183,48 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the output of `files ls`.
-async fn list(leader: &Leader, json: bool) -> anyhow::Result<String> {
-    let (files, is_filtered) = leader
+/// Prints how the leader resolves a name, and the rendered file. Fails if the client gets no file.
+async fn explain(leader: &Leader, asked: &NameQuery, out: &mut impl Write) -> anyhow::Result<()> {
+    let explained = leader.ask(|client, _| async move { client.explain_request(asked).await });
+    let NamePreview {
+        explained: NameExplained { steps, file },
+        rendered,
+    } = explained.await?;
+    for step in steps {
+        writeln!(out, "{}", printable(&step))?;
+    }
+    let Some(file) = file else {
+        anyhow::bail!("the client {} gets no file for this request", asked.from);
+    };
+    let how = if rendered.is_some() { ", rendered as:" } else { "" };
+    writeln!(out, "{} gets {}{how}", asked.from, printable(&file))?;
+    for line in rendered.iter().flat_map(|text| text.lines()) {
+        writeln!(
+            out,
+            "{}",
+            Vec::from_iter(line.split('\t').map(printable)).join("\t")
+        )?;
+    }
+    Ok(())
+}
+
+/// Parses a file name that need not be UTF-8.
+fn any_bytes() -> impl TypedValueParser<Value = String> {
+    OsStringValueParser::new().map(|name| base::bytes::escape(name.as_encoded_bytes()).into_owned())
+}
+
+/// Lists the files whose names start with `prefix`. Also returns whether access rules may have hidden some.
+async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileInfo>, bool)> {
+    let (mut files, is_filtered) = leader
         .ask(|client, _| async move { client.files().await })
         .await?;
+    files.retain(|file| file.path.starts_with(prefix));
+    Ok((files, is_filtered))
+}
+
+/// Returns the output of `files ls`.
+async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
+    let (files, is_filtered) = with_prefix(leader, prefix).await?;
     if is_filtered {
         writeln!(std::io::stderr(), "quorate-agent: {FILTERED}")?;
     }

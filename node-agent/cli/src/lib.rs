@@ -7,11 +7,17 @@
 pub mod adc;
 pub mod backup;
 #[cfg(feature = "tftp")]
+pub mod boot;
+#[cfg(feature = "tftp")]
+pub mod devices;
+#[cfg(feature = "tftp")]
 pub mod files;
 pub mod group;
 #[cfg(feature = "kv")]
 pub mod kv;
 pub mod members;
+#[cfg(feature = "tftp")]
+pub mod profiles;
 pub mod recover;
 pub mod services;
 pub mod status;

@@ -99,7 +99,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         };
         format!("{}\n", serde_json::to_string(&listing)?)
     } else {
-        render(&members) + &builds(&members) + &verdicts::render(&verdicts) + &notes
+        render(&members) + &builds(&members) + &keyprints(&members) + &verdicts::render(&verdicts) + &notes
     };
     std::io::stdout().write_all(text.as_bytes())?;
     if is_running {
@@ -308,6 +308,19 @@ fn down(member: &MemberAddress) -> MemberStatus {
     }
 }
 
+/// The highest phi that the table shows. Phi grows without bound while a member is down.
+const PHI_SHOWN_MAX: f64 = 99.0;
+
+/// Names the fingerprint of a hub's certificate; several if its members differ.
+fn keyprints(members: &[MemberStatus]) -> String {
+    let details = members.iter().filter_map(|member| member.detail.as_ref());
+    let keyprints: BTreeSet<_> = details
+        .filter_map(|detail| detail.service_detail["keyprint"].as_str())
+        .collect();
+    let line = |keyprint: &&str| format!("the hub's keyprint is {}\n", printable(keyprint));
+    keyprints.iter().map(line).collect()
+}
+
 /// The leader's failure-detector value (phi) for this member; `None` if no leader reports one.
 fn suspicion(members: &[MemberStatus], member: &MemberStatus) -> Option<Phi> {
     let others = members
@@ -340,6 +353,7 @@ pub fn render(members: &[MemberStatus]) -> String {
     let dash = || "-".to_owned();
     let has_phi = members.iter().any(|member| suspicion(members, member).is_some());
     let phi = |member| match suspicion(members, member) {
+        Some(phi) if f64::from(phi) > PHI_SHOWN_MAX => format!(">{PHI_SHOWN_MAX}"),
         Some(phi) => phi.to_string(),
         None if has_phi => dash(),
         None => String::new(),

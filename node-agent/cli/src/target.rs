@@ -48,6 +48,23 @@ impl Target {
         }
     }
 
+    /// Whether the options name a group, or one that runs `service` is found on this machine.
+    #[must_use]
+    pub fn has_group(&self, service: ServiceKind) -> bool {
+        self.admin.is_some() || self.dir.is_some() || group::find(None, service).is_ok()
+    }
+
+    /// Selects the local group in `dir` instead.
+    #[must_use]
+    pub fn in_dir(self, dir: PathBuf) -> Self {
+        Self {
+            dir: Some(dir),
+            admin: None,
+            token_file: None,
+            ..self
+        }
+    }
+
     /// Returns a client for the leader of the group that runs `service`.
     pub fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
         let wait = Duration::from_secs(self.wait.into());

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use base::pem::{certificate_refused, certificates, private_key};
 use base::{Reloadable, TextInput};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
 use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Result, BERReader};
@@ -20,6 +22,13 @@ struct ServerTlsConfig {
     config: Arc<ServerConfig>,
     /// The first certificate of the chain: that of this server.
     own: CertificateDer<'static>,
+}
+
+/// How clients check a server's certificate.
+#[derive(Clone, Copy)]
+enum Trust {
+    Validated,
+    Pinned,
 }
 
 impl Certificate {
@@ -60,11 +69,30 @@ impl Certificate {
         key: TextInput,
         protocols: &[&str],
     ) -> Result<Self, String> {
+        Self::load_as(Trust::Validated, client_cas, chain, key, protocols)
+    }
+
+    /// Like [`Certificate::load`], for clients that only compare the certificate's fingerprint. It may then be of X.509
+    /// version 1.
+    ///
+    /// # Errors
+    /// As [`Certificate::open`].
+    pub fn load_pinned(chain: TextInput, key: TextInput, protocols: &[&str]) -> Result<Self, String> {
+        Self::load_as(Trust::Pinned, None, chain, key, protocols)
+    }
+
+    fn load_as(
+        trust: Trust,
+        client_cas: Option<TextInput>,
+        chain: TextInput,
+        key: TextInput,
+        protocols: &[&str],
+    ) -> Result<Self, String> {
         let protocols: Vec<_> = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let files = [chain, key].into_iter().chain(client_cas).collect();
         let parse = move |contents: &[Vec<u8>]| {
             let client_cas = contents.get(2).map(Vec::as_slice);
-            tls_config(&contents[0], &contents[1], client_cas, &protocols)
+            tls_config(trust, &contents[0], &contents[1], client_cas, &protocols)
         };
         Reloadable::load("certificate", files, parse).map(Self)
     }
@@ -136,7 +164,35 @@ fn read_common_name(subject: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
 /// The OID of the common name (X.520, `id-at-commonName`).
 const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 
+fn certified_key(
+    trust: Trust,
+    chain: Vec<CertificateDer<'static>>,
+    key: &[u8],
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, String> {
+    let key = provider.key_provider.load_private_key(private_key(key)?);
+    let certified = CertifiedKey::new(chain, key.map_err(|error| certificate_refused(&error))?);
+    match (certified.keys_match(), trust) {
+        (Ok(()), _) => Ok(certified),
+        // rustls parses only version 3. Every version holds the public key in the same encoding, so search for that.
+        (Err(rustls::Error::InvalidCertificate(_)), Trust::Pinned) => {
+            let holds = |public: &[u8]| {
+                certified.cert[0]
+                    .windows(public.len())
+                    .any(|bytes| bytes == public)
+            };
+            if certified.key.public_key().is_some_and(|public| holds(&public)) {
+                Ok(certified)
+            } else {
+                Err(certificate_refused(&rustls::InconsistentKeys::KeyMismatch.into()))
+            }
+        }
+        (Err(error), _) => Err(certificate_refused(&error)),
+    }
+}
+
 fn tls_config(
+    trust: Trust,
     chain: &[u8],
     key: &[u8],
     client_cas: Option<&[u8]>,
@@ -159,12 +215,12 @@ fn tls_config(
                 .map_err(|error| error.to_string())?
         }
     };
+    let certified = certified_key(trust, chain, key, &provider)?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(clients)
-        .with_single_cert(chain, private_key(key)?)
-        .map_err(|error| certificate_refused(&error))?;
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     if client_cas.is_some() {
         // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
         config.send_tls13_tickets = 0;

@@ -21,4 +21,4 @@ pub use connections::{Connections, Serve};
 pub use limit::{ConnectionLimit, Permit};
 pub use listener::Listener;
 pub use peers::{Leader, Peers, refused};
-pub use port::{LeaderPort, Port, Turn};
+pub use port::{LEADER_PORT, LeaderPort, MEMBER_PORT, Port, Turn};

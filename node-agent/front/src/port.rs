@@ -10,7 +10,9 @@ use tokio::sync::watch;
 use tracing::info;
 
 /// The key under which the member's health report lists a failure to open the leader's port.
-const LEADER_PORT: &str = "client port";
+pub const LEADER_PORT: &str = "client port";
+/// The same for the port at which clients reach one particular member.
+pub const MEMBER_PORT: &str = "member port";
 /// How long a member that cannot open a port waits before it tries again.
 const OPEN_RETRY: Duration = Duration::from_millis(200);
 /// How often a leader whose lease has expired checks it again, until Raft reports another leader.

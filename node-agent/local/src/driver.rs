@@ -64,6 +64,8 @@ struct Tasks {
     step: JoinSet<StepEnd>,
     import: JoinSet<anyhow::Result<String>>,
     has_imported: bool,
+    /// Whether the import has succeeded or failed.
+    has_import_ended: bool,
 }
 
 /// The result of a membership step.
@@ -376,12 +378,24 @@ impl Driver {
     }
 
     fn on_complete(&mut self) {
+        if let Some(root) = self
+            .agent
+            .service
+            .root
+            .as_ref()
+            .filter(|_| !self.tasks.has_import_ended)
+        {
+            self.note = format!("storing the files of {}", root.display());
+            return;
+        }
         if std::mem::replace(&mut self.is_ready, true) {
             return;
         }
         let seconds = self.started_at.elapsed().as_secs_f64();
         let details = self.statuses.values().filter_map(|status| status.detail.as_ref());
+        // A hub makes its own certificate at about this time, so only a configured one is certain to be known.
         let keyprint = details
+            .filter(|detail| detail.service_detail["hasOwnCertificate"] != true)
             .filter_map(|detail| detail.service_detail.get("keyprint")?.as_str())
             .next();
         self.screen.say(&format!(
@@ -405,6 +419,7 @@ impl Driver {
     }
 
     fn on_imported(&mut self, imported: anyhow::Result<String>) {
+        self.tasks.has_import_ended = true;
         let root = self.agent.service.root.clone().unwrap_or_default();
         self.screen.say(&match imported {
             Ok(summary) => summary,

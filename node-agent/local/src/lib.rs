@@ -5,6 +5,8 @@
 //! members' status. It serves no clients itself.
 
 mod agent;
+#[cfg(feature = "tftp")]
+pub mod boot;
 mod directory;
 mod driver;
 mod import;
@@ -103,12 +105,16 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut signals = Signals::catch()?;
     // Lock the directory before binding ports, so that a second start reports the running group, not a taken port.
     let directory = Arc::new(Directory::open(args.dir.as_deref())?);
-    let outcome = run_in(&directory, &args, &mut signals).await;
+    let outcome = run_in(&directory, &args, Screen::new(args.json), &mut signals).await;
     directory.close().and(outcome)
 }
 
-async fn run_in(directory: &Arc<Directory>, args: &Args, signals: &mut Signals) -> anyhow::Result<()> {
-    let screen = Screen::new(args.json);
+async fn run_in(
+    directory: &Arc<Directory>,
+    args: &Args,
+    screen: Screen,
+    signals: &mut Signals,
+) -> anyhow::Result<()> {
     let mut drivers = Vec::new();
     for kind in args.kinds() {
         drivers.push(prepare(directory, kind, args, &screen)?);

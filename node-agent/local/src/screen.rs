@@ -48,6 +48,16 @@ impl Screen {
         } else {
             OutputFormat::Lines
         };
+        Self::with_format(form)
+    }
+
+    /// Prints plain lines also on a terminal, so that other output can appear between them.
+    #[cfg(feature = "tftp")]
+    pub(crate) fn lines() -> Self {
+        Self::with_format(OutputFormat::Lines)
+    }
+
+    fn with_format(form: OutputFormat) -> Self {
         Self(Arc::new(Mutex::new(ScreenState {
             form,
             groups: BTreeMap::new(),
@@ -72,11 +82,7 @@ impl Screen {
             .flat_map(|(members, _)| members)
             .cloned()
             .collect();
-        let notes = drawn.groups.values().map(|(_, note)| note.as_str());
-        let note = notes
-            .filter(|note| !note.is_empty())
-            .collect::<Vec<_>>()
-            .join("; ");
+        let note = joined(drawn.groups.values().map(|(_, note)| note.as_str()));
         drawn.show(&members, &note);
     }
 }
@@ -136,6 +142,17 @@ impl ScreenState {
         self.drawn = lines.len();
         put(std::io::stdout(), &text);
     }
+}
+
+/// Joins the notes of the groups. A note that several groups have appears once.
+fn joined<'a>(notes: impl Iterator<Item = &'a str>) -> String {
+    let mut distinct = Vec::new();
+    for note in notes {
+        if !note.is_empty() && !distinct.contains(&note) {
+            distinct.push(note);
+        }
+    }
+    distinct.join("; ")
 }
 
 /// The lines of the table and the note, clipped to the terminal's size.
@@ -303,5 +320,13 @@ mod tests {
         .unwrap();
         expect![[r#"{"members":[{"service":"tftp","name":"tftp-1","nodeId":2,"pid":null,"role":"learner","term":3,"commitIndex":9,"appliedIndex":9,"clientAddress":"127.0.0.1:6969","adminAddress":"127.0.0.1:9402"}]}"#]]
         .assert_eq(&json);
+    }
+
+    #[test]
+    fn note_of_several_groups_appears_once() {
+        assert_eq!(
+            joined(["stopping", "", "waiting", "stopping"].into_iter()),
+            "stopping; waiting"
+        );
     }
 }

@@ -13,10 +13,12 @@ pub(crate) mod succession;
 pub(crate) mod take_backup;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
@@ -41,10 +43,15 @@ use crate::raft::state_machine::Machine;
 use crate::storage::backup::{BackupHook, BackupSource};
 use crate::storage::data_dir::DataDir;
 use crate::storage::types::MemberNode;
+use crate::transport::proto::Message;
 use crate::transport::tls::Certificates;
 
 /// Maximum number of peer messages queued for this member's service; further ones are dropped.
 const INBOX_MAX: usize = 4096;
+/// Maximum number of peer messages queued for this member's agent; the oldest are dropped.
+const AGENT_INBOX_MAX: usize = 128;
+/// How long a leadership transfer waits for the service to notify its clients.
+const TRANSFER_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The shared state of one member, before and after it has joined a group.
 pub(crate) struct Member {
@@ -94,6 +101,9 @@ pub(crate) struct Member {
     pub(crate) report: watch::Sender<Bytes>,
     inbox: mpsc::Sender<PeerMessage>,
     inbox_receiver: Mutex<Option<mpsc::Receiver<PeerMessage>>>,
+    pub(crate) agent_inbox: broadcast::Sender<Bytes>,
+    /// Where the service expects to be notified before a leadership transfer.
+    pub(crate) transfer_notices: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
     pub(crate) runtime: Handle,
     pub(crate) platform: Platform,
 }
@@ -143,6 +153,8 @@ impl Member {
             report: watch::Sender::default(),
             inbox,
             inbox_receiver: Mutex::new(Some(inbox_receiver)),
+            agent_inbox: broadcast::Sender::new(AGENT_INBOX_MAX),
+            transfer_notices: OnceLock::new(),
             runtime,
             platform: Platform::current(),
             options,
@@ -196,6 +208,47 @@ impl Member {
     pub(crate) fn hear(&self, message: PeerMessage) {
         // Delivery is best effort: the message is dropped if the service does not keep up.
         let _ = self.inbox.try_send(message);
+    }
+
+    /// Sends a best-effort message to all other members, with this member's Raft term.
+    pub(crate) fn tell(&self, message: &Message) {
+        let Some(running) = self.running() else {
+            return;
+        };
+        let (term, addresses) = {
+            let metrics = running.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let nodes = metrics.membership_config.membership().nodes();
+            let others = nodes.filter(|(id, _)| **id != running.identity.node_id);
+            (
+                metrics.current_term,
+                others
+                    .map(|(id, node)| (*id, node.peer_address.clone()))
+                    .collect::<Vec<_>>(),
+            )
+        };
+        for (id, address) in addresses {
+            running.peers.tell(
+                id,
+                &address,
+                Message {
+                    term,
+                    ..message.clone()
+                },
+            );
+        }
+    }
+
+    /// Notifies the service that this member is about to give up leadership, and waits until it is ready.
+    pub(crate) async fn notify_of_transfer(&self) {
+        let (done, is_done) = oneshot::channel();
+        if self
+            .transfer_notices
+            .get()
+            .is_some_and(|notices| notices.try_send(done).is_ok())
+        {
+            tokio::time::timeout(TRANSFER_NOTICE_TIMEOUT, is_done).await.ok();
+        }
     }
 
     pub(crate) fn take_inbox(&self) -> Option<mpsc::Receiver<PeerMessage>> {

@@ -15,7 +15,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use bytes::Bytes;
+use tokio::sync::{broadcast, watch};
 use uuid::Uuid;
 
 use crate::contract::eligibility::Candidacy;
@@ -48,6 +49,7 @@ use crate::storage::backup::{BackupSource, TakenBackup};
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::types::MemberNode;
 use crate::transport::address_book::AddressSource;
+use crate::transport::proto::Message;
 
 /// A running member, whatever service it runs. Cheap to clone.
 #[derive(Clone)]
@@ -294,6 +296,25 @@ impl Node {
     /// When this member is not the leader, or no other member takes over.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<(), MembershipError> {
         transfer(&self.member, to).await
+    }
+
+    /// Sends the service the notice of [`Replica::transfer_notices`], and waits as a transfer does.
+    pub async fn notify_of_transfer(&self) {
+        self.member.notify_of_transfer().await;
+    }
+
+    /// Like [`Replica::tell`], but for the other members' agents instead of their service. `message` must not be empty.
+    pub fn tell(&self, message: Bytes) {
+        self.member.tell(&Message {
+            for_agent: message,
+            ..Message::default()
+        });
+    }
+
+    /// The messages that other members send with [`Node::tell`] from now on.
+    #[must_use]
+    pub fn told(&self) -> broadcast::Receiver<Bytes> {
+        self.member.agent_inbox.subscribe()
     }
 
     /// The last entry of this member's log, committed or not.

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use operator_api::admin::{FileInfo, NameExplained};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
 use replication::{BackupHeader, MemberInfo};
 use serde_json::json;
 
@@ -200,11 +200,14 @@ impl FileStore for OneFile {
             Ok((info(&path, size), stream::iter([Ok(content)]).boxed()))
         })
     }
-    fn explain(&self, name: &str, client: IpAddr) -> NameExplained {
-        NameExplained {
-            steps: vec![format!("{client} asks for `{name}`")],
-            file: None,
-        }
+    fn explain(&self, asked: NameQuery, _renders: bool) -> BoxFuture<'_, NamePreview> {
+        Box::pin(std::future::ready(NamePreview {
+            explained: NameExplained {
+                steps: vec![format!("{} asks for `{}`", asked.from, asked.name)],
+                file: None,
+            },
+            rendered: None,
+        }))
     }
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {
         Box::pin(async move {
@@ -313,6 +316,7 @@ impl Setup {
             config: None,
             monitor: None,
             files: Some(Arc::new(files)),
+            devices: None,
             hub: None,
             archived: None,
             read_backup: ::backup::read,

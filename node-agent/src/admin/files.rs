@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use operator_api::admin::{FILTERED_HEADER, FileInfo, NameExplained};
+use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery};
 use operator_api::config::LOCAL_ROOT;
 use replication::NodeId;
 use serde::Deserialize;
@@ -56,8 +56,8 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
     /// The paths of the files whose content is not on this member's disk, sorted.
     fn missing(&self) -> Vec<String>;
-    /// Says which file a client gets for a name, and why.
-    fn explain(&self, name: &str, client: IpAddr) -> NameExplained;
+    /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
+    fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
 }
 
 /// The query of a put or a delete: `?source=` names the file source that makes the change.
@@ -166,36 +166,31 @@ async fn list(State(admin): Shared, reader: Reader) -> Result<Response, ErrorRes
     Ok(response)
 }
 
-/// The query of `/v1/names`.
-#[derive(Debug, Deserialize)]
-struct NameQuery {
-    name: String,
-    from: IpAddr,
-}
-
 async fn explain(
     State(admin): Shared,
     reader: Reader,
     asked: Result<Query<NameQuery>, QueryRejection>,
-) -> Result<axum::Json<NameExplained>, ErrorResponse> {
-    let Query(NameQuery { name, from }) =
+) -> Result<axum::Json<NamePreview>, ErrorResponse> {
+    let Query(asked) =
         asked.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let mut explained = admin.files()?.explain(&name, from);
-    if let Some(client) = admin.restricted(reader) {
+    let (from, restricted) = (asked.from, admin.restricted(reader));
+    // A rendered file may hold passwords, and the rules may ask its clients for one.
+    let mut preview = admin.files()?.explain(asked, restricted.is_none()).await;
+    if let Some(client) = restricted {
         if from.to_canonical() != client {
             return Err(needs_token(&format!(
                 "a query for an address other than yours ({client})"
             )));
         }
         // Hide the name resolution steps: they quote the rules, and name files that the client may not read.
-        explained.steps = vec![
-            "the steps of the name resolution are hidden: send the group's token to see them".to_owned(),
+        preview.explained.steps = vec![
+            "the steps of the name resolution are hidden, and no template is rendered: send the group's token to see them".to_owned(),
         ];
     }
-    Ok(axum::Json(explained))
+    Ok(axum::Json(preview))
 }
 
-fn needs_token(what: &str) -> ErrorResponse {
+pub(super) fn needs_token(what: &str) -> ErrorResponse {
     let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
     ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
 }

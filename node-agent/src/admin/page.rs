@@ -4,6 +4,7 @@
 //! JavaScript, it reloads itself. All untrusted text (names, addresses, requested files) is escaped by [`Text`].
 
 mod detail;
+mod devices;
 mod events;
 mod history;
 mod log;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use axum::http::header;
 use axum::response::{Html, IntoResponse, Response};
 use operator_api::admin::MemberStatus;
+use operator_api::admin::devices::{Devices, DevicesQuery};
 use operator_api::config::ServiceKind;
 use replication::{NodeId, RecentEntry};
 use rustix::time::{ClockId, clock_gettime};
@@ -60,6 +62,11 @@ impl Page {
         let status = admin.status_for(reader);
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
         let looked = self.peers.look(admin, &status, members).await;
+        let query = DevicesQuery {
+            limit: Some(devices::DEVICES_SHOWN),
+            ..DevicesQuery::default()
+        };
+        let devices = admin.devices_for(reader, query).await.ok();
         let nonce = Uuid::new_v4().simple().to_string();
         let policy = format!(
             "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; \
@@ -77,6 +84,7 @@ impl Page {
             responses: &looked.responses,
             log: looked.log.as_deref().map_err(String::as_str),
             history: &self.history.kept(),
+            devices: devices.as_ref(),
             now: Now::read(),
             hides_names: admin.restricted(reader).is_some(),
         };
@@ -90,6 +98,8 @@ struct PageData<'a> {
     responses: &'a BTreeMap<NodeId, PeerStatus>,
     log: Result<&'a [RecentEntry], &'a str>,
     history: &'a Recorded,
+    /// `None` if the service has no devices, or the caller may not see them.
+    devices: Option<&'a Devices>,
     now: Now,
     /// Whether to hide names in the log, because they may be files that the caller may not read.
     hides_names: bool,
@@ -128,6 +138,7 @@ impl PageData<'_> {
             let shows_names = !self.hides_names && services::shows_names(&detail.service_detail);
             let hidden = if shows_names { &[] } else { services::PRIVATE };
             detail::write(page, service.list, &detail.service_detail, hidden, now)?;
+            devices::write(page, self.devices, now)?;
             self.history.events.write(page, now)?;
             log::write(page, status, detail, self.log, shows_names, now)?;
         }

@@ -116,7 +116,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::History => history(&args.group().await?).await?,
         Command::Rollback { version } => rollback(&args.group().await?, *version).await?,
     };
-    std::io::stdout().write_all(text.as_bytes())?;
+    std::io::stdout().write_all(&base::bytes::unescape(&text))?;
     Ok(code)
 }
 

@@ -114,13 +114,19 @@ impl Effective {
             .file_options()
             .map(|(option, path)| (option, self.input(option, Path::new(path))));
         for (option, input) in Vec::from_iter(inputs) {
-            let bytes = input
-                .read(FILE_BYTES_MAX)
-                .with_context(|| format!("{option}: reading {input}"))?;
-            let text =
-                String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))?;
-            group.store(option, text);
+            group.store(option, stored_text(option, &input)?);
         }
         Ok(group)
     }
+}
+
+/// Reads the file of `option` as the text that the group stores.
+pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<String> {
+    let bytes = input
+        .read(FILE_BYTES_MAX)
+        .with_context(|| format!("{option}: reading {input}"))?;
+    if option == operator_api::config::group::MAP_FILE {
+        return Ok(base::bytes::escape(&bytes).into_owned());
+    }
+    String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))
 }

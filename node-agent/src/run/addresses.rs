@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use base::error_chain;
 use operator_api::AgentConfig;
 use operator_api::config::POD_USER;
+use prometheus::IntGauge;
 use replication::{Health, Node, Shutdown};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -26,7 +27,7 @@ pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
 }
 
 /// The configured virtual IPs, if any.
-pub(super) fn configured(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+pub(crate) fn configured(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
     if config.addresses.is_empty() {
         ensure!(
             !config.virtual_mac,
@@ -62,10 +63,22 @@ pub(super) struct VirtualIps {
 }
 
 impl VirtualIps {
-    pub(super) fn start(node: &Node, live: &LiveConfig, last: LastMember, hooks: Hooks) -> Self {
+    pub(super) fn start(
+        node: &Node,
+        live: &LiveConfig,
+        last: LastMember,
+        hooks: Hooks,
+        tracked: IntGauge,
+    ) -> Self {
         let (reports, stop) = (Reports::default(), Shutdown::new());
         let hooks = JoinSet::from_iter([hooks.follow(reports.held.subscribe(), node.health())]);
-        let task = JoinSet::from_iter([hold(node.clone(), live.watch(), last, reports, stop.clone())]);
+        let task = JoinSet::from_iter([hold(
+            node.clone(),
+            live.watch(),
+            last,
+            (reports, tracked),
+            stop.clone(),
+        )]);
         Self { task, hooks, stop }
     }
 
@@ -82,7 +95,7 @@ async fn hold(
     node: Node,
     mut config: watch::Receiver<Arc<Effective>>,
     last: LastMember,
-    reports: Reports,
+    (reports, tracked): (Reports, IntGauge),
     stop: Shutdown,
 ) {
     let first = loop {
@@ -96,6 +109,7 @@ async fn hold(
     };
     let (addresses, claims, health) = (watch::Sender::new(first), watch::Sender::new(None), node.health());
     let (mut alarms, lease, is_last) = (reports.alarm.subscribe(), node.lease(), last.is_serving());
+    let held = reports.held.subscribe();
     let may_hold = move || lease.is_valid() || is_last();
     let follow = address::follow_changing(
         addresses.subscribe(),
@@ -125,7 +139,8 @@ async fn hold(
             watch_link(&addresses, &health),
             reconfigure,
             claim(&node, last.watch(), &claims),
-            last.run()
+            last.run(),
+            super::stale_connections::reset(&node, held, tracked)
         );
     };
     tokio::select! {

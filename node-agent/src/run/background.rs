@@ -91,9 +91,10 @@ impl BackgroundTasks {
             })
         });
         let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
+        let tracked = super::stale_connections::gauge(registry)?;
         let holding = monitor.clone().map(|monitor| {
             let last = LastMember::new(node.clone(), live.clone(), monitor, start.read_only);
-            VirtualIps::start(&node, &live, last, hooks)
+            VirtualIps::start(&node, &live, last, hooks, tracked)
         });
         let routing = Routing::start(config, start.route, (&node, &discovery), registry)
             .context("publishing the leader in Kubernetes")?;

@@ -2,25 +2,30 @@
 //! of the status.
 
 mod admin;
+mod set;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use adc::message::are_addresses;
-use adc::server::{BackupKey, HubAdmin, LiveSettings, PasswordKey, StatusCounters, Tls};
+use adc::server::{BackupKey, Extras, HubAdmin, LiveSettings, PasswordKey, StatusCounters, Tls};
 use adc::session::bot::ban_target;
-use adc::session::{About, Hybrid, Rate, Rates, Settings};
-use adc::state::{BanTarget, Limits};
+use adc::session::{About, Hybrid, Policy, Rate, Rates, Settings};
+use adc::state::{BanTarget, Class, Limits};
 use adc::{Adc, Metrics, Options};
 use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
 use operator_api::Bytes;
-use operator_api::config::{AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate, ServiceConfig};
+use operator_api::config::{AdcClass, AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate, ServiceConfig};
 use tokio::sync::{oneshot, watch};
 
 use super::{Inputs, Member, Started, serve, start_node};
 use crate::group_config::Effective;
+
+/// The defaults of `loginHistoryHours` and `chatLinesMax`.
+const LOGIN_HISTORY_HOURS: u16 = 7 * 24;
+const CHAT_LINES_MAX: u16 = 30;
 
 /// Starts the node and prepares the service.
 pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
@@ -48,9 +53,17 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let follow_users =
         admin::follow_users_file(hub.subscribe(), replica.health(), users.subscribe(), may_open);
     let (stop, live) = (member.until.clone(), settings.subscribe());
-    let served = serve(Adc::serve_with(
+    let mut extras = Extras::default();
+    let virtual_ips = watch::Sender::new(virtual_ips_of(&effective));
+    extras.virtual_ips = virtual_ips.subscribe();
+    let policy = watch::Sender::new(Arc::new(policy_of(adc)?));
+    extras.policy = policy.subscribe();
+    extras.configure = Some(set::configure(config.clone()));
+    let (own_certificate, ports) = (extras.own_certificate.subscribe(), options.ports());
+    let served = serve(Adc::serve_with_extras(
         options,
         live.clone(),
+        extras,
         replica.clone(),
         member.until,
     ));
@@ -61,34 +74,47 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         hub: Some(Arc::new(admin::Adapter(hub.subscribe()))),
         reconfigure: Arc::new(move |effective| {
             let (next, next_users) = live_settings(Inputs::all(effective))?;
+            policy.send_replace(Arc::new(policy_of(of(effective)?)?));
             hub.send_modify(|hub| *hub = hub.with_limits(next.limits));
             settings.send_replace(Arc::new(next));
             users.send_replace(next_users);
+            virtual_ips.send_replace(virtual_ips_of(effective));
             Ok(())
         }),
         upstream: None,
-        serving: Box::pin(async move {
-            let opened = async {
-                tokio::select! {
-                    _ = is_allowed => {}
-                    () = stop.requested() => {}
-                }
-                served.await
-            };
-            tokio::select! {
-                ended = opened => ended,
-                never = follow_users => match never {},
-            }
-        }),
+        serving: Box::pin(serve_when_allowed(served, (is_allowed, stop), follow_users)),
         client_address: client_address.to_string(),
+        ports,
         detail: Arc::new(move || {
             let live = live.borrow().clone();
-            let detail = adc::server::detail(&replica, member_address, live.tls.as_ref(), &shown);
+            let tls = live.tls.clone().or_else(|| own_certificate.borrow().clone());
+            let mut detail = adc::server::detail(&replica, member_address, tls.as_ref(), &shown);
+            detail["hasOwnCertificate"] = (live.tls.is_none() && tls.is_some()).into();
             public_detail(detail, live.limits.registered_only)
         }),
         lacks: Arc::new(|| None),
         files: None,
+        devices: None,
     })
+}
+
+/// Runs the hub once it is allowed to open, or asked to stop. The users file is followed from the start.
+async fn serve_when_allowed<T>(
+    served: impl Future<Output = T>,
+    (is_allowed, stop): (oneshot::Receiver<()>, replication::Shutdown),
+    follow_users: impl Future<Output = std::convert::Infallible>,
+) -> T {
+    let opened = async {
+        tokio::select! {
+            _ = is_allowed => {}
+            () = stop.requested() => {}
+        }
+        served.await
+    };
+    tokio::select! {
+        ended = opened => ended,
+        never = follow_users => match never {},
+    }
 }
 
 /// The client socket, if the parent has passed one, and the address at which clients connect.
@@ -105,7 +131,17 @@ fn client_socket(
     Ok((socket, passed.unwrap_or(adc.listen)))
 }
 
+fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
+    // Invalid addresses are refused before a configuration takes effect.
+    let addresses = crate::run::addresses::configured(&effective.config)
+        .ok()
+        .flatten();
+    let networks = addresses.iter().flat_map(address::Addresses::networks);
+    networks.map(address::IpNet::addr).collect()
+}
+
 pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
+    policy_of(of(inputs.effective)?)?;
     live_settings(inputs).map(drop)
 }
 
@@ -175,7 +211,7 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<(LiveSettings, Option<Tex
             "adc option usersFile: the passwords need a passwordKeyFile"
         );
         // Refuse an invalid users file. The owners would stay unregistered, so any user could take their nicks.
-        admin::read_users(file)?;
+        admin::read_users(file, adc.admission.exact_nicks)?;
     }
     let size = |bytes: Bytes| usize::try_from(bytes.0).context("an adc option");
     let live = LiveSettings {
@@ -188,17 +224,44 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<(LiveSettings, Option<Tex
         slow_reader_max: Duration::from_secs(adc.limits.slow_reader_seconds_max.into()),
         keep_alive: Duration::from_secs(adc.limits.keep_alive_seconds.into()),
         history_lines_on_join: adc.hub.history_lines_on_join.into(),
-        proxies: proxies(&adc.limits.proxy_networks)?,
+        proxies: networks("proxyNetworks", &adc.limits.proxy_networks)?,
         tls: tls.map_err(|reason| anyhow!("adc option tls: {reason}"))?,
     };
     Ok((live, users))
 }
 
-fn proxies(networks: &[String]) -> anyhow::Result<Vec<BanTarget>> {
+fn policy_of(adc: &AdcConfig) -> anyhow::Result<Policy> {
+    let class = |class| match class {
+        AdcClass::Guest => Class::Guest,
+        AdcClass::Registered => Class::Registered,
+        AdcClass::Operator => Class::Operator,
+        AdcClass::Owner => Class::Owner,
+    };
+    let admission = &adc.admission;
+    ensure!(
+        admission.tls_class_min.is_none() || adc.tls.is_some() || adc.password_key_file.is_some(),
+        "adc option tlsClassMin needs tls, or a passwordKeyFile so that the hub can make its own certificate"
+    );
+    let mut policy = Policy::default();
+    policy.chat = class(admission.chat_class_min);
+    policy.private = class(admission.private_class_min);
+    policy.search = class(admission.search_class_min);
+    policy.download = class(admission.download_class_min);
+    policy.tls = admission.tls_class_min.map(class);
+    let lines_max = admission.chat_lines_max.unwrap_or(CHAT_LINES_MAX);
+    policy.chat_lines_max = (lines_max > 0).then_some(lines_max.into());
+    policy.nat.networks = networks("natNetworks", &admission.nat_networks)?;
+    policy.nat.address = admission.nat_address;
+    policy.visits_for_ms = u64::from(adc.hub.login_history_hours.unwrap_or(LOGIN_HISTORY_HOURS)) * 3_600_000;
+    policy.forbid(&admission.forbidden_nicks, &admission.forbidden_words);
+    Ok(policy)
+}
+
+fn networks(option: &str, networks: &[String]) -> anyhow::Result<Vec<BanTarget>> {
     let network = |text: &String| match ban_target(text) {
         network @ BanTarget::Network { .. } => Ok(network),
         _ => Err(anyhow!(
-            "adc option proxyNetworks: `{text}` is not a network such as 10.0.0.0/8"
+            "adc option {option}: `{text}` is not a network such as 10.0.0.0/8"
         )),
     };
     networks.iter().map(network).collect()

@@ -62,12 +62,14 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         upstream: None,
         serving: serve(Kv::serve_with(options, live, replica.clone(), member.until)),
         client_address: client_address.to_string(),
+        ports: vec![kv::server::MEMBER_PORT],
         detail: Arc::new(move || {
             let quota_bytes = limits.borrow().quota_bytes;
             kv::server::detail(&state, member_address, quota_bytes, &shown)
         }),
         lacks: Arc::new(|| None),
         files: None,
+        devices: None,
         hub: None,
     };
     match cache {

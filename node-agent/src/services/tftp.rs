@@ -3,7 +3,9 @@
 
 mod admin;
 mod cache;
+mod devices;
 mod naming;
+mod proxy_dhcp;
 mod settings;
 
 use std::net::UdpSocket;
@@ -60,13 +62,8 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         settings,
         read_only: member.read_only,
     };
-    let sources = Sources::new(
-        settings::sources(Inputs::all(&effective))?,
-        LOCAL_ROOT,
-        &files,
-        &replica,
-        registry,
-    )?;
+    let configured = settings::sources(Inputs::all(&effective))?;
+    let sources = Sources::new(configured, LOCAL_ROOT, &files, &replica, registry)?;
     let sources = sources.removing_orphans_if(Arc::new(move || *member.are_sources_agreed.borrow()));
     let (shown, lacking, pending) = (replica.clone(), files.clone(), sources.pending());
     let web = web(tftp, member.sockets, &options, &replica)?.map(|web| web.with_controls(controls.clone()));
@@ -77,6 +74,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         replica.clone(),
         member.until,
     ));
+    let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let started = Started {
         node,
         config: live,
@@ -89,11 +87,14 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             }
         }),
         client_address: client_address.to_string(),
+        ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
         detail: Arc::new(move || tftp::server::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks: Arc::new(move || lacks(&lacking, &pending)),
         files: Some(Arc::new(Adapter::new(files, replica, controls, cache.is_some()))),
+        devices: None,
         hub: None,
     };
+    let started = proxy_dhcp::beside(started, for_dhcp);
     match cache {
         Some(cache) => cache::beside(cache, started, registry),
         None => Ok(started),

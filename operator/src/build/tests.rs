@@ -374,8 +374,8 @@ fn slice_names_the_address_that_follows_the_leader() {
 #[test]
 fn files_over_http_have_a_port_that_leads_to_every_member() {
     let mut spec = serde_json::json!({
-        "http": {"listDirectories": true, "tls": {"secretRef": {"name": "web"}}},
-        "names": [{"pattern": "^srv/tftp/", "to": [""]}],
+        "http": {"listDirectories": true, "tls": {"secretRef": {"name": "web"}}, "usersSecretRef": {"name": "phones"}},
+        "names": [{"pattern": "^srv/tftp/", "to": [""], "users": ["*"]}],
         "mapFile": {"name": "map", "key": "tftpd.map"},
         "caches": [{"name": "harbour"}],
     });
@@ -390,12 +390,13 @@ fn files_over_http_have_a_port_that_leads_to_every_member() {
         );
         assert_eq!(service["names"][0]["pattern"], "^srv/tftp/");
         assert_eq!(service["mapFile"], "/etc/quorate/names/map");
+        assert_eq!(service["usersFile"], "/etc/quorate/users/users");
         let mounts: Vec<_> = pods
             .mounts
             .iter()
             .map(|mount| mount.volume.name.as_str())
             .collect();
-        assert_eq!(mounts, ["map-file", "client-tls"]);
+        assert_eq!(mounts, ["map-file", "client-tls", "users"]);
     }
     let objects = children(&group, &inputs(3));
     let ports = |name| {
@@ -417,6 +418,8 @@ fn files_over_http_have_a_port_that_leads_to_every_member() {
 
     // With a virtual IP, no node translates the port.
     spec["http"] = serde_json::json!({"port": 8080});
+    assert!(refused(&spec).contains("`http.usersSecretRef`"));
+    spec["names"] = serde_json::json!([]);
     spec["service"] = with_address()["service"].clone();
     let config: serde_json::Value = serde_json::from_str(&service(spec.clone()).config_text).unwrap();
     assert_eq!(config["service"]["http"]["listen"], "[::]:8080");

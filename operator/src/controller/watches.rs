@@ -121,7 +121,6 @@ impl Scope {
         mut controller: Controller<K>,
         watches_secrets: bool,
     ) -> Controller<K> {
-        let has_secrets = K::SERVICE != ServiceKind::Tftp;
         let resources = controller.store();
         let users = move |object: &ObjectMeta| {
             let uses = |resource: &&Arc<K>| {
@@ -139,12 +138,14 @@ impl Scope {
                     .map(|resource| ObjectRef::from_obj(&**resource)),
             )
         };
-        if !has_secrets {
+        if K::SERVICE == ServiceKind::Tftp {
+            let users = users.clone();
             let changes = watcher(self.api::<PartialObjectMeta<ConfigMap>>(), watch_config());
             controller = controller.watches_stream(changes.default_backoff().touched_objects(), move |map| {
                 users(&map.metadata)
             });
-        } else if watches_secrets {
+        }
+        if watches_secrets {
             let changes = watcher(self.api::<PartialObjectMeta<Secret>>(), watch_config());
             controller = controller
                 .watches_stream(changes.default_backoff().touched_objects(), move |secret| {

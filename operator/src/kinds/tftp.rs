@@ -9,9 +9,13 @@ use k8s_openapi::api::core::v1::{
 use operator_api::Bytes;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, FileSource, HttpConfig, ServiceConfig, TftpConfig};
-use operator_api::resources::{ConfigMapKey, GroupSpec, GroupStatus, RestoreFrom, TftpCluster, TftpSource};
+use operator_api::resources::{
+    ConfigMapKey, GroupSpec, GroupStatus, LocalName, RestoreFrom, TftpCluster, TftpSource,
+};
 
-use super::{Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, server_tls};
+use super::{
+    Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, secret_mount, server_tls,
+};
 
 impl Group for TftpCluster {
     const SERVICE: ServiceKind = ServiceKind::Tftp;
@@ -41,8 +45,10 @@ impl Group for TftpCluster {
                 .map_file
                 .as_ref()
                 .map(|_| Path::new(NAMES_DIR).join(MAP_FILE)),
+            users_file: users_secret(self).map(|_| Path::new(USERS_DIR).join(USERS_KEY)),
             ignore_case: self.spec.ignore_case,
             http: http(self, listen)?,
+            proxy_dhcp: self.spec.proxy_dhcp,
         };
         config.validate().map_err(Invalid::Service)?;
         Ok(ServiceConfig::Tftp(config))
@@ -70,25 +76,33 @@ impl Group for TftpCluster {
     }
 
     fn stored_files(&self) -> Vec<StoredFile<'_>> {
-        Vec::from_iter(self.spec.map_file.as_ref().map(|file| StoredFile {
+        let map_file = self.spec.map_file.as_ref().map(|file| StoredFile {
             option: "service.mapFile",
             is_secret: false,
             object: &file.name,
             key: &file.key,
-        }))
+        });
+        let users = users_secret(self).map(|secret| StoredFile {
+            option: "service.usersFile",
+            is_secret: true,
+            object: &secret.name,
+            key: USERS_KEY,
+        });
+        map_file.into_iter().chain(users).collect()
     }
 
     fn restore_from(&self) -> Option<&RestoreFrom> {
         self.spec.restore_from.as_ref()
     }
 
-    /// Edge caches use the same name rules and the same certificate as members.
+    /// Edge caches use the same name rules, users and certificate as members.
     fn cache_mounts(&self) -> Vec<Mount> {
         let tls = self.spec.http.as_ref().and_then(|http| http.tls.as_ref());
         let map_file = self.spec.map_file.as_ref().map(map_file_mount);
         map_file
             .into_iter()
             .chain(client_tls_mount(tls.map(|tls| &tls.secret_ref)))
+            .chain(users_secret(self).map(|secret| secret_mount("users", secret, USERS_DIR, &[USERS_KEY])))
             .collect()
     }
 
@@ -119,6 +133,10 @@ fn http(cluster: &TftpCluster, listen: IpAddr) -> Result<Option<HttpConfig>, Inv
         limits: http.limits.clone(),
         tls: server_tls(http.tls.as_ref().map(|tls| &tls.secret_ref)),
     }))
+}
+
+fn users_secret(cluster: &TftpCluster) -> Option<&LocalName> {
+    cluster.spec.http.as_ref()?.users_secret_ref.as_ref()
 }
 
 fn map_file_mount(file: &ConfigMapKey) -> Mount {
@@ -221,6 +239,10 @@ const HTTPS: u16 = 443;
 /// Where the ConfigMap with the map file is mounted, and the file's name there.
 const NAMES_DIR: &str = "/etc/quorate/names";
 const MAP_FILE: &str = "map";
+
+/// Where the Secret with the HTTP users is mounted, and their key in it.
+const USERS_DIR: &str = "/etc/quorate/users";
+const USERS_KEY: &str = "users";
 
 /// Where the sources' volumes are mounted.
 const SOURCES_DIR: &str = "/etc/quorate/sources";

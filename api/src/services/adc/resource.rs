@@ -25,7 +25,7 @@ resource! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub registered_users: Option<AdcRegisteredUsers>,
         /// TLS for clients that connect to `adcs://`. Plain connections (`adc://`) use the same port.
-        /// Default: plain connections only.
+        /// Default: a self-signed certificate that the hub makes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub client_tls: Option<ClientTls>,
         /// Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects no

@@ -1,6 +1,6 @@
 //! Name rules, which map a requested name to a file.
 
-use regex_lite::RegexBuilder;
+use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::networks;
@@ -40,6 +40,15 @@ pub struct NameRule {
         ))
     )]
     pub from: Vec<String>,
+    /// The only users who may download or upload matching names, at most 16. They log in over HTTP with Basic
+    /// authentication; TFTP clients are refused. `*` is any user, and capture groups expand as in `to`. Default: no
+    /// password is needed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        feature = "resources",
+        schemars(length(min = 1, max = 16), inner(length(min = 1, max = 128)), extend("x-kubernetes-list-type" = "set"))
+    )]
+    pub users: Option<Vec<String>>,
     /// The largest `blksize` (RFC 2348) that these clients get, in bytes, 8 to 65464. Default: `limits.blockSizeMax`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "resources", schemars(range(min = 8, max = 65_464)))]
@@ -71,7 +80,7 @@ pub struct NameRule {
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct Template {
-    /// JSON files, stored in the group, that the template may read; at most 8. Each becomes a variable named after its
+    /// CSV or JSON files, stored in the group, that the template may read; at most 8. Each becomes a variable named after its
     /// file: `lab/phones.json` becomes `phones`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
@@ -97,7 +106,12 @@ impl NameRule {
         let compiled = RegexBuilder::new(&self.pattern)
             .size_limit(COMPILED_BYTES_MAX / groups)
             .build();
-        compiled.map_err(|error| format!("invalid regular expression: {error}"))?;
+        let compiled = compiled.map_err(|error| format!("invalid regular expression: {error}"))?;
+        for to in self.to.iter().flatten() {
+            check_groups(&to.replace("${address}", "-"), &compiled)
+                .map_err(|wrong| format!("to: {wrong}"))?;
+        }
+        self.validate_users(&compiled)?;
         networks::validate(&self.from).map_err(|wrong| format!("from: {wrong}"))?;
         match &self.to {
             Some(_) if self.refuse => {
@@ -125,6 +139,47 @@ impl NameRule {
         }
         Ok(())
     }
+
+    fn validate_users(&self, pattern: &Regex) -> Result<(), String> {
+        let Some(users) = &self.users else { return Ok(()) };
+        if self.refuse {
+            return Err("`users` and `refuse` are both set: remove one of them".to_owned());
+        }
+        if !(1..=USERS_MAX).contains(&users.len()) {
+            return Err(format!("users: it must have 1 to {USERS_MAX} names"));
+        }
+        for user in users {
+            if user.is_empty() || user.contains(':') {
+                return Err("users: list only names; passwords belong into the users file".to_owned());
+            }
+            check_groups(&user.replace("${address}", "-"), pattern)
+                .map_err(|wrong| format!("users: {wrong}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks that `pattern` has each group that `text` refers to. A missing one would expand to nothing, and so lead
+/// clients to another file.
+fn check_groups(text: &str, pattern: &Regex) -> Result<(), String> {
+    let mut rest = text;
+    while let Some((_, behind)) = rest.split_once('$') {
+        let braced = behind.strip_prefix('{').and_then(|inner| inner.split_once('}'));
+        let end = behind.find(|next: char| !next.is_ascii_alphanumeric() && next != '_');
+        let (group, after) = braced.unwrap_or(behind.split_at(end.unwrap_or(behind.len())));
+        let is_known = match group.parse::<usize>() {
+            Ok(number) => number < pattern.captures_len(),
+            Err(_) => pattern.capture_names().any(|name| name == Some(group)),
+        };
+        if !is_known && !group.is_empty() {
+            return Err(format!(
+                "the pattern has no group `{}`: write `${{1}}_` if text follows a group, and `$$` for a dollar sign",
+                group.escape_debug()
+            ));
+        }
+        rest = behind.strip_prefix('$').unwrap_or(after);
+    }
+    Ok(())
 }
 
 /// Checks the rules; the error names the rule and what is wrong.
@@ -145,10 +200,12 @@ pub(super) fn validate(rules: &[NameRule]) -> Result<(), String> {
 
 /// Maximum number of rules, because each request goes through all of them.
 const RULES_MAX: usize = 256;
-/// Maximum number of JSON data files (tables) that a template can read.
+/// Maximum number of tables that a template can read.
 const TABLES_MAX: usize = 8;
 /// Maximum number of replacements in one rule.
 const NAMES_MAX: usize = 16;
+/// Maximum number of users in one rule.
+const USERS_MAX: usize = 16;
 /// Memory limit of one compiled pattern, in bytes. `.{1,500}`, which matches the longest name, takes about 50 KiB.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// Maximum length of a pattern.
@@ -168,6 +225,8 @@ mod tests {
         let good = r#"[{"pattern":"^srv/tftp/","to":[""]},{"pattern":"^secret/","refuse":true,"from":["10.0.0.0/8"]},
             {"pattern":"^(.{1,500})/(.{1,500})$","blockSizeMax":1024,"ignoredOptions":["windowsize"]}]"#;
         assert_eq!(read(good), Ok(()));
+        let groups = r#"[{"pattern":"(a)(?<mac>b)","to":["${1}_$2.$mac$0${address}$$x$"]}]"#;
+        assert_eq!(read(groups), Ok(()));
         for (json, part) in [
             (
                 r#"[{},{"pattern":"(a"}]"#,
@@ -175,6 +234,13 @@ mod tests {
             ),
             (r#"[{"to":["a"],"refuse":true}]"#, "remove one of them"),
             (r#"[{"pattern":"(a{300}){300}"}]"#, "size limit"),
+            (r#"[{"pattern":"(a)(b)","to":["$1_$2"]}]"#, "no group `1_`"),
+            (r#"[{"pattern":"(a)","to":["$1","${2}"]}]"#, "no group `2`"),
+            (r#"[{"pattern":"(?<mac>a)","to":["$max"]}]"#, "no group `max`"),
+            (r#"[{"users":[]}]"#, "users: it must have 1 to 16"),
+            (r#"[{"users":["$mac"]}]"#, "users: the pattern has no group `mac`"),
+            (r#"[{"users":["a:b"]}]"#, "list only names"),
+            (r#"[{"users":["a"],"refuse":true}]"#, "remove one of them"),
             (r#"[{"to":[]}]"#, "1 to 16 names"),
             (r#"[{"from":["10.0.0.1"]}]"#, "`10.0.0.1` is not a network"),
             (r#"[{"blockSizeMax":7}]"#, "from 8 to 65464"),

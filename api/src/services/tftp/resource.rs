@@ -8,6 +8,7 @@ use super::TftpLimits;
 use super::caches::CacheLimits;
 use super::http::HttpLimits;
 use super::names::NameRule;
+use super::proxy_dhcp::ProxyDhcp;
 use super::sources::default_bytes_max;
 use super::uploads::UploadRule;
 use crate::Bytes;
@@ -22,6 +23,9 @@ resource! {
         validation = crate::resources::caches_have_certificates(),
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named(),
+        validation = Rule::new("!has(self.proxyDhcp) || has(self.service.addresses) && \
+                self.service.addresses.exists(address, !address.contains(':'))")
+            .message("`proxyDhcp` needs an IPv4 address in `service.addresses`: DHCP broadcasts do not pass a Service"),
         validation = Rule::new("!has(self.restoreFrom) || self.restoreFrom.type == 'Archive'")
             .message("`restoreFrom.type` must be 'Archive': only archived backups contain the files of a TftpCluster")
     )]
@@ -58,6 +62,10 @@ resource! {
         /// Also serve the files over HTTP. Disabled if unset.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub http: Option<TftpHttp>,
+        /// Tell network boot clients where to boot from, beside the site's DHCP server. It needs an IPv4 address in
+        /// `service.addresses`. Disabled if unset.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub proxy_dhcp: Option<ProxyDhcp>,
         /// Edge caches, one entry per site, at most 32. They replicate the server's files but are not members, and keep
         /// serving while the WAN link to the members is down.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -85,6 +93,10 @@ pub struct TftpHttp {
     /// The certificate, for HTTPS. Default: plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
+    /// A Secret whose key `users` has a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit.
+    /// Changes need no restart. Default: no client can log in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users_secret_ref: Option<LocalName>,
 }
 
 /// A file in a ConfigMap of the same namespace.

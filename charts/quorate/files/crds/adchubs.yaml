@@ -62,10 +62,50 @@ spec:
                   usersMax: 20000
                 description: Who may log in, and the requirements for users.
                 properties:
+                  chatClassMin:
+                    description: 'Lowest class that may write in the main chat: `guest` (the default), `registered`, `operator` or `owner`.'
+                    enum:
+                    - Guest
+                    - Registered
+                    - Operator
+                    - Owner
+                    type: string
+                  chatLinesMax:
+                    description: 'Maximum lines of one message in the main chat; 0 for no limit. Operators are exempt. Default: 30.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 0
+                    type: integer
+                  downloadClassMin:
+                    description: Lowest class that may ask another user for a connection, as in `chatClassMin`. Every user may upload.
+                    enum:
+                    - Guest
+                    - Registered
+                    - Operator
+                    - Owner
+                    type: string
                   exactNicks:
                     default: false
                     description: 'Whether nicks are case-sensitive. Default: false.'
                     type: boolean
+                  forbiddenNicks:
+                    description: Nicks that guests may not use, in any case; `*` stands for any text. At most 256, of 1 to 64 characters.
+                    items:
+                      maxLength: 64
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-type: set
+                  forbiddenWords:
+                    description: Texts that messages may not contain, in any case. Operators are exempt. At most 256, of 1 to 64 characters.
+                    items:
+                      maxLength: 64
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-type: set
                   graceSeconds:
                     default: 200
                     description: 'Seconds for which the users of a failed member keep their slots and nicks. From 0 to 86400. Default: 200.'
@@ -80,6 +120,28 @@ spec:
                     maximum: 100000
                     minimum: 1
                     type: integer
+                  natAddress:
+                    description: The public IPv4 address that is shown for a user of `natNetworks` who names none.
+                    maxLength: 15
+                    minLength: 7
+                    type: string
+                  natNetworks:
+                    description: IPv4 CIDRs behind the hub's own NAT, such as `192.168.0.0/16`, at most 32. Their users may name the address at which other users reach them.
+                    items:
+                      maxLength: 64
+                      minLength: 1
+                      type: string
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-type: set
+                  privateClassMin:
+                    description: Lowest class that may send private messages, as in `chatClassMin`. Every user may write to operators.
+                    enum:
+                    - Guest
+                    - Registered
+                    - Operator
+                    - Owner
+                    type: string
                   redirectWhenFull:
                     description: 'Where a client is redirected when the hub is full: `adc://host:port`, or several, separated by commas.'
                     maxLength: 256
@@ -106,6 +168,14 @@ spec:
                     maximum: 100
                     minimum: 0
                     type: integer
+                  searchClassMin:
+                    description: Lowest class that may search, as in `chatClassMin`.
+                    enum:
+                    - Guest
+                    - Registered
+                    - Operator
+                    - Owner
+                    type: string
                   selfRegistration:
                     default: false
                     description: 'Whether users may register their own nick, with `+regme PASSWORD`. Default: false.'
@@ -131,6 +201,11 @@ spec:
                     maximum: 10000
                     minimum: 0
                     type: integer
+                  tlsClassMin:
+                    description: 'Lowest class that must connect with TLS: `guest` for all users, `registered` for all who have a password. Such a user is redirected from `adc://` to `adcs://`. If unset, TLS is optional.'
+                    maxLength: 10
+                    pattern: ^(guest|registered|operator|owner)$
+                    type: string
                   usersMax:
                     default: 20000
                     description: 'Maximum concurrent users, at most 100000 together with `reservedPlaces`. From 1 to 100000. Default: 20000.'
@@ -316,7 +391,7 @@ spec:
                 - archive
                 type: object
               clientTls:
-                description: 'TLS for clients that connect to `adcs://`. Plain connections (`adc://`) use the same port. Default: plain connections only.'
+                description: 'TLS for clients that connect to `adcs://`. Plain connections (`adc://`) use the same port. Default: a self-signed certificate that the hub makes.'
                 properties:
                   secretRef:
                     description: A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it without a restart.
@@ -411,6 +486,12 @@ spec:
                     x-kubernetes-validations:
                     - message: '`hub.hybrid` must hold an IPv4 and an IPv6 address'
                       rule: isIP(self.ipv4) && ip(self.ipv4).family() == 4 && isIP(self.ipv6) && ip(self.ipv6).family() == 6
+                  loginHistoryHours:
+                    description: 'Hours for which the login history keeps a departed user''s nick, CID and address; 0 keeps none. Default: 168, which is a week.'
+                    format: int32
+                    maximum: 65535
+                    minimum: 0
+                    type: integer
                   motd:
                     description: The message of the day, sent line by line to each user at login. At most 4096 characters.
                     maxLength: 4096

@@ -1,44 +1,61 @@
 //! `quorate-agent files export`: downloads the group's files into a directory or a tar archive.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
-use std::path::{Component, Path};
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Component, Path, PathBuf};
 
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
 use operator_api::admin::FileInfo;
 
-use super::{FILTERED, get_into_file};
+use super::{FILTERED, get_into_file, with_prefix};
 
 /// The totals of an export.
 #[derive(Debug, Default)]
 pub(super) struct Exported {
     pub(super) files: usize,
     pub(super) bytes: u64,
+    /// The files that were left out, because other files need a directory of the same name.
+    left_out: Vec<FileInfo>,
+}
+
+impl Exported {
+    /// Fails if the export is incomplete.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        let names = self.left_out.iter().map(|file| base::printable(&file.path));
+        ensure!(
+            self.left_out.is_empty(),
+            "these files are left out, because a directory has the same name; download them with `files get`: {}",
+            Vec::from_iter(names).join(", ")
+        );
+        Ok(())
+    }
 }
 
 /// Downloads the files whose names start with `prefix` to `target`. Each file is consistent, but the set is not a
 /// snapshot. A file that is removed during the export is an error.
 pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
-    let (files, is_filtered) = leader
-        .ask(|client, _| async move { client.files().await })
-        .await?;
+    let (files, is_filtered) = with_prefix(leader, prefix).await?;
     ensure!(!is_filtered, "nothing is exported, because {FILTERED}");
-    let files: Vec<_> = files
-        .into_iter()
-        .filter(|file| file.path.starts_with(prefix))
-        .collect();
     ensure!(
         !files.is_empty(),
         "the group has no file with the prefix `{prefix}`"
     );
+    let (mut files, mut left_out) = (files, Vec::new());
     if target.extension().is_some_and(|end| end == "tar") {
         into_archive(leader, target, &files).await?;
     } else {
+        // The group can have both `a` and `a/b`, but a file system cannot.
+        let directories = directories(&files);
+        (left_out, files) = files
+            .into_iter()
+            .partition(|file| directories.contains(&file.path));
         for file in &files {
             let place = target.join(inside(&file.path)?);
             let directory = place.parent().unwrap_or(target);
-            // This fails if two names collide on disk, such as `a` and `a/b`.
             fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
             get_into_file(leader, &file.path, &place).await?;
         }
@@ -46,7 +63,17 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
     Ok(Exported {
         files: files.len(),
         bytes: files.iter().map(|file| file.size).sum(),
+        left_out,
     })
+}
+
+/// The names of all directories that contain one of the files.
+fn directories(files: &[FileInfo]) -> BTreeSet<String> {
+    let mut directories = BTreeSet::new();
+    for FileInfo { path, .. } in files {
+        directories.extend(path.match_indices('/').map(|(end, _)| path[..end].to_owned()));
+    }
+    directories
 }
 
 async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> anyhow::Result<()> {
@@ -69,8 +96,8 @@ async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> any
 }
 
 /// Converts a file name that the group reported into a relative path that cannot escape the export directory.
-fn inside(name: &str) -> anyhow::Result<&Path> {
-    let path = Path::new(name);
+fn inside(name: &str) -> anyhow::Result<PathBuf> {
+    let path = PathBuf::from(OsString::from_vec(base::bytes::unescape(name)));
     let is_inside = path.components().all(|part| matches!(part, Component::Normal(_)));
     ensure!(
         is_inside && !name.is_empty(),

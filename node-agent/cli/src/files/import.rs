@@ -17,6 +17,7 @@ use operator_api::admin::FileInfo;
 use operator_api::config::LOCAL_ROOT;
 use sha2::{Digest, Sha256};
 use tftp::files::{Import, ImportedFile};
+use tftp::path::FilePath;
 
 /// The result of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -55,15 +56,33 @@ enum FileOutcome {
 /// # Errors
 /// When the directory cannot be read, or the group does not respond.
 pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -> anyhow::Result<Imported> {
+    import_into(leader, dir, "", source).await
+}
+
+/// Like [`import`], into the directory `prefix` of the group. With a `source`, the prefix must be empty.
+pub(super) async fn import_into(
+    leader: &Leader,
+    dir: &Path,
+    prefix: &str,
+    source: Option<&'static str>,
+) -> anyhow::Result<Imported> {
     let known = leader
         .ask(|client, _| async move { Ok(client.files().await?.0) })
         .await
         .context("listing the group's files")?;
     let known: BTreeMap<String, FileInfo> = known.into_iter().map(|file| (file.path.clone(), file)).collect();
     let root = dir.to_owned();
-    let found = tokio::task::spawn_blocking(move || tftp::files::import(&root))
+    let mut found = tokio::task::spawn_blocking(move || tftp::files::import(&root))
         .await
         .context("looking for files")??;
+    for file in &mut found.files {
+        file.path = FilePath::try_new(&format!("{prefix}/{}", file.path)).with_context(|| {
+            format!(
+                "nothing is stored, because --prefix makes the name {} invalid",
+                file.path
+            )
+        })?;
+    }
     let mut imported = Imported {
         failed: found.unread.len(),
         ..Imported::default()
@@ -83,7 +102,8 @@ pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -
         imported.count(outcome);
     }
     imported.kept.sort();
-    if let Some(source) = source {
+    // A file that could not be stored may be the replacement of one that is gone.
+    if let Some(source) = source.filter(|_| imported.failed == found.unread.len()) {
         remove_missing(leader, &found, known, source, &mut imported).await?;
     }
     Ok(imported)

@@ -124,7 +124,12 @@ fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
     let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
     make_absolute(
         &mut options,
-        &["/mapFile", "/http/tls/certFile", "/http/tls/keyFile"],
+        &[
+            "/mapFile",
+            "/usersFile",
+            "/http/tls/certFile",
+            "/http/tls/keyFile",
+        ],
     )?;
     let options: Map<String, Value> = serde_json::from_value(options)?;
     let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));

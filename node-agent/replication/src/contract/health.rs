@@ -1,14 +1,21 @@
 //! A service's report of its own health. The agent shows the reasons as the member's alarm.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::{info, warn};
 
 /// The current faults of a service, at most one for each named part. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Health(Arc<Mutex<BTreeMap<Cow<'static, str>, Fault>>>);
+pub struct Health(Arc<Mutex<Parts>>);
+
+#[derive(Debug, Default)]
+struct Parts {
+    faults: BTreeMap<Cow<'static, str>, Fault>,
+    /// The parts that are expected, and have not reported yet.
+    starting: BTreeSet<&'static str>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Fault {
@@ -47,12 +54,24 @@ impl Health {
         self.report(part.into(), reason.into(), Effect::Nothing);
     }
 
-    /// Clears the fault of `part`.
+    /// Clears the fault of `part`, and ends its start.
     pub fn well(&self, part: impl Into<Cow<'static, str>>) {
-        let part = part.into();
-        if self.lock().remove(&part).is_some() {
+        let (part, mut parts) = (part.into(), self.lock());
+        parts.starting.remove(&*part);
+        if parts.faults.remove(&part).is_some() {
             info!(part = &*part, "fault cleared");
         }
+    }
+
+    /// Marks `part` as starting, until it is reported as well or as faulty. Starting is no fault, and raises no alarm.
+    pub fn expect_part(&self, part: &'static str) {
+        self.lock().starting.insert(part);
+    }
+
+    /// One of the parts that were passed to [`Health::expect_part`] and have not reported since.
+    #[must_use]
+    pub fn starting_part(&self) -> Option<&'static str> {
+        self.lock().starting.first().copied()
     }
 
     /// Whether any fault keeps this member from serving clients.
@@ -69,13 +88,13 @@ impl Health {
 
     /// The reason of a fault that keeps this member from serving clients.
     pub(crate) fn why_down(&self) -> Option<String> {
-        let faults = self.lock();
+        let faults = &self.lock().faults;
         let down = faults.values().find(|fault| fault.effect == Effect::Serving);
         down.map(|fault| fault.reason.clone())
     }
 
     fn has(&self, effect: Effect) -> bool {
-        self.lock().values().any(|fault| fault.effect == effect)
+        self.lock().faults.values().any(|fault| fault.effect == effect)
     }
 
     /// The reasons of all faults in one string, starting with those that keep the member from serving clients. `None`
@@ -89,7 +108,7 @@ impl Health {
     /// The reason of each fault, starting with those that keep the member from serving clients.
     #[must_use]
     pub fn reasons(&self) -> Vec<String> {
-        let faults = self.lock();
+        let faults = &self.lock().faults;
         let mut faults: Vec<_> = faults.values().collect();
         faults.sort_by_key(|fault| std::cmp::Reverse(fault.effect));
         faults.iter().map(|fault| fault.reason.clone()).collect()
@@ -97,14 +116,15 @@ impl Health {
 
     fn report(&self, part: Cow<'static, str>, reason: String, effect: Effect) {
         let fault = Fault { reason, effect };
-        let mut faults = self.lock();
+        let Parts { faults, starting } = &mut *self.lock();
+        starting.remove(&*part);
         if faults.get(&part) != Some(&fault) {
             warn!(part = &*part, reason = fault.reason, "fault reported");
             faults.insert(part, fault);
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Cow<'static, str>, Fault>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Parts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -112,6 +132,21 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn starting_part_raises_no_alarm_and_any_report_ends_its_start() {
+        let health = Health::default();
+        health.expect_part("client port");
+        health.expect_part("member port");
+        assert_eq!(
+            (health.starting_part(), health.alarm()),
+            (Some("client port"), None)
+        );
+        health.well("client port");
+        assert_eq!(health.starting_part(), Some("member port"));
+        health.down("member port", "taken");
+        assert_eq!(health.starting_part(), None);
+    }
 
     #[test]
     fn blocking_faults_are_listed_first_and_can_be_cleared() {

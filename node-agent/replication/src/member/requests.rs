@@ -34,7 +34,10 @@ pub(crate) async fn answer(
         parts.poll_next_unpin(context)
     });
     Ok(parts.map(|part| match part {
-        Ok(bytes) => Ok(proto::Message { term: 0, bytes }),
+        Ok(bytes) => Ok(proto::Message {
+            bytes,
+            ..proto::Message::default()
+        }),
         Err(error) => Err(Status::aborted(error.to_string())),
     }))
 }

@@ -66,6 +66,7 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
             "there is no other voter to transfer leadership to".to_owned(),
         ));
     }
+    member.notify_of_transfer().await;
     let mut term = 0;
     for candidate in candidates {
         info!(to = candidate, "transferring leadership");

@@ -328,6 +328,11 @@ impl peer_server::Peer for PeerServer {
         let (_, from) = self.accept(&request)?;
         let mut messages = request.into_inner();
         while let Some(message) = messages.message().await? {
+            if !message.for_agent.is_empty() {
+                // Sending fails if the agent does not listen.
+                self.member.agent_inbox.send(message.for_agent).ok();
+                continue;
+            }
             self.member.hear(PeerMessage {
                 from,
                 term: message.term,
@@ -369,7 +374,10 @@ impl peer_server::Peer for PeerServer {
         if bytes.is_empty() {
             return Err(Status::unavailable("this member is still starting"));
         }
-        Ok(Response::new(proto::Message { term: 0, bytes }))
+        Ok(Response::new(proto::Message {
+            bytes,
+            ..proto::Message::default()
+        }))
     }
 
     async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {

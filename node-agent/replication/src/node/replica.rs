@@ -373,31 +373,19 @@ impl<S: State> Replica<S> {
     /// Broadcasts a message to all other members, outside the log. Best effort: it is dropped for a peer that is slow
     /// or unreachable.
     pub fn tell(&self, message: Bytes) {
-        let Some(running) = self.member.running() else {
-            return;
-        };
-        let (term, addresses) = {
-            let metrics = running.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let nodes = metrics.membership_config.membership().nodes();
-            let others = nodes.filter(|(id, _)| **id != running.identity.node_id);
-            (
-                metrics.current_term,
-                others
-                    .map(|(id, node)| (*id, node.peer_address.clone()))
-                    .collect::<Vec<_>>(),
-            )
-        };
-        for (id, address) in addresses {
-            running.peers.tell(
-                id,
-                &address,
-                Message {
-                    term,
-                    bytes: message.clone(),
-                },
-            );
-        }
+        self.member.tell(&Message {
+            bytes: message,
+            ..Message::default()
+        });
+    }
+
+    /// Notices that this member is about to transfer leadership or to stop. It still leads, and continues when the
+    /// service drops the notice, or after 500 ms. Only the first call's receiver gets notices.
+    #[must_use]
+    pub fn transfer_notices(&self) -> mpsc::Receiver<tokio::sync::oneshot::Sender<()>> {
+        let (notices, receiver) = mpsc::channel(1);
+        self.member.transfer_notices.set(notices).ok();
+        receiver
     }
 
     /// The messages that other members sent with [`Replica::tell`]. Only the first call gets the receiver.

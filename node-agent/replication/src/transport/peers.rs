@@ -316,6 +316,7 @@ impl Peers {
                 .ask(Message {
                     term: 0,
                     bytes: request,
+                    ..Message::default()
                 })
                 .await
                 .map_err(failed)?;
@@ -396,6 +397,7 @@ mod simulated {
         let message = Message {
             term: 0,
             bytes: request.clone(),
+            ..Message::default()
         };
         tokio::spawn(async move {
             tokio::time::sleep(later).await;

@@ -49,6 +49,18 @@ pub enum PeerRequest {
     /// A client gave the sender a wrong password. All members throttle further attempts. The response is
     /// [`Reply::Here`].
     WrongPassword(Guess),
+    /// Asks the leader to show or change an option for a user. The response is [`Reply::Text`]. Needs
+    /// [`crate::state::EXTENDED_FORMAT`].
+    Set(Sid, Setting),
+}
+
+/// A request to show or change options of the hub.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setting {
+    /// The option; empty to list all that are set.
+    pub option: String,
+    /// The new value as the owner typed it; `None` to show the current one.
+    pub value: Option<String>,
 }
 
 /// A failed password attempt, as shared between members.
@@ -106,6 +118,8 @@ pub enum Reply {
         /// Seconds that the ban still lasts; `None` if it never ends.
         left_s: Option<u64>,
     },
+    /// The response for the user.
+    Text(String),
 }
 
 impl From<Result<(), Unproved>> for Reply {
@@ -188,5 +202,9 @@ mod tests {
             left_s: Some(9),
         });
         assert_eq!(encode(&Reply::from(banned)), [5, 1, b'x', 1, 9]);
+        let (option, value) = ("o".to_owned(), Some("v".to_owned()));
+        let set = PeerRequest::Set(Sid::from_number(0), Setting { option, value });
+        assert_eq!(encode(&set), [6, 1, 1, b'o', 1, 1, b'v']);
+        assert_eq!(encode(&Reply::Text("x".to_owned())), [6, 1, b'x']);
     }
 }

@@ -8,6 +8,7 @@ mod batcher;
 mod counters;
 mod events;
 mod hub;
+mod id_map;
 mod peer_client;
 mod relays;
 mod render;
@@ -25,17 +26,17 @@ use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
-pub use admin::{HubAdmin, HubAdminError, Registration};
+pub use admin::{Activities, HubAdmin, HubAdminError, Imported, Registration};
 pub use backup::BackupKey;
 pub use counters::{Metrics, StatusCounters};
-pub use settings::LiveSettings;
+pub use settings::{Configure, Extras, LiveSettings};
 pub use tls::Tls;
 // Former names, kept for existing callers.
 #[doc(hidden)]
 pub use {BackupKey as Keeper, HubAdmin as Desk, HubAdminError as DeskError, StatusCounters as Shown};
 
 use crate::session::Settings;
-use crate::state::{AdcState, BanTarget, Limits};
+use crate::state::{AdcState, BanTarget, EXTENDED_FORMAT, Limits, Order, OrderError};
 use crate::vault::{KEY_BYTES, Vault};
 use accept::Acceptor;
 use counters::Counters;
@@ -80,7 +81,7 @@ pub struct Options {
     pub password_key: Option<PasswordKey>,
     /// Networks of load balancers, whose connections start with a PROXY header.
     pub proxies: Vec<BanTarget>,
-    /// The certificate for `adcs://`. Without it only plain connections are served.
+    /// The certificate for `adcs://`. Without it the hub makes its own, if it has a `password_key`.
     pub tls: Option<Tls>,
     /// Number of worker threads that serve connections; 0: one per CPU, at most 8.
     pub threads: usize,
@@ -141,6 +142,20 @@ impl Adc {
         replica: Replica<AdcState>,
         until: Shutdown,
     ) -> Result<(), ServeError> {
+        Self::serve_with_extras(options, live, Extras::default(), replica, until).await
+    }
+
+    /// Like [`Adc::serve_with`], with further inputs.
+    ///
+    /// # Errors
+    /// When a thread cannot be started.
+    pub async fn serve_with_extras(
+        options: Options,
+        live: watch::Receiver<Arc<LiveSettings>>,
+        extras: Extras,
+        replica: Replica<AdcState>,
+        until: Shutdown,
+    ) -> Result<(), ServeError> {
         let counters = Arc::new(Counters::new(options.metrics.clone()));
         let common = Arc::new(live.borrow().for_workers(counters.clone()));
         let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
@@ -155,7 +170,7 @@ impl Adc {
         live.borrow().set_limit(&limit);
         let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
         let health = replica.health();
-        let (link, from_peers) = PeerClient::new(replica.clone());
+        let (link, from_peers) = PeerClient::new(replica.clone(), extras.configure.clone());
         let parts = hub::Parts {
             replica,
             link,
@@ -163,6 +178,7 @@ impl Adc {
             workers,
             from_workers,
             live: live.clone(),
+            extras,
             vault: options
                 .password_key
                 .as_ref()
@@ -178,6 +194,22 @@ impl Adc {
         }
         Ok(())
     }
+}
+
+/// Whether every member can read entries of [`EXTENDED_FORMAT`].
+fn is_upgraded(replica: &Replica<AdcState>) -> bool {
+    replica.local(AdcState::is_extended) || replica.group_format() >= EXTENDED_FORMAT
+}
+
+/// Why a command is refused during a rolling upgrade.
+const NOT_UPGRADED: &str = "this is possible once all members of the hub are upgraded";
+
+/// Fails if a member could not read this order.
+fn check_format(replica: &Replica<AdcState>, order: &Order) -> Result<(), OrderError> {
+    if order.is_extended() && !is_upgraded(replica) {
+        return Err(OrderError::Invalid(NOT_UPGRADED));
+    }
+    Ok(())
 }
 
 fn threads(options: &Options) -> usize {

@@ -13,7 +13,9 @@ mod flood;
 mod greeting;
 mod hybrid;
 mod login;
+mod nat;
 mod normal;
+mod policy;
 mod refusal;
 #[cfg(test)]
 mod tests;
@@ -31,6 +33,8 @@ use crate::state::{Class, Departure, Refusal};
 pub use flood::{Bucket, Rate, Rates};
 pub use hybrid::{Hybrid, Unproved};
 pub use login::Login;
+pub use nat::Nat;
+pub use policy::Policy;
 pub use refusal::Barred;
 
 /// Number of invalid lines tolerated before the login completes.
@@ -227,6 +231,7 @@ enum Phase {
 pub struct Session {
     settings: Arc<Settings>,
     origin: Origin,
+    nat: Option<Arc<Nat>>,
     phase: Phase,
     sid: Sid,
     errors: u32,
@@ -247,6 +252,7 @@ impl Session {
             buckets: flood::Buckets::new(&settings.rates),
             settings,
             origin,
+            nat: None,
             phase: Phase::Protocol,
             sid: Sid::NONE,
             errors: 0,
@@ -287,6 +293,11 @@ impl Session {
     /// Sets the client's address from a load balancer's PROXY header, before the first line.
     pub const fn set_address(&mut self, address: IpAddr) {
         self.origin.address = address;
+    }
+
+    /// Sets the networks whose users may name their own address, before the first line.
+    pub fn set_nat(&mut self, nat: Arc<Nat>) {
+        self.nat = Some(nat);
     }
 
     /// The address that the client connects from.
@@ -402,7 +413,10 @@ impl Session {
             return;
         };
         match login::read(message, self.sid, self.origin, offer) {
-            Ok(login) => {
+            Ok(mut login) => {
+                if let Some(nat) = &self.nat {
+                    nat.translate(login.address, message.params_raw(), &mut login.inf);
+                }
                 self.out.push(Output::LookUp {
                     nick: login.nick.clone(),
                     cid: login.cid,

@@ -8,10 +8,14 @@
 //! notified, and a client with the same CID resumes the session. A connected user is never taken over directly: its
 //! front releases it first, once the client has proved its CID on another connection.
 
+mod accounts;
+mod activity;
 mod claims;
 mod command;
 mod describe;
 mod effects;
+mod extension;
+mod notices;
 mod orders;
 mod persons;
 mod records;
@@ -19,6 +23,7 @@ mod redirects;
 mod rights;
 #[cfg(test)]
 mod tests;
+mod visits;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,21 +31,30 @@ use std::sync::Arc;
 use replication::{EntrySummary, LogTime, NodeId, RestoreError, State};
 use serde::{Deserialize, Serialize};
 
+pub use accounts::FileChange;
+pub use activity::{Activity, ActivityKind};
 pub use claims::{Claim, Refusal, merged_inf};
 pub use command::{Command, Event, Front, Limits, Outcome};
 pub use effects::{Departure, Effect, EffectsGone, LinkId};
+pub use extension::{EXTENDED_FORMAT, OwnCertificate};
 pub use orders::{AuditEntry, Order, OrderError, Ordered};
+pub use persons::is_reference;
 #[doc(hidden)]
 pub use records::ChatLine as Said;
 pub use records::{Account, Ban, BanTarget, ChatLine, Class, Home, Mute, SealedPassword, User};
+pub use visits::Visit;
 
 use crate::message::{Cid, Sid, SidBlock, fold_nick};
+use activity::Activities;
 use effects::Effects;
+use extension::Extension;
 
 /// First byte of a snapshot that has no accounts from the file of registered users.
 const SNAPSHOT_VERSION: u8 = 1;
 /// First byte of a snapshot that has such accounts: their nicks follow the other fields.
 const SNAPSHOT_VERSION_LISTED: u8 = 2;
+/// First byte of a snapshot that also has an [`Extension`], after those nicks.
+const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
 /// Maximum number of bytes of a user's `INF`. An update that would make it longer is dropped.
 pub const INF_BYTES_MAX: usize = 4096;
 /// Maximum number of lines of chat in the history, even if a command's [`Limits`] allow more.
@@ -65,6 +79,12 @@ pub struct AdcState {
     topic: Option<Arc<str>>,
     history: VecDeque<ChatLine>,
     audit: VecDeque<AuditEntry>,
+    /// `None` until the log has an entry of [`EXTENDED_FORMAT`].
+    extension: Option<Extension>,
+    /// The time of the command that is being applied, in milliseconds since the Unix epoch.
+    now_ms: u64,
+    /// Recent events for bots: not in snapshots.
+    activities: Activities,
     /// Derived from `users`, as are `by_cid` and `orphans`: not in snapshots.
     by_nick: BTreeMap<String, Sid>,
     by_cid: BTreeMap<Cid, Sid>,
@@ -145,7 +165,7 @@ impl AdcState {
         self.accounts.values()
     }
 
-    /// Re-encrypts every password. `reseal` gets the folded nick and the old encrypted password, and returns the new
+    /// Re-encrypts every password, and the key of the hub's own certificate. `reseal` gets the folded nick and the old encrypted password, and returns the new
     /// one.
     ///
     /// # Errors
@@ -156,6 +176,18 @@ impl AdcState {
     ) -> Result<(), E> {
         for (folded, account) in &mut self.accounts {
             account.password = reseal(folded, &account.password)?;
+        }
+        if let Some(extension) = &mut self.extension {
+            // The rest may be older than a change of the key. What is unreadable already stays so.
+            let overridden = extension.overridden.iter_mut();
+            let passwords = overridden.map(|(folded, account)| (folded.as_str(), &mut account.password));
+            let certificates = extension.certificates.iter_mut();
+            let keys = certificates.map(|certificate| (OwnCertificate::SEALED_AS, &mut certificate.key));
+            for (name, sealed) in passwords.chain(keys) {
+                if let Ok(resealed) = reseal(name, sealed) {
+                    *sealed = resealed;
+                }
+            }
         }
         Ok(())
     }
@@ -172,7 +204,7 @@ impl AdcState {
     }
 
     /// All bans with their numbers.
-    pub fn bans(&self) -> impl ExactSizeIterator<Item = (u64, &Ban)> {
+    pub fn bans(&self) -> impl ExactSizeIterator<Item = (u64, &Ban)> + DoubleEndedIterator {
         self.bans.iter().map(|(id, ban)| (*id, ban))
     }
 
@@ -180,6 +212,11 @@ impl AdcState {
     #[must_use]
     pub fn mute(&self, folded: &str) -> Option<&Mute> {
         self.mutes.get(folded)
+    }
+
+    /// All mutes, by folded nick.
+    pub fn mutes(&self) -> impl ExactSizeIterator<Item = (&str, &Mute)> {
+        self.mutes.iter().map(|(nick, mute)| (nick.as_str(), mute))
     }
 
     /// The topic of the main chat, if one is set.
@@ -219,6 +256,7 @@ impl AdcState {
         (self.orphans > 0 && self.users.values().any(|user| over(user.orphan_until())))
             || self.bans.values().any(|ban| over(ban.until_unix_ms))
             || self.mutes.values().any(|mute| over(mute.until_unix_ms))
+            || self.has_expired_visits(unix_ms)
     }
 
     fn open(&mut self, at: LogTime, front: NodeId, epoch: u64, limits: Limits) {
@@ -341,7 +379,7 @@ impl AdcState {
 
     fn say(&mut self, at: LogTime, sid: Sid, text: &str, third_person: bool, limits: Limits) {
         let Some(user) = self.users.get(&sid) else { return };
-        if self.mutes.contains_key(&user.folded_nick) {
+        if self.mute_of(user).is_some() {
             return;
         }
         let said = ChatLine {
@@ -352,6 +390,7 @@ impl AdcState {
             text: text.into(),
             third_person,
         };
+        self.publish(Activity::of(ActivityKind::Chat, user, said.text.clone()));
         self.effects.push(Effect::Said(said.clone()));
         self.history.push_back(said);
         let kept = limits.history_lines_max.min(HISTORY_LINES_MAX);
@@ -363,6 +402,7 @@ impl AdcState {
     fn depart(&mut self, sid: Sid, departure: Departure) {
         if let Some(user) = self.remove(sid) {
             let link = user.home.link();
+            self.end_visit(&user, &departure.to_string());
             self.effects.push(Effect::Left { sid, link, departure });
         }
     }
@@ -380,6 +420,8 @@ impl AdcState {
         }
         self.bans.retain(|_, ban| !over(ban.until_unix_ms));
         self.mutes.retain(|_, mute| !over(mute.until_unix_ms));
+        self.forget_lifted_mutes();
+        self.expire_visits();
     }
 
     fn admit(&mut self, user: User) {
@@ -411,6 +453,7 @@ impl State for AdcState {
     const SERVICE: &'static str = "adc";
 
     fn apply(&mut self, at: LogTime, command: Command) -> Outcome {
+        self.now_ms = at.unix_ms;
         match command {
             Command::Open { front, epoch, limits } => self.open(at, front, epoch, limits),
             Command::Batch {
@@ -426,6 +469,8 @@ impl State for AdcState {
                 }
             }
             Command::Expire => self.expire(at),
+            Command::KeepVisits { for_ms } => self.keep_visits(for_ms),
+            Command::AddCertificate(certificate) => self.extend().add_certificate(certificate),
             Command::Order { by, order, limits } => {
                 return Outcome::Ordered(self.order(at, &by, Class::Owner, order, limits));
             }
@@ -451,7 +496,12 @@ impl State for AdcState {
             audit: self.audit.clone(),
             effects: self.effects.next(),
         };
-        let encoded = if self.listed.is_empty() {
+        let encoded = if let Some(extension) = &self.extension {
+            postcard::to_extend(
+                &(snapshot, &self.listed, extension),
+                vec![SNAPSHOT_VERSION_EXTENDED],
+            )
+        } else if self.listed.is_empty() {
             postcard::to_extend(&snapshot, vec![SNAPSHOT_VERSION])
         } else {
             postcard::to_extend(&(snapshot, &self.listed), vec![SNAPSHOT_VERSION_LISTED])
@@ -463,17 +513,20 @@ impl State for AdcState {
         let unreadable = |reason: String| RestoreError { reason };
         let decoded = match bytes.split_first() {
             Some((&SNAPSHOT_VERSION, body)) => postcard::take_from_bytes::<Snapshot>(body)
-                .map(|(snapshot, rest)| ((snapshot, BTreeSet::new()), rest)),
-            Some((&SNAPSHOT_VERSION_LISTED, body)) => postcard::take_from_bytes(body),
+                .map(|(snapshot, rest)| ((snapshot, BTreeSet::new(), None), rest)),
+            Some((&SNAPSHOT_VERSION_LISTED, body)) => postcard::take_from_bytes(body)
+                .map(|((snapshot, listed), rest)| ((snapshot, listed, None), rest)),
+            Some((&SNAPSHOT_VERSION_EXTENDED, body)) => postcard::take_from_bytes(body)
+                .map(|((snapshot, listed, extension), rest)| ((snapshot, listed, Some(extension)), rest)),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "ADC state has version {version}, this binary reads {SNAPSHOT_VERSION} and \
-                     {SNAPSHOT_VERSION_LISTED}"
+                    "ADC state has version {version}, this binary reads {SNAPSHOT_VERSION} to \
+                     {SNAPSHOT_VERSION_EXTENDED}"
                 )));
             }
             None => return Err(unreadable("ADC state is empty".to_owned())),
         };
-        let ((snapshot, listed), rest) =
+        let ((snapshot, listed, extension), rest) =
             decoded.map_err(|error| unreadable(format!("ADC state does not decode: {error}")))?;
         if !rest.is_empty() {
             return Err(unreadable(format!("{} bytes follow the ADC state", rest.len())));
@@ -489,6 +542,7 @@ impl State for AdcState {
             topic: snapshot.topic,
             history: snapshot.history,
             audit: snapshot.audit,
+            extension,
             effects: Effects::starting_at(snapshot.effects),
             ..Self::default()
         };

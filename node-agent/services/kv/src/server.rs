@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 pub use crate::compat::server::*;
+pub use front::MEMBER_PORT;
 pub use kv_cache::{KvCacheLink, KvCacheOptions};
 pub use kv_requests::access::{AccessFiles, load_tokens};
 pub use kv_requests::metrics::Metrics;
@@ -124,6 +125,7 @@ impl Kv {
         )?;
         let own = Listener::bind(options.member_listen)
             .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
+        replica.health().well(MEMBER_PORT);
         let port = LeaderPort::tcp(options.listen, replica);
         let connections = Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone()));
         let reconfigure = async {

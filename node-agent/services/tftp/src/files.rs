@@ -7,6 +7,7 @@
 
 mod background;
 mod cache;
+mod change;
 mod error;
 mod forward;
 mod group;
@@ -20,6 +21,7 @@ mod pins;
 mod quorum;
 mod rendered;
 mod restore;
+mod review;
 mod sharing;
 mod sourced;
 #[cfg(test)]
@@ -40,6 +42,7 @@ use crate::path::FilePath;
 use crate::state::{Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
 
 pub use cache::{Cache, FileCacheOptions, FileCacheStatus, FileUpstream};
+pub(crate) use change::StagedChange;
 pub use error::{GetError, PutError, RemoveError};
 pub(crate) use forward::{DeclineKind, Declined};
 pub use group::Group;
@@ -49,6 +52,7 @@ pub(crate) use partial::{PartialUpload, UploadId, UploadSpec};
 pub use peer::FetchError;
 use pins::Pins;
 pub use restore::ContentRestorer;
+pub(crate) use review::Replacement;
 pub(crate) use sharing::Sharing;
 
 #[doc(hidden)]
@@ -90,11 +94,12 @@ pub struct FilesOf<G: Group> {
 }
 
 #[derive(Debug)]
-struct Inner<G> {
+struct Inner<G: Group> {
     group: G,
     store: ContentStore,
     limits: watch::Sender<FileLimits>,
     sharing: watch::Sender<Option<Sharing>>,
+    reviewer: Mutex<Option<review::Reviewer<G>>>,
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
@@ -165,6 +170,7 @@ impl<G: Group> FilesOf<G> {
             store,
             limits: watch::Sender::new(limits),
             sharing: watch::Sender::new(None),
+            reviewer: Mutex::default(),
             lag: Mutex::default(),
             pins: Mutex::default(),
             flights: Mutex::default(),
@@ -258,6 +264,7 @@ impl<G: Group> FilesOf<G> {
         (content, size): (ContentHash, u64),
         mode: PutMode<'_>,
     ) -> Result<FileVersion, PutError> {
+        self.review(&path, (content, size), mode).await?;
         self.replicate(content, size).await?;
         let FileLimits {
             files_max,

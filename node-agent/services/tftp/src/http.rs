@@ -3,9 +3,12 @@
 
 mod body;
 mod conditions;
+mod credentials;
 mod listing;
+mod ranges;
 mod types;
 
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -14,7 +17,10 @@ use percent_encoding::percent_decode_str;
 use crate::state::FileVersion;
 pub(crate) use body::{Decoder, Framing};
 use conditions::{Conditions, Precondition};
+use credentials::Credentials;
 pub(crate) use listing::{Entry, listing};
+pub(crate) use ranges::Part;
+pub(crate) use types::Media;
 
 /// Maximum size of a request head in bytes. Browsers send about 2 KiB.
 pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -40,8 +46,18 @@ pub(crate) struct Request {
     pub(crate) method: Method,
     /// The request path as sent, without the query.
     pub(crate) target: String,
-    /// The file name: the percent-decoded path.
+    /// The file name: the percent-decoded path. Bytes that are not UTF-8 are [escaped](base::bytes).
     pub(crate) name: String,
+    /// The query as sent, without the `?` and not yet percent-decoded. Empty if there is none.
+    pub(crate) query: String,
+    /// The `Host` header, which may include a port. Empty if there is none.
+    pub(crate) host: String,
+    /// The `User-Agent` header. Empty if there is none.
+    pub(crate) user_agent: String,
+    /// The Basic credentials in the `Authorization` header, not yet verified.
+    pub(crate) credentials: Option<Credentials>,
+    /// The local address that the client connected to. [`parse`] leaves it `None`, and the server fills it in.
+    pub(crate) server: Option<SocketAddr>,
     /// Whether another request may follow on the connection.
     pub(crate) keeps_alive: bool,
     /// Whether the request is HTTP/1.0, where the response must confirm keep-alive explicitly.
@@ -77,6 +93,7 @@ pub(crate) enum Status {
     MovedPermanently = 301,
     NotModified = 304,
     BadRequest = 400,
+    Unauthorized = 401,
     Forbidden = 403,
     NotFound = 404,
     MethodNotAllowed = 405,
@@ -101,8 +118,8 @@ pub(crate) enum Body {
     Nothing,
     /// A human-readable message.
     Text(String),
-    /// This byte range of the file.
-    File(Range<u64>),
+    /// These parts of the file.
+    File(Vec<Part>),
 }
 
 /// A response that is ready to be sent.
@@ -127,6 +144,7 @@ impl Status {
             Self::MovedPermanently => "Moved Permanently",
             Self::NotModified => "Not Modified",
             Self::BadRequest => "Bad Request",
+            Self::Unauthorized => "Unauthorized",
             Self::Forbidden => "Forbidden",
             Self::NotFound => "Not Found",
             Self::MethodNotAllowed => "Method Not Allowed",
@@ -151,9 +169,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
     let mut head = httparse::Request::new(&mut fields);
     let length = match head.parse(bytes) {
-        Ok(httparse::Status::Complete(length)) => length,
+        Ok(httparse::Status::Complete(length)) if length <= HEAD_BYTES_MAX => length,
         Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Parsed::Partial,
-        Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+        Ok(_) | Err(httparse::Error::TooManyHeaders) => {
             return Parsed::Refused(Status::HeadTooLarge, "the request headers are too large");
         }
         Err(_) => return Parsed::Refused(Status::BadRequest, "malformed HTTP request"),
@@ -164,16 +182,19 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         Some("PUT") => Method::Put,
         _ => Method::Other,
     };
-    let target = path_of(head.path.unwrap_or_default());
-    let Ok(name) = percent_decode_str(target).decode_utf8() else {
-        return Parsed::Refused(Status::NotFound, "the name of the file is not UTF-8");
-    };
+    let (authority, target) = split_target(head.path.unwrap_or_default());
+    let name = Vec::from_iter(percent_decode_str(target));
     let is_http_1_0 = head.version == Some(0);
     let mut request = Request {
         method,
-        name: name.into_owned(),
+        name: base::bytes::escape(&name).into_owned(),
         target: target.to_owned(),
-        keeps_alive: !is_http_1_0,
+        query: query_of(head.path.unwrap_or_default()).to_owned(),
+        host: String::new(),
+        user_agent: String::new(),
+        credentials: None,
+        server: None,
+        keeps_alive: keeps_alive(head.headers, is_http_1_0),
         is_http_1_0,
         body: None,
         expects_continue: false,
@@ -191,19 +212,53 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
             return Parsed::Refused(status, why);
         }
     }
+    if let Some(authority) = authority {
+        // RFC 9112 §3.2.2: the target's host replaces `Host`. RFC 9110 §4.2.4 forbids credentials in it.
+        if authority.is_empty() || !is_host(authority.as_bytes()) {
+            return Parsed::Refused(Status::BadRequest, "the request target has no valid host");
+        }
+        authority.clone_into(&mut request.host);
+    }
+    // RFC 9112 §2.2 allows bare line feeds, which simple clients send. A proxy may not see them as line ends, and so
+    // disagree on where the request ends: read neither a body nor a further request.
+    if body::has_bare_line_feed(&bytes[..length]) {
+        if request.has_body() {
+            return Parsed::Refused(
+                Status::BadRequest,
+                "the lines of a request with a body must end with CRLF",
+            );
+        }
+        request.keeps_alive = false;
+    }
     Parsed::Request(Box::new(request), length)
+}
+
+/// Whether the connection stays open after the response (RFC 9112 §9.3).
+fn keeps_alive(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> bool {
+    let has = |option: &[u8]| {
+        let connection = fields
+            .iter()
+            .filter(|field| field.name.eq_ignore_ascii_case("connection"));
+        let mut options = connection.flat_map(|field| field.value.split(|byte| *byte == b','));
+        options.any(|sent| sent.trim_ascii().eq_ignore_ascii_case(option))
+    };
+    !has(b"close") && (!is_http_1_0 || has(b"keep-alive"))
+}
+
+/// Whether `text` has only the characters of a host and its port (RFC 3986 §3.2.2 and §3.2.3).
+fn is_host(text: &[u8]) -> bool {
+    text.iter()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte))
 }
 
 /// RFC 9112 §3.2: a request needs exactly one valid `Host` header. HTTP/1.0 may omit it.
 fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), &'static str> {
-    // RFC 3986 §3.2.2 and §3.2.3: the characters of a host and its port.
-    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
     let mut hosts = fields
         .iter()
         .filter(|field| field.name.eq_ignore_ascii_case("host"));
     match (hosts.next(), hosts.next()) {
         (None, _) if is_http_1_0 => Ok(()),
-        (Some(host), None) if host.value.trim_ascii().iter().all(is_allowed) => Ok(()),
+        (Some(host), None) if is_host(host.value.trim_ascii()) => Ok(()),
         _ => Err("the request needs exactly one valid Host header"),
     }
 }
@@ -228,27 +283,28 @@ fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &
     }
 }
 
-/// Extracts the path from a request target, which may be in absolute form (RFC 9112 §3.2.2).
-fn path_of(target: &str) -> &str {
-    let path = match target.split_once("://") {
-        Some((scheme, rest)) if !scheme.contains('/') => rest.find('/').map_or("/", |slash| &rest[slash..]),
-        _ => target,
-    };
-    path.split(['?', '#']).next().unwrap_or_default()
+/// Splits a request target into its authority, if it is in absolute form (RFC 9112 §3.2.2), and its path.
+fn split_target(target: &str) -> (Option<&str>, &str) {
+    let target = target.split(['?', '#']).next().unwrap_or_default();
+    match target.split_once("://") {
+        Some((scheme, rest)) if !scheme.contains('/') => match rest.find('/') {
+            Some(slash) => (Some(&rest[..slash]), &rest[slash..]),
+            None => (Some(rest), "/"),
+        },
+        _ => (None, target),
+    }
+}
+
+/// Extracts the query from a request target (RFC 3986 §3.4).
+fn query_of(target: &str) -> &str {
+    let target = target.split('#').next().unwrap_or_default();
+    target.split_once('?').map_or("", |(_, query)| query)
 }
 
 impl Request {
     fn take(&mut self, name: &str, value: &str) -> Result<(), (Status, &'static str)> {
         let is = |known: &str| name.eq_ignore_ascii_case(known);
-        if is("connection") {
-            for option in value.split(',').map(str::trim_ascii) {
-                if option.eq_ignore_ascii_case("close") {
-                    self.keeps_alive = false;
-                } else if self.is_http_1_0 && option.eq_ignore_ascii_case("keep-alive") {
-                    self.keeps_alive = true;
-                }
-            }
-        } else if is("transfer-encoding") || is("content-length") {
+        if is("transfer-encoding") || is("content-length") {
             // An ambiguous body length enables request smuggling (RFC 9112 §11.2).
             if self.body.is_some() {
                 return Err((
@@ -266,6 +322,12 @@ impl Request {
         } else if is("expect") {
             // RFC 9110 §10.1.1: HTTP/1.0 has no interim responses.
             self.expects_continue = !self.is_http_1_0 && value.eq_ignore_ascii_case("100-continue");
+        } else if is("host") {
+            value.clone_into(&mut self.host);
+        } else if is("user-agent") {
+            value.clone_into(&mut self.user_agent);
+        } else if is("authorization") {
+            self.credentials = Credentials::parse(value);
         } else if is("content-range") {
             self.is_partial = true;
         } else if is("content-encoding") {
@@ -310,8 +372,8 @@ impl Request {
         }
     }
 
-    /// Builds the response for `file`, honouring the request's preconditions and range.
-    pub(crate) fn respond(&self, file: &FileVersion) -> HttpResponse {
+    /// Builds the response for `file`, honouring the request's preconditions and ranges.
+    pub(crate) fn respond(&self, file: &FileVersion, media: Media) -> HttpResponse {
         let tag = format!("\"{}\"", file.content);
         let modified = SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(file.modified_unix_ms);
         let validators = vec![
@@ -334,46 +396,66 @@ impl Request {
                 );
             }
         }
-        let (status, bytes) = match self
+        let ranges = self
             .conditions
-            .range(&tag, file.modified_unix_ms / 1000, file.size)
-        {
-            None => (Status::Ok, 0..file.size),
-            Some(range) if range.is_empty() => {
-                let mut response = HttpResponse::text(
-                    Status::RangeNotSatisfiable,
-                    "the requested range is outside the file",
-                );
-                response
-                    .fields
-                    .push(("Content-Range", format!("bytes */{}", file.size)));
-                return response;
-            }
-            Some(range) => (Status::PartialContent, range),
-        };
-        let mut fields = validators;
-        fields.push(("Accept-Ranges", "bytes".to_owned()));
-        fields.push(("Content-Type", types::of(&self.name).to_owned()));
-        // Disable MIME sniffing, so that a browser never runs a file as a page of this origin.
-        fields.push(("X-Content-Type-Options", "nosniff".to_owned()));
-        if status == Status::PartialContent {
-            let (first, last) = (bytes.start, bytes.end - 1);
-            fields.push(("Content-Range", format!("bytes {first}-{last}/{}", file.size)));
+            .ranges(&tag, file.modified_unix_ms / 1000, file.size);
+        let mut response = HttpResponse::file(file, media, ranges);
+        if response.status != Status::RangeNotSatisfiable {
+            response.fields.splice(..0, validators);
         }
-        HttpResponse {
-            status,
-            fields,
-            body: Body::File(bytes),
-        }
+        response
     }
 }
 
 impl HttpResponse {
+    /// The response with the satisfiable `ranges` of `file`, or with all of it.
+    fn file(file: &FileVersion, media: Media, ranges: Option<Vec<Range<u64>>>) -> Self {
+        let (mut media_type, mut content_range) = (media.media_type.to_owned(), None);
+        let (status, parts) = match ranges {
+            None => (Status::Ok, Part::only(0..file.size)),
+            Some(ranges) if ranges.is_empty() => {
+                let text = "the requested range is outside the file";
+                let mut response = Self::text(Status::RangeNotSatisfiable, text);
+                let size = format!("bytes */{}", file.size);
+                response.fields.push(("Content-Range", size));
+                return response;
+            }
+            Some(ranges) if ranges.len() == 1 => {
+                content_range = Some(ranges::content_range(&ranges[0], file.size));
+                (Status::PartialContent, Part::only(ranges[0].clone()))
+            }
+            Some(ranges) => {
+                // No file contains its own hash.
+                let boundary = file.content.to_string();
+                media_type = format!("multipart/byteranges; boundary={boundary}");
+                let parts = ranges::multipart(ranges, file.size, media.media_type, &boundary);
+                (Status::PartialContent, parts)
+            }
+        };
+        let mut fields = vec![
+            ("Accept-Ranges", "bytes".to_owned()),
+            ("Content-Type", media_type),
+            // Disable MIME sniffing, so that a browser runs no file of another type as a page.
+            ("X-Content-Type-Options", "nosniff".to_owned()),
+        ];
+        fields.extend(content_range.map(|range| ("Content-Range", range)));
+        if media.is_sandboxed {
+            fields.push(("Content-Security-Policy", "sandbox".to_owned()));
+        }
+        Self {
+            status,
+            fields,
+            body: Body::File(parts),
+        }
+    }
+
     /// A plain-text response with a one-line message.
     pub(crate) fn text(status: Status, text: &str) -> Self {
         let mut fields = vec![("Content-Type", "text/plain; charset=utf-8".to_owned())];
         if status == Status::Unavailable {
             fields.push(("Retry-After", "1".to_owned()));
+        } else if status == Status::Unauthorized {
+            fields.push(("WWW-Authenticate", credentials::CHALLENGE.to_owned()));
         }
         Self {
             status,
@@ -421,7 +503,7 @@ impl HttpResponse {
                     "sandbox; default-src 'none'".to_owned(),
                 ),
             ],
-            body: Body::File(0..bytes),
+            body: Body::File(Part::only(0..bytes)),
         }
     }
 
@@ -438,11 +520,11 @@ impl HttpResponse {
     }
 
     /// The length of the body in bytes, also for `HEAD` requests.
-    fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         match &self.body {
             Body::Nothing => 0,
             Body::Text(text) => text.len() as u64,
-            Body::File(range) => range.end - range.start,
+            Body::File(parts) => parts.iter().map(Part::length).sum(),
         }
     }
 

@@ -3,7 +3,9 @@
 //! Rules apply in order. A matching rule may replace the name with one or more candidates, and each candidate continues
 //! through the remaining rules. The first candidate for which a file exists wins.
 
+mod login;
 pub mod map_file;
+mod templates;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,6 +14,7 @@ use ipnet::IpNet;
 use regex_lite::{Captures, Regex};
 
 use crate::path::FilePath;
+pub use login::Login;
 
 #[doc(hidden)]
 pub use crate::compat::names::*;
@@ -27,6 +30,8 @@ const ADDRESS: &str = "${address}";
 #[derive(Debug, Clone, Default)]
 pub struct Names {
     rules: Vec<NameRule>,
+    /// The users that the rule with the same index admits. A missing or empty list admits all clients.
+    users: Vec<Vec<String>>,
 }
 
 /// A rule that applies to the names that match a pattern.
@@ -63,7 +68,7 @@ pub struct RuleSettings {
     pub window_size_max: Option<u16>,
     /// Names of options that are treated as if the client had not sent them, in lower case.
     pub ignored_options: Vec<String>,
-    /// If the file is a template: the paths of the JSON tables that it can use.
+    /// If the file is a template: the paths of the tables that it can use.
     pub tables: Option<Vec<FilePath>>,
     /// The named capture groups of all matching patterns, with the captured text.
     pub groups: Vec<(String, String)>,
@@ -85,7 +90,21 @@ impl Names {
     /// Creates a rule list. The rules apply in the given order.
     #[must_use]
     pub const fn new(rules: Vec<NameRule>) -> Self {
-        Self { rules }
+        Self {
+            rules,
+            users: Vec::new(),
+        }
+    }
+
+    /// Lets each rule admit only the users in the list with the same index, unless that list is empty. `*` is any
+    /// user, and capture groups expand as in [`Action::Try`]. The rule denies matching names to all other clients.
+    #[must_use]
+    pub fn with_users(self, users: Vec<Vec<String>>) -> Self {
+        Self { users, ..self }
+    }
+
+    fn users_of(&self, rule: usize) -> &[String] {
+        self.users.get(rule).map_or(&[], Vec::as_slice)
     }
 
     /// Resolves the `name` that `client` requests. `find` looks up a file by path, and `note` receives a human-readable
@@ -97,6 +116,17 @@ impl Names {
         find: &dyn Fn(&FilePath) -> Option<FilePath>,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
+        self.resolve_as(name, (client, &Login::default()), find, note)
+    }
+
+    /// Like [`Names::resolve`], for a client that may have logged in.
+    pub(crate) fn resolve_as(
+        &self,
+        name: &str,
+        client: (IpAddr, &Login),
+        find: &Find<'_>,
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Resolution {
         self.search(name, client, (find, &|_, _| false), note)
     }
 
@@ -106,7 +136,7 @@ impl Names {
     pub(crate) fn resolve_upload<'a>(
         &self,
         name: &str,
-        client: IpAddr,
+        client: (IpAddr, &Login),
         prefix_of: &dyn Fn(&FilePath) -> Option<&'a str>,
     ) -> Resolution {
         let passes =
@@ -117,13 +147,14 @@ impl Names {
     fn search(
         &self,
         name: &str,
-        client: IpAddr,
+        (client, login): (IpAddr, &Login),
         (find, passes): (&Find<'_>, &Passes<'_>),
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
         let mut search = Search {
-            rules: &self.rules,
+            names: self,
             client,
+            login,
             find,
             passes,
             note,
@@ -157,15 +188,19 @@ impl Names {
         rule.refuses_to_all(prefix) && !looks_ahead && !is_rewritten
     }
 
-    /// Whether a rule denies `path` to all clients.
+    /// Whether a rule denies `path` to all clients that have not logged in.
     pub(crate) fn refuse_to_all(&self, path: &FilePath) -> bool {
-        self.rules.iter().any(|rule| rule.refuses_to_all(path.as_str()))
+        self.rules.iter().enumerate().any(|(index, rule)| {
+            let needs_login = !self.users_of(index).is_empty() && rule.from.is_empty();
+            rule.refuses_to_all(path.as_str()) || needs_login && rule.pattern.is_match(path.as_str())
+        })
     }
 
     /// Whether any rule denies, rewrites or renders, so that a client may not get the file that it requests verbatim.
     pub(crate) fn restrict(&self) -> bool {
         let mut rules = self.rules.iter();
         rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some())
+            || self.users.iter().any(|users| !users.is_empty())
     }
 }
 
@@ -205,8 +240,9 @@ type Find<'a> = dyn Fn(&FilePath) -> Option<FilePath> + 'a;
 type Passes<'a> = dyn Fn(usize, &FilePath) -> bool + 'a;
 
 struct Search<'a> {
-    rules: &'a [NameRule],
+    names: &'a Names,
     client: IpAddr,
+    login: &'a Login,
     find: &'a Find<'a>,
     passes: &'a Passes<'a>,
     note: &'a mut dyn FnMut(fmt::Arguments<'_>),
@@ -238,13 +274,16 @@ impl Search<'_> {
                 return None;
             }
         };
-        let rules = self.rules;
+        let rules = &self.names.rules;
         for (index, rule) in rules.iter().enumerate().skip(next) {
             let name = path.as_str();
             let Some(groups) = rule.pattern.captures(name).filter(|_| rule.is_for(self.client)) else {
                 continue;
             };
             let (number, pattern) = (index + 1, rule.pattern.as_str());
+            if !self.admits(index, &groups) {
+                return Some(Resolution::Refused);
+            }
             terms = terms.limited_by(&rule.terms);
             terms.record_groups(&rule.pattern, &groups);
             match &rule.action {
@@ -261,16 +300,8 @@ impl Search<'_> {
                 Action::Try(names) => {
                     let whole = groups.get(0)?;
                     for to in names {
-                        let mut changed = name[..whole.start()].to_owned();
-                        // Expand the text on each side of `${address}` separately. If the address were inserted first,
-                        // its digits after `$1` would be read as part of the group number.
-                        for (position, part) in to.split(ADDRESS).enumerate() {
-                            if position > 0 {
-                                changed.push_str(&self.client.to_string());
-                            }
-                            groups.expand(part, &mut changed);
-                        }
-                        changed.push_str(&name[whole.end()..]);
+                        let (before, after) = (&name[..whole.start()], &name[whole.end()..]);
+                        let changed = format!("{before}{}{after}", self.expand(to, &groups));
                         let shown = changed.escape_debug();
                         (self.note)(format_args!(
                             "rule {number} (`{pattern}`) rewrites `{path}` to `{shown}`"
@@ -284,6 +315,34 @@ impl Search<'_> {
             }
         }
         self.look_up(path, terms)
+    }
+
+    /// Whether the client is one of the users of the matching rule with this index, or the rule lists none.
+    fn admits(&mut self, rule: usize, groups: &Captures<'_>) -> bool {
+        let users = self.names.users_of(rule);
+        if users.is_empty() {
+            return true;
+        }
+        let expanded = Vec::from_iter(users.iter().map(|user| self.expand(user, groups))).join("`, `");
+        let (number, pattern) = (rule + 1, self.names.rules[rule].pattern.as_str());
+        (self.note)(format_args!(
+            "rule {number} (`{pattern}`) admits only HTTP clients that log in as `{expanded}`"
+        ));
+        self.login.check(users, |user| self.expand(user, groups))
+    }
+
+    /// Inserts the capture groups and the client's address into `text`.
+    fn expand(&self, text: &str, groups: &Captures<'_>) -> String {
+        let mut expanded = String::new();
+        // Expand the text on each side of `${address}` separately. If the address were inserted first, its digits after
+        // `$1` would be read as part of the group number.
+        for (position, part) in text.split(ADDRESS).enumerate() {
+            if position > 0 {
+                expanded.push_str(&self.client.to_string());
+            }
+            groups.expand(part, &mut expanded);
+        }
+        expanded
     }
 
     fn look_up(&mut self, path: FilePath, terms: RuleSettings) -> Option<Resolution> {

@@ -64,7 +64,8 @@ pub enum Packet<'a> {
 pub struct Request {
     /// Whether the peer wants to read or to write.
     pub kind: RequestKind,
-    /// The path as sent: not normalised, not checked, perhaps empty.
+    /// The path as sent: not normalised, not checked, perhaps empty. Bytes that are not UTF-8 are
+    /// [escaped](base::bytes).
     pub path: String,
     /// How the bytes of the file appear on the wire.
     pub mode: Mode,
@@ -156,7 +157,7 @@ pub enum DecodeError {
         /// Whether the packet is a request. Only requests get an ERROR in response.
         in_request: bool,
     },
-    /// The path is not UTF-8, so it cannot name any file.
+    /// The path is not UTF-8. [`Packet::decode`] never returns this, because it accepts any bytes in a path.
     #[error("the requested path is not UTF-8")]
     PathNotUtf8,
     /// A request's mode or an OACK option is not UTF-8.
@@ -239,7 +240,12 @@ impl Packet<'_> {
                     RequestKind::Write => WRITE_REQUEST,
                 };
                 let mut bytes = vec![0, opcode];
-                put_string(&mut bytes, &request.path);
+                bytes.extend(base::bytes::unescape(&request.path));
+                // Decoding removes one 0xFF from the end of the path.
+                if bytes.ends_with(b"\xff") {
+                    bytes.push(0xff);
+                }
+                bytes.push(0);
                 put_string(&mut bytes, request.mode.as_str());
                 put_options(&mut bytes, &request.options);
                 bytes
@@ -328,9 +334,7 @@ fn decode_request(kind: RequestKind, body: &[u8]) -> Result<Request, DecodeError
     let (path, rest) = take_terminated(body, "path", true)?;
     // Old boot ROMs append the DHCP end option (0xff, RFC 2132 §3.2) to the file name.
     let path = path.strip_suffix(b"\xff").unwrap_or(path);
-    let path = str::from_utf8(path)
-        .map_err(|_| DecodeError::PathNotUtf8)?
-        .to_owned();
+    let path = base::bytes::escape(path).into_owned();
     let (mode, rest) = take_string(rest, "mode", true)?;
     let options = decode_options(rest, true)?;
     Ok(Request {

@@ -32,7 +32,7 @@ pub enum PathError {
         /// The length of the normalised name in bytes.
         bytes: usize,
     },
-    /// The name has a `..` segment, which no legitimate client needs.
+    /// The name has a `..` segment. Only a client's request may have one, if it stays inside the tree.
     #[error("file name contains a \"..\" segment")]
     Climbs,
     /// The name has a control character or NUL, which could corrupt logs and terminals.
@@ -91,6 +91,39 @@ impl FilePath {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Whether `name` has a `..` segment.
+pub(crate) fn has_parent_segment(name: &str) -> bool {
+    name.split(['/', '\\']).any(|segment| segment == "..")
+}
+
+/// Removes each `..` segment together with the directory before it, and leaves the rest as the client spelled it.
+/// Returns `None` if the name leads above the top directory.
+pub(crate) fn resolve_parents(name: &str) -> Option<String> {
+    let segment = |part: &'_ str| part.trim_end_matches(['/', '\\']).to_owned();
+    let mut parts = Vec::new();
+    for part in name.split_inclusive(['/', '\\']) {
+        if segment(part) == ".." {
+            while matches!(segment(parts.pop()?).as_str(), "" | ".") {}
+        } else {
+            parts.push(part);
+        }
+    }
+    Some(parts.concat())
+}
+
+/// Why no file can have the name that a client has requested; `None` if one can.
+pub(crate) fn why_invalid(name: &str) -> Option<String> {
+    match resolve_parents(name) {
+        Some(inside) => FilePath::try_new(&inside).err().map(|error| error.to_string()),
+        None => Some("file name leads above the top directory with \"..\"".to_owned()),
+    }
+}
+
+/// Removes the 0xFF bytes that old boot ROMs append to a name: the DHCP end option (RFC 2132 §3.2).
+pub(crate) fn without_end_option(name: &str) -> &str {
+    name.trim_end_matches(|character| base::bytes::escaped_byte(character) == Some(0xff))
 }
 
 /// Paths sort like their strings, so a map keyed by path can be searched with a `&str`.
@@ -154,6 +187,21 @@ mod tests {
             Err(PathError::Control { code: 0x1b })
         );
         assert_eq!(FilePath::try_from_bytes(b"a\xff"), Err(PathError::NotUtf8));
+    }
+
+    #[test]
+    fn parent_segments_are_resolved_only_inside_the_tree() {
+        for (name, resolved) in [
+            ("bios/../images/vmlinuz", Some("images/vmlinuz")),
+            ("/a/b/.//../../c/", Some("/c/")),
+            ("\\a\\b\\..\\c", Some("\\a\\c")),
+            ("a/..", Some("")),
+            ("a/.../..b", Some("a/.../..b")),
+            ("/./../a", None),
+            ("a/../../a/b", None),
+        ] {
+            assert_eq!(resolve_parents(name).as_deref(), resolved, "{name}");
+        }
     }
 
     #[test]

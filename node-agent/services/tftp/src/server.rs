@@ -10,15 +10,19 @@ mod metrics;
 mod mtu;
 mod naming;
 mod nat;
+mod once;
 mod open;
 mod positions;
+mod proxy_dhcp;
 mod read_only;
+mod request_log;
 mod session;
 mod settings;
 mod socket;
 mod templates;
 mod upload_rate;
 mod uploads;
+mod users;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -39,10 +43,12 @@ pub use http::{HttpOptions, HttpServer};
 pub use metrics::Metrics;
 pub use naming::Naming;
 pub use nat::MovingAddress;
+pub use proxy_dhcp::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
 pub use settings::{Controls, LiveSettings};
 pub use socket::bind;
-pub use templates::render_templates;
+pub use templates::{Preview, render_templates};
 pub use uploads::{UploadRule, Uploads};
+pub use users::Users;
 
 use leader::Leader;
 use nat::KeptPort;
@@ -172,7 +178,8 @@ impl Tftp {
         let files = options.files.clone();
         let (answerer, mut relayed) = relay::answerer(&files);
         let (answerer, handed_over) = read_only::handover::answerer(answerer);
-        replica.set_request_handler(answerer);
+        let request_log = options.metrics.request_log().clone();
+        replica.set_request_handler(request_log.clone().answerer(answerer));
         let position_table = options.metrics.position_table();
         let context = Arc::new(Context {
             options,
@@ -187,7 +194,13 @@ impl Tftp {
         beside.spawn(async move { files.run(keeping_until).await });
         beside.spawn(listen(context.clone(), told));
         beside.spawn(forget(context.clone()));
-        beside.spawn(context.controls.clone().maintain_naming());
+        beside.spawn(request_log.share(context.replica.clone()));
+        beside.spawn(
+            context
+                .controls
+                .clone()
+                .maintain_naming(context.options.files.clone(), context.replica.clone()),
+        );
         beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
         let port = LeaderPort::udp(context.options.listen, context.replica.clone());
         let kept = KeptPort::new(&context.options, &context.controls, port.port());
@@ -250,13 +263,14 @@ fn open(options: &Options, kept: Option<&mut KeptPort<'_>>) -> io::Result<Server
 }
 
 /// Receives the download positions (last acknowledged blocks) that the leader publishes, and records them for a
-/// failover.
+/// failover. Also receives the requests that other members have served.
 async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::PeerMessage>>) {
     let Some(mut told) = told else {
         return std::future::pending().await;
     };
     while let Some(told) = told.recv().await {
         context.position_table.update(&told);
+        context.options.metrics.request_log().receive(&told);
     }
     std::future::pending().await
 }

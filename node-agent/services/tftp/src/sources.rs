@@ -13,6 +13,7 @@ mod follow;
 mod http;
 mod inotify;
 mod plan;
+mod settle;
 mod source;
 mod sync;
 
@@ -30,7 +31,7 @@ use crate::files::Files;
 use crate::path::FilePath;
 use crate::state::TftpState;
 use follow::{follow, leads};
-pub use http::HttpFile;
+pub use http::{HttpFile, download};
 pub use source::Source;
 use sync::SourceSync;
 

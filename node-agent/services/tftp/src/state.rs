@@ -411,6 +411,13 @@ impl State for TftpState {
                 files_max,
                 content_bytes_max,
             } => self.put_from(at, source, file, files_max, content_bytes_max),
+            Command::ChangeFrom {
+                source,
+                put,
+                remove,
+                files_max,
+                content_bytes_max,
+            } => self.change_from(at, &source, (put, &remove), (files_max, content_bytes_max)),
             Command::RemoveFrom { source, path } => self.remove_from(at, &source, &path),
             Command::PutNew { file, .. } if self.files.contains_key(&file.path) => Outcome::Exists,
             Command::PutNew {

@@ -1,137 +1,290 @@
-//! Renders a Jinja template for one client, from the request's variables and from JSON tables. Pure.
+//! Renders a Jinja template for one client, from the request and from tables. Pure.
+//!
+//! The engine is MiniJinja. `dialect`, `filters`, `methods` and `mutable` add what Python's Jinja2 has and it lacks.
 
 mod depth;
+mod dialect;
+mod error;
+mod filters;
+mod methods;
+mod mutable;
+mod output;
+mod request;
+mod source;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use minijinja::syntax::SyntaxConfig;
-use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, escape_formatter};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use serde::{Deserialize, Serialize};
 
 use crate::path::FilePath;
+pub(crate) use error::TemplateError;
+pub(crate) use output::OUTPUT_BYTES_MAX;
+use output::Output;
+use request::Asked;
+pub use request::TemplateRequest;
+use source::{Options, Source};
+pub(crate) use table::Table;
 
 /// The engine's fuel limit for one rendering. A step is one instruction, or 64 bytes of created data. A table row that
 /// renders eight lines of three values takes about 150 steps, so 10,000 rows need less than a third of the limit.
 const STEPS_MAX: u64 = 5_000_000;
-/// The largest file that a template may produce, in bytes: four times the largest table.
-pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// Maximum length of the engine's error detail in our message. The detail may quote a value of any size.
-const DETAIL_BYTES_MAX: usize = 300;
+/// Maximum number of different names that one rendering includes, imports or extends.
+const INCLUDES_MAX: usize = 64;
+/// How an XML file begins.
+const XML_DECLARATION: &str = "<?xml ";
 
-/// Why a template could not be rendered. The message is meant for the template's author.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct TemplateError(String);
+/// Reads the file that a template includes under this name. `None` if there is no such file.
+pub(crate) type Loader = Arc<dyn Fn(&str) -> Result<Option<Vec<u8>>, String> + Send + Sync>;
 
 /// The variables that a template can use.
 #[derive(Debug, Clone)]
 pub(crate) struct Variables<'a> {
-    /// The client's IP address, available as `address`.
-    pub(crate) client: IpAddr,
+    /// Available as `request`, and its client as `address`.
+    pub(crate) request: &'a TemplateRequest,
     /// The named capture groups of the rules that selected the template.
     pub(crate) groups: &'a [(String, String)],
     /// The parsed tables, each with the path of its file.
-    pub(crate) tables: Vec<(&'a FilePath, Value)>,
+    pub(crate) tables: Vec<(&'a FilePath, Table)>,
 }
 
-/// Parses a table, which is a JSON document.
-pub(crate) fn table(bytes: &[u8]) -> Result<Value, TemplateError> {
-    serde_json::from_slice(bytes).map_err(|error| TemplateError(format!("invalid JSON: {error}")))
+/// What is wrong with a template or table, as far as that shows without a request.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Finding {
+    /// The first fault, with a message for the file's author.
+    pub(crate) fault: Option<(Severity, String)>,
+    /// The names that a template includes, imports or extends, unless it computes them.
+    pub(crate) includes: Vec<String>,
 }
 
-/// Renders a template. An undefined variable is an error, not an empty string.
+/// How much a fault matters, from mild to bad.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Severity {
+    /// Some clients may get a wrong file, or none.
+    Flawed,
+    /// No client gets a file.
+    Broken,
+}
+
+impl Finding {
+    /// The finding for a file that cannot be used at all.
+    pub(crate) fn broken(reason: String) -> Self {
+        Self {
+            fault: Some((Severity::Broken, reason)),
+            includes: Vec::new(),
+        }
+    }
+
+    /// Checks the table `path`.
+    pub(crate) fn of_table(path: &FilePath, bytes: Vec<u8>) -> Self {
+        match Table::parse(path, bytes) {
+            Ok(table) => Self {
+                fault: table.flaw.map(|flaw| (Severity::Flawed, flaw)),
+                includes: Vec::new(),
+            },
+            Err(reason) => Self::broken(reason),
+        }
+    }
+
+    /// Checks a template's syntax, and that its filters exist.
+    pub(crate) fn of_template(bytes: Vec<u8>) -> Self {
+        let source = match Source::parse(bytes) {
+            Ok(source) => source,
+            Err(reason) => return Self::broken(reason),
+        };
+        let environment = environment(source.options, Arc::default());
+        if let Err(error) = environment.template_from_str(&source.text) {
+            let line = error.line().map(|line| line + source.header_lines);
+            return Self::broken(error::explain(&error, line));
+        }
+        let mut state = environment.empty_state();
+        let unknown = source.filters.iter().find(|(name, _)| {
+            let exists = state.perform_test("filter", &[Value::from(name.as_str())]);
+            !exists.unwrap_or(true)
+        });
+        let flaw = unknown.map(|(name, line)| {
+            let line = line + source.header_lines;
+            format!("line {line}: there is no filter `{}`", error::shorten(name))
+        });
+        Self {
+            fault: flaw.map(|flaw| (Severity::Flawed, flaw)),
+            includes: source.includes.into_iter().take(INCLUDES_MAX).collect(),
+        }
+    }
+}
+
+/// Renders the template `path`, whose content is `template`.
 ///
 /// A self-referential or endlessly nested value still overflows the stack, so call this in a process that may crash.
-pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Result<Vec<u8>, TemplateError> {
-    let mut values = BTreeMap::from([("address".to_owned(), Value::from(variables.client.to_string()))]);
-    for (path, table) in &variables.tables {
-        values.insert(variable(path), table.clone());
-    }
-    let groups = variables.groups.iter();
-    values.extend(groups.map(|(name, text)| (name.clone(), Value::from(text.as_str()))));
-    let mut environment = Environment::new();
-    environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    let mut syntax = SyntaxConfig::builder();
-    // Lines that hold only a block tag produce no output.
-    syntax
-        .keep_trailing_newline(true)
-        .trim_blocks(true)
-        .lstrip_blocks(true);
-    let syntax = syntax.build().map_err(|error| explain(&error))?;
-    depth::check(template, syntax.clone())?;
-    environment.set_syntax(syntax);
-    environment.set_fuel(Some(STEPS_MAX));
-    let mut output = Output::default();
-    let written = output.written.clone();
-    // Check the output size in the formatter, because the engine adds the template's line number to formatter errors
-    // but not to writer errors.
-    environment.set_formatter(move |out, state, value| {
-        escape_formatter(out, state, value)?;
-        check_size(&written)
-    });
-    let rendered = environment
-        .template_from_str(template)
-        .and_then(|template| template.render_captured_to(values, &mut output).map(drop));
-    match (rendered, check_size(&output.written)) {
-        (Ok(()), Ok(())) => Ok(output.bytes),
-        (Err(error), _) if error.line().is_some() => Err(explain(&error)),
-        (_, Err(error)) | (Err(error), _) => Err(explain(&error)),
-    }
-}
-
-/// Buffers the rendered file. Bytes beyond [`OUTPUT_BYTES_MAX`] are counted but not stored.
-#[derive(Default)]
-struct Output {
-    bytes: Vec<u8>,
-    written: Arc<AtomicUsize>,
-}
-
-impl io::Write for Output {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let before = self.written.fetch_add(bytes.len(), Ordering::Relaxed);
-        if before + bytes.len() <= OUTPUT_BYTES_MAX {
-            self.bytes.extend_from_slice(bytes);
-        } else if before > 2 * OUTPUT_BYTES_MAX {
-            // Stop in the middle of a single huge value. The formatter's size check would run only after the whole
-            // value was written.
-            return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn check_size(written: &AtomicUsize) -> Result<(), Error> {
-    if written.load(Ordering::Relaxed) <= OUTPUT_BYTES_MAX {
-        return Ok(());
-    }
-    let detail = format!("the output is larger than {} MiB", OUTPUT_BYTES_MAX >> 20);
-    Err(Error::new(ErrorKind::WriteFailure, detail))
-}
-
-fn explain(error: &Error) -> TemplateError {
-    let line = match error.line() {
-        None => String::new(),
-        // The engine stores line numbers in 16 bits, so it reports every later line as line 65,535.
-        Some(line) if line == usize::from(u16::MAX) => format!("line {line} or later: "),
-        Some(line) => format!("line {line}: "),
+pub(crate) fn render_template(
+    path: &FilePath,
+    template: Vec<u8>,
+    variables: &Variables<'_>,
+    loader: Loader,
+) -> Result<Vec<u8>, TemplateError> {
+    let source = Source::parse(template).map_err(TemplateError::Failed)?;
+    let rendering = Rendering {
+        source: &source,
+        asked: Arc::new(Asked::new(variables.request, variables.groups)),
+        variables,
+        included: Arc::new(Included {
+            loader,
+            sources: Mutex::default(),
+        }),
     };
-    TemplateError(match (error.kind(), error.detail()) {
-        (ErrorKind::OutOfFuel, _) => {
-            format!("{line}it takes more than {STEPS_MAX} steps: shorten its loops, or build smaller values")
+    let looks_like_xml = is_xml_name(path.as_str())
+        || is_xml_name(&variables.request.name)
+        || starts_like_xml(source.text.as_bytes());
+    let mut is_xml = source.options.autoescape.unwrap_or(looks_like_xml);
+    let mut text = rendering.run(is_xml)?;
+    // The XML declaration can follow a tag, or come from the template that this one extends.
+    if !is_xml
+        && source.options.autoescape.is_none()
+        && starts_like_xml(&text)
+        && rendering.has_xml_declaration()
+    {
+        is_xml = true;
+        text = rendering.run(is_xml)?;
+    }
+    source.encode(text, is_xml).map_err(TemplateError::Failed)
+}
+
+/// One template with everything that it needs for one client.
+struct Rendering<'a> {
+    source: &'a Source,
+    variables: &'a Variables<'a>,
+    asked: Arc<Asked>,
+    included: Arc<Included>,
+}
+
+/// The files that a rendering has included so far.
+struct Included {
+    loader: Loader,
+    /// `None` for a name without a file.
+    sources: Mutex<BTreeMap<String, Option<Source>>>,
+}
+
+impl Rendering<'_> {
+    /// Returns the output in UTF-8.
+    fn run(&self, is_xml: bool) -> Result<Vec<u8>, TemplateError> {
+        let options = self.source.options;
+        let mut environment = environment(options, self.asked.clone());
+        environment.set_auto_escape_callback(move |name| {
+            if is_xml || options.autoescape.is_none() && is_xml_name(name) {
+                output::XML
+            } else {
+                AutoEscape::None
+            }
+        });
+        let included = self.included.clone();
+        environment.set_loader(move |name| included.load(name));
+        let mut output = Output::attach(&mut environment);
+        let rendered = environment
+            .template_from_str(&self.source.text)
+            .and_then(|template| template.render_captured_to(self.values(), &mut output).map(drop));
+        let misses = self.variables.tables.iter();
+        let misses = Vec::from_iter(misses.flat_map(|(_, table)| table.take_misses()));
+        output
+            .finish(rendered)
+            .map_err(|error| self.explain(&error, &misses))
+    }
+
+    /// Later variables hide earlier ones of the same name.
+    fn values(&self) -> BTreeMap<String, Value> {
+        let Variables {
+            request,
+            groups,
+            tables,
+        } = self.variables;
+        let mut values = BTreeMap::from([
+            ("address".to_owned(), Value::from(request.client.to_string())),
+            ("request".to_owned(), self.asked.value.clone()),
+        ]);
+        for (path, table) in tables {
+            values.insert(variable(path), table.value.clone());
         }
-        (kind, Some(detail)) => {
-            let detail = &detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)];
-            format!("{line}{kind}: {detail}")
+        let groups = groups.iter();
+        values.extend(groups.map(|(name, text)| (name.clone(), Value::from(text.as_str()))));
+        values
+    }
+
+    /// `misses` are the keys that the template has looked up in its tables in vain.
+    fn explain(&self, error: &Error, misses: &[String]) -> TemplateError {
+        let cause = error::innermost(error);
+        let sources = lock(&self.included.sources);
+        let included = cause
+            .name()
+            .and_then(|name| Some((name, sources.get(name)?.as_ref()?)));
+        let header_lines = included.map_or(self.source, |(_, source)| source).header_lines;
+        let mut reason = error::explain(cause, cause.line().map(|line| line + header_lines));
+        if let Some((name, _)) = included {
+            reason = format!("in {}: {reason}", error::shorten(name));
         }
-        (kind, None) => format!("{line}{kind}"),
-    })
+        let mut absent = sources.iter().filter(|(_, source)| source.is_none());
+        let lacks_own_file = cause.kind() == ErrorKind::TemplateNotFound
+            && absent.any(|(name, _)| {
+                self.asked.has(name) && cause.detail().is_some_and(|detail| detail.contains(name))
+            });
+        if lacks_own_file || error::declines(cause, &self.asked, misses) {
+            TemplateError::Declined(reason)
+        } else {
+            TemplateError::Failed(reason)
+        }
+    }
+
+    fn has_xml_declaration(&self) -> bool {
+        let included = lock(&self.included.sources);
+        let mut sources = included.values().flatten().chain([self.source]);
+        sources.any(|source| source.text.contains(XML_DECLARATION))
+    }
+}
+
+impl Included {
+    fn load(&self, name: &str) -> Result<Option<String>, Error> {
+        let failed = |reason: String| Error::new(ErrorKind::BadInclude, format!("{name}: {reason}"));
+        let mut sources = lock(&self.sources);
+        if !sources.contains_key(name) {
+            if sources.len() == INCLUDES_MAX {
+                return Err(failed(format!("more than {INCLUDES_MAX} files are included")));
+            }
+            let bytes = (self.loader)(name).map_err(failed)?;
+            let source = bytes.map(Source::parse).transpose().map_err(failed)?;
+            sources.insert(name.to_owned(), source);
+        }
+        Ok(sources[name].as_ref().map(|source| source.text.clone()))
+    }
+}
+
+fn environment<'a>(options: Options, asked: Arc<Asked>) -> Environment<'a> {
+    let mut environment = Environment::new();
+    environment.set_debug(true);
+    environment.set_undefined_behavior(if options.strict_undefined {
+        UndefinedBehavior::SemiStrict
+    } else {
+        UndefinedBehavior::Lenient
+    });
+    environment.set_syntax(options.syntax());
+    environment.set_fuel(Some(STEPS_MAX));
+    environment.set_unknown_method_callback(methods::call);
+    filters::add_to(&mut environment, asked);
+    environment
+}
+
+/// Whether a name ends like that of an XML or HTML file, or of a template for one.
+fn is_xml_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let mut extensions = name.rsplit('.').take(name.matches('.').count());
+    let own = extensions.find(|extension| !["j2", "jinja", "jinja2", "tpl"].contains(extension));
+    matches!(own, Some("xml" | "html" | "htm"))
+}
+
+fn starts_like_xml(text: &[u8]) -> bool {
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    text.trim_ascii_start().starts_with(XML_DECLARATION.as_bytes())
 }
 
 /// The name of a table's variable: `phones` for `lab/phones.json`.
@@ -141,85 +294,7 @@ fn variable(path: &FilePath) -> String {
     stem.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn filled(template: &str) -> Result<String, String> {
-        let (path, groups) = (
-            FilePath::try_new("lab/desk-phones.json").unwrap(),
-            [("mac".to_owned(), "0004f2aabbcc".to_owned())],
-        );
-        let rows = br#"{"0004f2aabbcc": {"line": "117", "<name>": "Desk & door"}}"#;
-        let variables = Variables {
-            client: [192, 0, 2, 7].into(),
-            groups: &groups,
-            tables: vec![(&path, table(rows).unwrap())],
-        };
-        let bytes = render_template(template, &variables).map_err(|error| error.to_string())?;
-        Ok(String::from_utf8(bytes).unwrap())
-    }
-
-    #[test]
-    fn variables_come_from_the_request_and_the_tables() {
-        let template = "reg={{ desk_phones[mac].line }} name={{ desk_phones[mac]['<name>'] }}\nfrom={{ address }} {{ mac|upper }}\n";
-        assert_eq!(
-            filled(template).unwrap(),
-            "reg=117 name=Desk & door\nfrom=192.0.2.7 0004F2AABBCC\n"
-        );
-    }
-
-    #[test]
-    fn line_break_behind_a_tag_stays_only_if_asked_for() {
-        assert_eq!(filled("a{% if mac %}b{% endif %}\nc").unwrap(), "abc");
-        assert_eq!(filled("a{% if mac %}b{% endif +%}\nc").unwrap(), "ab\nc");
-    }
-
-    #[test]
-    fn what_is_missing_is_named() {
-        for (template, part) in [
-            ("a\n{{ serial }}", "line 2: undefined value"),
-            ("{{ desk_phones['x'].line }}", "undefined value"),
-            ("{% if %}", "line 1: syntax error"),
-        ] {
-            let error = filled(template).unwrap_err();
-            assert!(error.contains(part), "{error}, expected {part}");
-        }
-        assert!(
-            table(b"mac;line")
-                .unwrap_err()
-                .to_string()
-                .starts_with("invalid JSON")
-        );
-    }
-
-    #[test]
-    fn limits_are_named_with_their_line() {
-        for (template, part) in [
-            ("{{ 'x' * 10**10 }}", "more than 5000000 steps"),
-            ("{{ range(10**10)|list }}", "range has too many elements"),
-            ("{{ 'x'|indent(10**10, true) }}", "more than 5000000 steps"),
-            (
-                "{% for a in range(20) %}{{ 'x' * 2**20 }}{% endfor %}",
-                "larger than 16 MiB",
-            ),
-            (
-                "{% for a in [1] recursive %}{{ loop([1]) }}{% endfor %}",
-                "recursion limit exceeded",
-            ),
-        ] {
-            let error = filled(&format!("\n{template}")).unwrap_err();
-            assert!(
-                error.starts_with("line 2: ") && error.contains(part),
-                "{error}, expected {part}"
-            );
-        }
-    }
-
-    #[test]
-    fn fuel_suffices_for_ten_thousand_rows_of_eight_lines() {
-        let line = "{{ row }} {{ desk_phones[mac].line }} {{ desk_phones[mac]['<name>']|upper }}\n";
-        let template = format!("{{% for row in range(10000) %}}{}{{% endfor %}}", line.repeat(8));
-        assert_eq!(filled(&template).unwrap().lines().count(), 80_000);
-    }
+/// The engine requires shared values to be `Sync`, although one thread renders.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -75,6 +75,7 @@ fn html(status: &MemberStatus) -> String {
 fn html_with(status: &MemberStatus, responses: &BTreeMap<NodeId, PeerStatus>, log: &[RecentEntry]) -> String {
     let history = History::new(service(status.service));
     let shown = PageData {
+        devices: None,
         status,
         responses,
         log: Ok(log),

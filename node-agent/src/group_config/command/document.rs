@@ -8,7 +8,7 @@ use operator_api::{AgentConfig, ServiceKind};
 use serde_json::Value;
 
 use super::lines;
-use crate::group_config::effective::{Effective, FILE_BYTES_MAX, Part};
+use crate::group_config::effective::{Effective, Part, stored_text};
 use crate::{config, machine, services};
 
 /// The service that a file names, if any.
@@ -78,11 +78,7 @@ fn group_config(fields: &Value, kind: ServiceKind, directory: &Path) -> anyhow::
     );
     for (option, path) in named.iter().filter(|(_, path)| path != STORED) {
         let input = base::TextInput::File(directory.join(path));
-        let bytes = input
-            .read(FILE_BYTES_MAX)
-            .with_context(|| format!("{option}: reading {input}"))?;
-        let text = String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))?;
-        group.store(option, text);
+        group.store(option, stored_text(option, &input)?);
     }
     let anywhere: AgentConfig = config::typed(placeholder(kind))?;
     services::check(&Effective::of(&anywhere, Some(&group), Part::Member)?, false)?;

@@ -1,14 +1,19 @@
 //! Connects the hub to the admin API (`/v1/adc`), and synchronizes its accounts with the users file.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use adc::message::fold_nick;
 use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
 use adc::state::{Class, Order};
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use base::TextInput;
 use futures::future::BoxFuture;
-use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubOrder, HubUser};
+use operator_api::admin::hub::{
+    HubAccount, HubAudit, HubBan, HubEvent, HubEvents, HubImport, HubImported, HubLogin, HubMute, HubOrder,
+    HubUser,
+};
 use replication::Health;
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
@@ -61,6 +66,75 @@ impl HubControl for Adapter {
                 reason: ban.reason.clone(),
             });
             bans.collect()
+        })
+    }
+
+    fn mutes(&self) -> Vec<HubMute> {
+        self.hub().read(|state| {
+            let mutes = state.mutes().map(|(nick, mute)| HubMute {
+                nick: nick.to_owned(),
+                until_unix_seconds: mute.until_unix_ms.map(|until| until / 1000),
+                by: mute.by.clone(),
+            });
+            mutes.collect()
+        })
+    }
+
+    fn logins(&self) -> Vec<HubLogin> {
+        // Format the entries after the directory is unlocked.
+        let visits: Vec<_> = self.hub().read(|state| state.visits().cloned().collect());
+        let logins = visits.into_iter().map(|visit| HubLogin {
+            nick: visit.nick.to_string(),
+            cid: visit.cid.to_string(),
+            address: visit.address.to_string(),
+            class: visit.class.name().to_owned(),
+            since_unix_seconds: visit.since_unix_ms / 1000,
+            until_unix_seconds: visit.until_unix_ms / 1000,
+            ending: visit.ending.to_string(),
+        });
+        logins.collect()
+    }
+
+    fn events(&self, from: Option<u64>, wait: Duration) -> BoxFuture<'_, Result<HubEvents, HubError>> {
+        Box::pin(async move {
+            let read = self.hub().activities(from, wait).await.map_err(failed)?;
+            let events = read.activities.iter().map(|activity| HubEvent {
+                number: activity.number,
+                unix_seconds: activity.unix_ms / 1000,
+                kind: activity.kind.name().to_owned(),
+                nick: activity.nick.to_string(),
+                cid: activity.client.map(|(cid, ..)| cid.to_string()),
+                address: activity.client.map(|(_, address, _)| address.to_string()),
+                class: activity.client.map(|(.., class)| class.name().to_owned()),
+                text: activity.text(),
+            });
+            Ok(HubEvents {
+                events: events.collect(),
+                next: read.next,
+                missed: read.missed,
+            })
+        })
+    }
+
+    fn import(&self, import: HubImport) -> BoxFuture<'_, Result<HubImported, HubError>> {
+        Box::pin(async move {
+            let users = import.accounts.into_iter().map(|account| {
+                let class = class_of(&account.class);
+                Ok(Registration {
+                    class: class.ok_or_else(|| HubError::Refused(format!("{}: {CLASSES}", account.nick)))?,
+                    nick: account.nick,
+                    password: account.password,
+                })
+            });
+            let (users, hub) = (users.collect::<Result<Vec<_>, _>>()?, self.hub());
+            let imported = hub.import(BY_ADMIN, (&users, &import.bans), import.dry_run).await;
+            let imported = imported.map_err(failed)?;
+            Ok(HubImported {
+                accounts: imported.accounts,
+                bans: imported.bans,
+                unchanged: imported.unchanged,
+                conflicts: imported.conflicts,
+            })
         })
     }
 
@@ -152,6 +226,10 @@ impl Adapter {
                 self.hub().registration(&registration).map_err(failed)?
             }
             HubOrder::RemoveAccount { nick } => Order::RemoveAccount { nick },
+            HubOrder::Announce { text } => Order::Announce { text },
+            HubOrder::Tell { nick, text } => Order::Tell { nick, text },
+            HubOrder::TellOperators { text } => Order::TellOperators { text },
+            HubOrder::ClearHistory => Order::ClearHistory,
         })
     }
 }
@@ -215,7 +293,7 @@ pub(super) async fn follow_users_file(
             // A member that becomes leader reads the file at once.
             read_at = None;
         } else if read_at.is_none_or(|at: Instant| at.elapsed() >= USERS_FILE_EVERY) {
-            match read_users(&current) {
+            match read_users(&current, hub.limits().exact_nicks) {
                 Err(problem) => {
                     health.trouble(
                         USERS_FILE,
@@ -224,7 +302,7 @@ pub(super) async fn follow_users_file(
                     read_at = Some(Instant::now());
                 }
                 Ok(users) => {
-                    if let Ok(refused) = bring(&hub, &users).await {
+                    if let Ok(refused) = hub.follow_file(BY_FILE, &users).await {
                         match &refused[..] {
                             [] => health.well(USERS_FILE),
                             _ => {
@@ -245,7 +323,7 @@ pub(super) async fn follow_users_file(
 ///
 /// # Errors
 /// When anything in the file is invalid. Users missing from it are removed, so a partial read would lose accounts.
-pub(super) fn read_users(file: &TextInput) -> anyhow::Result<Vec<Registration>> {
+pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<Vec<Registration>> {
     let bytes = file
         .read(USERS_FILE_BYTES_MAX)
         .with_context(|| format!("usersFile {file}: reading it"))?;
@@ -254,6 +332,12 @@ pub(super) fn read_users(file: &TextInput) -> anyhow::Result<Vec<Registration>> 
         let line = error.line();
         anyhow!("usersFile {file}, line {line}: the file must be a JSON list of users such as {EXAMPLE}")
     })?;
+    let mut nicks = BTreeMap::new();
+    for Listed { nick, .. } in &listed {
+        if let Some(first) = nicks.insert(fold_nick(nick, exact_nicks), nick) {
+            bail!("usersFile {file}: the hub takes {first} and {nick} for the same nick: remove one of them");
+        }
+    }
     let registration = |listed: Listed| {
         let wrong = |reason: String| anyhow!("usersFile {file}: {}: {reason}", listed.nick);
         let class = class_of(&listed.class).ok_or_else(|| wrong(CLASSES.to_owned()))?;
@@ -268,24 +352,6 @@ pub(super) fn read_users(file: &TextInput) -> anyhow::Result<Vec<Registration>> 
     listed.into_iter().map(registration).collect()
 }
 
-/// Makes the hub's accounts match the users file. It registers the listed users, and removes accounts that came from
-/// the file but are no longer listed. Returns the nicks that the hub refused, each with the reason.
-async fn bring(hub: &HubAdmin, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
-    let mut refused = Vec::new();
-    for user in users.iter().filter(|user| !hub.is_listed(user)) {
-        match hub.order(BY_FILE, hub.listing(user)?).await {
-            Ok(_) => {}
-            Err(HubAdminError::Refused(reason)) => refused.push(format!("{}: {reason}", user.nick)),
-            Err(error) => return Err(error),
-        }
-    }
-    let nicks: Vec<&str> = users.iter().map(|one| one.nick.as_str()).collect();
-    for nick in hub.listed_besides(&nicks) {
-        hub.order(BY_FILE, Order::UnlistAccount { nick }).await?;
-    }
-    Ok(refused)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -296,7 +362,7 @@ mod tests {
         let file = directory.path().join("users.json");
         let read = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            let users = read_users(&file.as_path().into()).map(|users| users.len());
+            let users = read_users(&file.as_path().into(), false).map(|users| users.len());
             users.map_err(|error| format!("{error:#}").replace(&file.display().to_string(), "FILE"))
         };
         let user = |nick: &str, class: &str| {
@@ -311,5 +377,7 @@ mod tests {
         let error = read(&format!("[{}]", user("ada", "king"))).unwrap_err();
         assert_eq!(error, format!("usersFile FILE: ada: {CLASSES}"));
         assert!(read(&format!("[{}]", user(" ada", "owner"))).is_err());
+        let error = read(&format!("[{},{}]", user("ann", "owner"), user("Ann", "owner"))).unwrap_err();
+        assert!(error.contains("ann and Ann"), "{error}");
     }
 }

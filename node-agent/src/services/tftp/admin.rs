@@ -1,23 +1,25 @@
 //! Connects the group's files to the admin API (`/v1/files`).
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use operator_api::admin::{FileInfo, NameExplained};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
 use replication::{ProposeError, Replica};
-use tftp::Controls;
 use tftp::files::{ExpectedContent, Files, GetError, PutError, RemoveError};
 use tftp::names::Resolution;
 use tftp::names::map_file::NameRequest;
 use tftp::path::FilePath;
 use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
+use tftp::{Controls, Preview, TemplateRequest};
 
 use crate::admin::files::{ByteStream, FileError, FileStore};
 
 /// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
 const PAGE_FILES_MAX: usize = 256;
+/// How much of a rendered template is shown, in bytes. As JSON it must fit into a message of the admin API.
+const RENDERED_BYTES_MAX: usize = 256 << 10;
 
 /// Exposes the group's files to the admin API.
 pub(super) struct Adapter {
@@ -88,6 +90,7 @@ fn put_error(error: PutError) -> FileError {
         | PutError::SizeDiffers { .. }
         | PutError::HashDiffers { .. }
         | PutError::OfAnother
+        | PutError::Faulty(_)
         | PutError::Exists => FileError::BodyBroken(error_chain(error)),
         PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => FileError::Full(error_chain(error)),
         PutError::Store(tftp::content::ContentError::DiskFull { .. }) => FileError::Full(error_chain(error)),
@@ -104,22 +107,53 @@ impl FileStore for Adapter {
         files.map(|(path, _)| path.as_str().to_owned()).collect()
     }
 
-    fn explain(&self, name: &str, client: IpAddr) -> NameExplained {
-        let asked = NameRequest {
-            name,
-            client,
-            writes: false,
-        };
-        let mut steps = Vec::new();
-        let mut note = |step: std::fmt::Arguments<'_>| steps.push(step.to_string());
-        let named = self
-            .replica
-            .local(|state| self.controls.settings().naming.resolve(state, asked, &mut note));
-        let file = match named {
-            Resolution::File(path, _) => Some(path.as_str().to_owned()),
-            Resolution::Missing(_) | Resolution::Refused => None,
-        };
-        NameExplained { steps, file }
+    fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview> {
+        Box::pin(async move {
+            let naming = self.controls.settings().naming.clone();
+            let mut steps = Vec::new();
+            let mut note = |step: std::fmt::Arguments<'_>| steps.push(step.to_string());
+            let Preview { file, rendered } = if renders {
+                let server = asked.server.unwrap_or(Ipv4Addr::LOCALHOST.into());
+                let request = TemplateRequest {
+                    query: asked.query,
+                    user_agent: asked.user_agent,
+                    ..TemplateRequest::new(&asked.name, asked.from, Some(server))
+                };
+                let asked = (&request, asked.user.as_deref());
+                naming
+                    .preview((&self.files, &self.replica), asked, &mut note)
+                    .await
+            } else {
+                let asked = NameRequest {
+                    name: &asked.name,
+                    client: asked.from,
+                    writes: false,
+                };
+                let file = match self
+                    .replica
+                    .local(|state| naming.resolve(state, asked, &mut note))
+                {
+                    Resolution::File(path, _) => Some(path),
+                    Resolution::Missing(_) | Resolution::Refused => None,
+                };
+                Preview { file, rendered: None }
+            };
+            let rendered = rendered.map(|bytes| {
+                let shown = bytes.len().min(RENDERED_BYTES_MAX);
+                if shown < bytes.len() {
+                    steps.push(format!(
+                        "the rendered file has {} bytes, of which {shown} are shown",
+                        bytes.len()
+                    ));
+                }
+                String::from_utf8_lossy(&bytes[..shown]).into_owned()
+            });
+            let file = file.map(|path| path.as_str().to_owned());
+            NamePreview {
+                explained: NameExplained { steps, file },
+                rendered,
+            }
+        })
     }
 
     fn has_access_rules(&self) -> bool {

@@ -6,21 +6,33 @@ use std::process::Command;
 use anyhow::{Context, anyhow};
 use base::{Reloadable, TextInput};
 use operator_api::config::{NameRule, Template, TftpConfig};
-use tftp::Naming;
 use tftp::names::map_file::MapFile;
 use tftp::names::{Action, Names, RuleSettings};
 use tftp::path::FilePath;
+use tftp::{Naming, Users};
 
-pub(super) fn naming(tftp: &TftpConfig, map_file: Option<TextInput>) -> anyhow::Result<Naming> {
+pub(super) fn naming(
+    tftp: &TftpConfig,
+    map_file: Option<TextInput>,
+    users_file: Option<TextInput>,
+) -> anyhow::Result<Naming> {
     let map_file = map_file.map(|file| {
         Reloadable::load("map file", vec![file], |contents| {
-            MapFile::parse(str::from_utf8(&contents[0]).map_err(|error| error.to_string())?)
+            MapFile::parse_bytes(&contents[0])
         })
     });
     let map_file = map_file.transpose().map_err(|reason| anyhow!(reason))?;
     let rules = tftp.names.iter().map(rule).collect::<anyhow::Result<_>>();
     let rules = rules.context("tftp option names")?;
-    let naming = Naming::new(map_file, Names::new(rules), tftp.ignore_case);
+    let admitted = tftp
+        .names
+        .iter()
+        .map(|rule| rule.users.clone().unwrap_or_default());
+    let names = Names::new(rules).with_users(admitted.collect());
+    let users = users_file
+        .map(|file| Reloadable::load("users file", vec![file], |contents| Users::parse(&contents[0])));
+    let users = users.transpose().map_err(|reason| anyhow!(reason))?;
+    let naming = Naming::new(map_file, names, tftp.ignore_case).with_users(users);
     let uploads = tftp.uploads.iter();
     let naming = naming.with_write_only(uploads.map(|rule| (rule.prefix.as_str(), rule.write_only)));
     Ok(naming.with_template_workers(template_worker))

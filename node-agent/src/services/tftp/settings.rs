@@ -56,6 +56,7 @@ pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
         naming: Arc::new(naming::naming(
             tftp,
             inputs.get("service.mapFile", tftp.map_file.as_ref()),
+            inputs.get("service.usersFile", tftp.users_file.as_ref()),
         )?),
         uploads: uploads(tftp)?,
         lists_directories: http.is_some_and(|http| http.list_directories),

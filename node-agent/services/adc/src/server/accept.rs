@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use front::{ConnectionLimit, LeaderPort, Listener, Permit, Port, Turn};
+use front::{ConnectionLimit, LEADER_PORT, LeaderPort, Listener, MEMBER_PORT, Permit, Port, Turn};
 use replication::Replica;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -14,11 +14,20 @@ use super::events::ToWorker;
 use super::{Counters, Options};
 use crate::state::{AdcState, LinkId};
 
-/// Name of the per-member port in health reports.
-const MEMBER_PORT: &str = "member port";
 /// The response to a connection that exceeds a limit.
 const TOO_MANY: &[u8] =
     b"ISTA 230 Too\\smany\\sconnections\\sfrom\\syour\\saddress\nIQUI AAAA MSToo\\smany\\sconnections TL60\n";
+
+impl Options {
+    /// The ports that every member opens, by their names in its health. Each is reported as well once it is open.
+    #[must_use]
+    pub fn ports(&self) -> Vec<&'static str> {
+        let hub = (!self.leader_only).then_some(LEADER_PORT);
+        hub.into_iter()
+            .chain(self.member_listen.map(|_| MEMBER_PORT))
+            .collect()
+    }
+}
 
 /// An accepted connection that has passed the connection limits.
 #[derive(Debug)]

@@ -1,15 +1,26 @@
 //! Executes moderation orders from outside the hub: from the admin API and from the file of registered users.
 
+mod activities;
+mod import;
+mod users_file;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replication::{Leadership, NodeId, ProposeError, Replica};
 
-use super::PasswordKey;
-use crate::state::{AdcState, Class, Command, Limits, Order, OrderError, Outcome, SealedPassword, folded};
+pub use activities::Activities;
+pub use import::Imported;
+
+use super::{PasswordKey, check_format};
+use crate::state::{
+    Account, AdcState, Class, Command, Limits, Order, OrderError, Outcome, SealedPassword, folded,
+};
 use crate::vault::Vault;
 
 const PASSWORD_BYTES_MAX: usize = 256;
+/// Maximum number of accounts in one log entry, which then has at most 400 KiB.
+const BULK_ACCOUNTS_MAX: usize = 1000;
 
 /// Handle for administering the hub. Cheap to clone.
 #[derive(Clone)]
@@ -89,6 +100,12 @@ impl HubAdmin {
         }
     }
 
+    /// The limits that this handle enforces.
+    #[must_use]
+    pub const fn limits(&self) -> Limits {
+        self.limits
+    }
+
     /// Reads this member's copy of the directory, which may be older than the leader's.
     pub fn read<T>(&self, read: impl FnOnce(&AdcState) -> T) -> T {
         self.replica.local(read)
@@ -100,6 +117,7 @@ impl HubAdmin {
     /// # Errors
     /// When the order was refused, or its outcome is unknown.
     pub async fn order(&self, by: &str, order: Order) -> Result<String, HubAdminError> {
+        check_format(&self.replica, &order).map_err(HubAdminError::Refused)?;
         let orders = self
             .read(|state| state.orders_for(Class::Owner, order, &self.limits))
             .map_err(HubAdminError::Refused)?;
@@ -153,16 +171,44 @@ impl HubAdmin {
     #[must_use]
     pub fn is_registered(&self, registration: &Registration) -> bool {
         let key = folded(&registration.nick, &self.limits);
-        let sealed = self.read(|state| {
-            let account = state.account(&key)?;
-            (account.class == registration.class).then(|| account.password.clone())
-        });
-        match (sealed, &self.vault) {
-            (Some(sealed), Some(vault)) => vault
-                .open(&key, &sealed)
-                .is_ok_and(|password| password == registration.password),
-            _ => false,
-        }
+        let account = self.read(|state| state.account(&key).cloned());
+        account.is_some_and(|account| {
+            account.class == registration.class && self.has_password(&account, registration)
+        })
+    }
+
+    fn has_password(&self, account: &Account, registration: &Registration) -> bool {
+        let key = folded(&account.nick, &self.limits);
+        let opened = self
+            .vault
+            .as_ref()
+            .and_then(|vault| vault.open(&key, &account.password).ok());
+        opened.is_some_and(|password| password == registration.password)
+    }
+
+    fn account(&self, registration: &Registration) -> Result<Account, HubAdminError> {
+        Ok(Account {
+            nick: registration.nick.clone(),
+            class: registration.class,
+            password: self.seal(&registration.nick, &registration.password)?,
+        })
+    }
+
+    /// How many more accounts the hub may have.
+    fn room_for_accounts(&self) -> usize {
+        let accounts_max = usize::try_from(self.limits.accounts_max).unwrap_or(usize::MAX);
+        accounts_max.saturating_sub(self.read(|state| state.accounts().len()))
+    }
+
+    /// Fails unless this member leads, and has applied every acknowledged change.
+    async fn confirm_leadership(&self) -> Result<(), HubAdminError> {
+        self.replica.read(|_| ()).await.map_err(|_| {
+            let leader = match *self.replica.leadership().borrow() {
+                Leadership::Follower { leader } => leader,
+                Leadership::Leader { .. } => None,
+            };
+            HubAdminError::NotLeader { leader }
+        })
     }
 
     /// Builds the order that creates an account for an entry in the file of registered users.

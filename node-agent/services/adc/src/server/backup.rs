@@ -29,7 +29,8 @@ impl replication::BackupHook for BackupKey {
     fn adopt(&self, bytes: bytes::Bytes, secret: Option<&str>) -> Result<bytes::Bytes, String> {
         let mut state = AdcState::restore(&bytes).map_err(|error| error.to_string())?;
         let accounts = state.accounts().len();
-        if accounts == 0 {
+        // Without accounts, a hub that has no key loses only its own certificate.
+        if accounts == 0 && (self.0.is_none() || state.own_certificates().is_empty()) {
             return Ok(bytes);
         }
         let Some(own) = &self.0 else {
@@ -120,6 +121,21 @@ mod tests {
         // A backup without a key can be restored by a hub that has the same key.
         let adopted = keeper(Some(1)).adopt(state(1), None).unwrap();
         assert_eq!(password(&adopted, 1).as_deref(), Some("geheim"));
+    }
+
+    #[test]
+    fn a_restored_hub_keeps_the_keyprint_of_its_own_certificate() {
+        use crate::server::Tls;
+        let keyprint = |state: &AdcState, key| {
+            Tls::open(&state.own_certificates()[0], &Vault::new(&[key; 32])).map(|tls| tls.keyprint())
+        };
+        let mut old = AdcState::default();
+        let made = Tls::make(&Vault::new(&[1; 32])).unwrap();
+        old.apply(LogTime::default(), Command::AddCertificate(made));
+        let adopted = keeper(Some(2)).adopt(old.snapshot().into(), keeper(Some(1)).secret().as_deref());
+        let new = AdcState::restore(&adopted.unwrap()).unwrap();
+        assert_eq!(keyprint(&new, 2).unwrap(), keyprint(&old, 1).unwrap());
+        assert_eq!(keyprint(&new, 1), None);
     }
 
     #[test]

@@ -118,6 +118,14 @@ impl EventBatcher {
         self.is_open && self.events.is_empty()
     }
 
+    /// Whether the release of every session that this front has given up is applied.
+    pub(super) fn has_no_release(&self) -> bool {
+        !self
+            .events
+            .iter()
+            .any(|event| matches!(event, Event::Release { .. }))
+    }
+
     pub(super) const fn is_open(&self) -> bool {
         self.is_open
     }
@@ -126,6 +134,12 @@ impl EventBatcher {
     /// that record.
     pub(super) fn is_open_in(&self, front: Option<Front>) -> bool {
         front.is_some_and(|front| front.epoch == self.epoch && !front.lost)
+    }
+
+    /// Whether `front`, this member's record in the replicated state, marks its current epoch (incarnation) as lost.
+    /// After a restart, a replica that is still catching up marks the previous epoch as lost.
+    pub(super) fn is_lost_in(&self, front: Option<Front>) -> bool {
+        front.is_some_and(|front| front.epoch == self.epoch && front.lost)
     }
 
     /// Records that the leader declared this front lost, so that it opens again.

@@ -1,6 +1,6 @@
 //! Messages between the hub task and the threads that serve connections. Both sides send them in batches.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 
@@ -56,6 +56,8 @@ pub(super) enum ToWorker {
     Reconfigure(std::sync::Arc<WorkerShared>),
     /// Ask all clients to reconnect after 1 to 1 + `spread_s` seconds, and close their connections.
     Drain { spread_s: u64 },
+    /// Like [`ToWorker::Drain`], for the clients that connected to these addresses. The response is [`ToHub::Vacated`].
+    Vacate { addresses: Vec<IpAddr>, spread_s: u64 },
 }
 
 /// A client that has logged in, and the lines that it is sent, in this order.
@@ -77,6 +79,15 @@ pub(super) struct Admitted {
     pub(super) features: String,
 }
 
+/// What the hub needs to redirect a client that uses no TLS.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Plain {
+    /// The SID that the client was assigned.
+    pub(super) sid: Sid,
+    /// The address that the client connected to.
+    pub(super) hub: Option<SocketAddr>,
+}
+
 /// Requests and events from a thread that serves connections.
 #[derive(Debug)]
 pub(super) enum ToHub {
@@ -93,6 +104,8 @@ pub(super) enum ToHub {
         /// The client's id, proved by its PID.
         cid: Cid,
         address: IpAddr,
+        /// `None` if the client uses TLS.
+        plain: Option<Plain>,
     },
     /// The client gave a wrong password for the requested nick.
     WrongPassword { link: LinkId },
@@ -113,4 +126,6 @@ pub(super) enum ToHub {
     },
     /// A connection is closed, or will be once its client has read the last lines.
     Ended { link: LinkId, departure: Departure },
+    /// These connections were asked to reconnect, and are closing.
+    Vacated { links: Vec<LinkId> },
 }

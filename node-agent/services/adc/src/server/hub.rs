@@ -2,17 +2,22 @@
 //! and sends each resulting effect to the clients, once and in order.
 
 mod bot;
+mod certificate;
 mod clients;
 mod hybrid;
+mod lists;
+mod logins;
 mod maintenance;
 mod notify;
 mod offline;
 mod passwords;
+mod policy;
 mod rights;
 mod takeover;
 mod throttle;
+mod virtual_ips;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,13 +31,14 @@ use tracing::info;
 use super::Counters;
 use super::batcher::{BatchResponse, EventBatcher, FrontChange};
 use super::events::{ToHub, ToWorker};
+use super::id_map::IdMap;
 use super::peer_client::{FromPeers, Incoming, PeerClient, PeerNotice, ValidationRequest};
 use super::relays::{RelayResult, Relays};
 use super::roster::Roster;
-use super::settings::LiveSettings;
+use super::settings::{Extras, LiveSettings};
 use super::worker::WorkerHandle;
 use crate::message::{Sid, SidBlock};
-use crate::session::Settings;
+use crate::session::{Policy, Settings};
 use crate::state::{AdcState, Claim, Event, Limits, LinkId};
 use crate::vault::Vault;
 use maintenance::Maintenance;
@@ -57,6 +63,7 @@ pub(super) struct Parts {
     pub(super) workers: Vec<WorkerHandle>,
     pub(super) from_workers: mpsc::Receiver<Vec<ToHub>>,
     pub(super) live: watch::Receiver<Arc<LiveSettings>>,
+    pub(super) extras: Extras,
     pub(super) vault: Option<Arc<Vault>>,
     pub(super) counters: Arc<Counters>,
     /// Whether connections may be accepted.
@@ -84,7 +91,7 @@ pub(super) struct Hub {
     replica: Replica<AdcState>,
     me: NodeId,
     workers: Vec<WorkerHandle>,
-    clients: BTreeMap<LinkId, Client>,
+    clients: IdMap<LinkId, Client>,
     roster: Roster,
     /// Number of the next effect to send to the users.
     cursor: u64,
@@ -105,11 +112,17 @@ pub(super) struct Hub {
     rights: rights::Rights,
     throttle: throttle::LoginThrottle,
     letters: offline::OfflineMessages,
+    virtual_ips: virtual_ips::VirtualIps,
     /// Users who were notified that their chat lines wait for a quorum.
     waiting: BTreeSet<Sid>,
     heal_at: Instant,
     limits: Limits,
     settings: Arc<Settings>,
+    live: Arc<LiveSettings>,
+    policy: Arc<Policy>,
+    uploads: policy::Uploads,
+    certificate: certificate::OwnTls,
+    setter: bot::Setter,
     started: Instant,
     history_on_join: usize,
     /// The cached response to `+history`, and the number of its newest line. The response can take megabytes, so users
@@ -129,6 +142,7 @@ struct Results {
     proofs: mpsc::Receiver<ValidationRequest>,
     news: mpsc::Receiver<PeerNotice>,
     proved: mpsc::Receiver<hybrid::Proved>,
+    settings: mpsc::Receiver<(Sid, String)>,
 }
 
 /// Runs the hub until its member stops.
@@ -138,8 +152,12 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         () = joined(&replica) => {}
         () = until.requested() => return,
     }
+    let (mut extras, mut transfers) = (parts.extras.clone(), replica.transfer_notices());
     let (mut hub, mut from_workers, mut results) = Hub::new(parts);
+    hub.set_virtual_ips(extras.virtual_ips.borrow_and_update().clone());
     hub.compare();
+    hub.follow_certificate();
+    hub.set_policy(extras.policy.borrow_and_update().clone());
     let mut applied = replica.applied();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -148,7 +166,11 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         tokio::select! {
             Some(batch) = from_workers.recv() => hub.hear(batch),
             _ = applied.changed() => {}
-            Ok(()) = live.changed() => hub.reconfigure(&live.borrow_and_update().clone()),
+            Ok(()) = live.changed() => hub.reconfigure(live.borrow_and_update().clone()),
+            Ok(()) = extras.policy.changed() => hub.set_policy(extras.policy.borrow_and_update().clone()),
+            Some((sid, text)) = results.settings.recv() => hub.say_to(sid, &text),
+            Ok(()) = extras.virtual_ips.changed() => hub.set_virtual_ips(extras.virtual_ips.borrow_and_update().clone()),
+            Some(notice) = transfers.recv() => hub.prepare_transfer(notice),
             Some(result) = results.responses.recv() => hub.responses(result),
             Some(result) = results.passed.recv() => hub.relays.passed(result),
             Some(result) = results.pulses.recv() => hub.maintenance.pulse(result),
@@ -168,12 +190,12 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         while let Ok(batch) = from_workers.try_recv() {
             hub.hear(batch);
         }
-        hub.advance().await;
+        hub.advance(drained.is_some()).await;
         // Once ready, the hub keeps accepting clients, even if the leader wrongly declares this member failed.
         let is_ready = drained.is_none() && (*hub.ready.borrow() || hub.is_open_here());
         hub.ready
             .send_if_modified(|ready| std::mem::replace(ready, is_ready) != is_ready);
-        let is_quiet = hub.batcher.is_empty() && hub.counters.connections() == 0;
+        let is_quiet = hub.batcher.is_empty() && hub.relays.is_empty() && hub.counters.connections() == 0;
         if drained.is_some_and(|until| is_quiet || until <= Instant::now()) {
             return;
         }
@@ -196,12 +218,13 @@ impl Hub {
         let (batcher, responses) = EventBatcher::new(link.clone(), me, epoch, limits, tasks.clone());
         let (relays, passed) = Relays::new(link.clone(), me, epoch, tasks.clone());
         let (seconds, proved) = hybrid::SecondAddresses::new(link.clone(), tasks.clone());
+        let (setter, settings) = bot::Setter::new(link.clone(), tasks.clone());
         let (maintenance, pulses) = Maintenance::new(link, me, limits, tasks);
         let hub = Self {
             replica: parts.replica,
             me,
             workers: parts.workers,
-            clients: BTreeMap::new(),
+            clients: IdMap::default(),
             roster: Roster::default(),
             cursor: 0,
             lines: BytesMut::new(),
@@ -218,10 +241,16 @@ impl Hub {
             rights: rights::Rights::default(),
             throttle: throttle::LoginThrottle::default(),
             letters: offline::OfflineMessages::default(),
+            virtual_ips: virtual_ips::VirtualIps::default(),
             waiting: BTreeSet::new(),
             heal_at: Instant::now(),
             limits,
             settings: Arc::new(live.settings.clone()),
+            live: live.clone(),
+            policy: Arc::default(),
+            uploads: policy::Uploads::default(),
+            certificate: certificate::OwnTls::new(parts.extras.own_certificate),
+            setter,
             started: Instant::now(),
             history_on_join: live.history_lines_on_join,
             history: Default::default(),
@@ -237,26 +266,39 @@ impl Hub {
             proofs: parts.from_peers.proofs,
             news: parts.from_peers.news,
             proved,
+            settings,
         };
         (hub, parts.from_workers, results)
     }
 
     /// Puts changed options into force, and tells the users if the hub's name or description has changed.
-    fn reconfigure(&mut self, live: &LiveSettings) {
-        let common = Arc::new(live.for_workers(self.counters.clone()));
-        let former = std::mem::replace(&mut self.settings, common.settings.clone());
+    fn reconfigure(&mut self, live: Arc<LiveSettings>) {
+        let former = std::mem::replace(&mut self.settings, Arc::new(live.settings.clone()));
         (self.limits, self.history_on_join) = (live.limits, live.history_lines_on_join);
         (self.batcher.limits, self.maintenance.limits) = (live.limits, live.limits);
-        self.seal();
-        for worker in &mut self.workers {
-            worker.outbox.push(ToWorker::Reconfigure(common.clone()));
-        }
+        self.live = live.clone();
+        self.reconfigure_workers();
         let (name, description) = (&live.settings.name, &live.settings.description);
         if *name != former.name {
             self.all(super::render::hub_name(name).as_bytes());
         }
         if *description != former.description && self.replica.local(|state| state.topic().is_none()) {
             self.all(super::render::topic(description).as_bytes());
+        }
+    }
+
+    fn set_policy(&mut self, policy: Arc<Policy>) {
+        self.policy = policy;
+        self.reconfigure_workers();
+    }
+
+    fn reconfigure_workers(&mut self) {
+        let mut common = self.live.for_workers(self.counters.clone());
+        (common.tls, common.nat) = (self.tls(), Arc::new(self.policy.nat.clone()));
+        let common = Arc::new(common);
+        self.seal();
+        for worker in &mut self.workers {
+            worker.outbox.push(ToWorker::Reconfigure(common.clone()));
         }
     }
 
@@ -269,9 +311,10 @@ impl Hub {
     }
 
     /// Runs after every event: sends new effects to the users, and starts queued batches and relays.
-    async fn advance(&mut self) {
+    async fn advance(&mut self, is_stopping: bool) {
         self.tell();
         self.follow_accounts();
+        self.allow_transfer();
         let relays = &mut self.relays;
         let undelivered = self.replica.local(|state| relays.set_peers(state.fronts()));
         for relayed in undelivered {
@@ -280,6 +323,9 @@ impl Hub {
         self.deliver_offline_messages();
         self.prove_early();
         self.deliver_held();
+        if is_stopping {
+            self.pass_on_offline_messages();
+        }
         self.batcher.start();
         self.relays.start(self.cursor);
         self.flush().await;
@@ -382,18 +428,27 @@ impl Hub {
 
     fn tick(&mut self) {
         self.check_front();
+        self.follow_leader();
         self.claim_again();
         self.tend_passwords();
         self.notify_no_quorum();
         let fronts: Vec<_> = self.replica.local(|state| state.fronts().collect());
         self.maintenance.tick(&self.replica, &fronts);
+        self.follow_certificate();
+        self.keep_visits();
+        self.make_certificate();
         self.counters.set_users(self.roster.len(), self.users());
+    }
+
+    /// Over how many seconds the users of this member are told to spread their reconnects.
+    fn spread_s(&self) -> u64 {
+        self.users() as u64 / DRAIN_USERS_PER_SECOND
     }
 
     /// Asks all clients of this member to reconnect, and releases their sessions, which are kept for the grace period.
     fn drain(&mut self) {
         self.seal();
-        let spread_s = self.users() as u64 / DRAIN_USERS_PER_SECOND;
+        let spread_s = self.spread_s();
         for worker in &mut self.workers {
             worker.outbox.push(ToWorker::Drain { spread_s });
         }

@@ -8,10 +8,11 @@ use front::{Leader, Peers};
 use replication::{AskError, NodeId, Replica};
 use tokio::sync::{mpsc, oneshot};
 
+use super::Configure;
 use crate::message::Sid;
-use crate::peer::{self, Guess, PeerRequest, Proof, Relayed, Reply};
+use crate::peer::{self, Guess, PeerRequest, Proof, Relayed, Reply, Setting};
 use crate::session::Unproved;
-use crate::state::{AdcState, Command, Front, LinkId};
+use crate::state::{AdcState, Class, Command, Front, LinkId};
 
 /// Maximum size of another member's response, in bytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -23,6 +24,10 @@ const PING_WAIT: Duration = Duration::from_millis(1500);
 const RELAY_WAIT: Duration = Duration::from_secs(5);
 /// Timeout for a peer to validate a second IP address.
 const PROOF_WAIT: Duration = Duration::from_secs(3);
+/// Timeout for the leader to validate and commit a changed option.
+const SET_WAIT: Duration = Duration::from_secs(15);
+/// Delay before a changed option is sent again, during an election or while the leader's lease has expired.
+const SET_RETRY: Duration = Duration::from_millis(100);
 /// Capacity of the queue of address validations from other members.
 const PROOFS_MAX: usize = 64;
 /// Capacity of the queue of notifications from other members.
@@ -66,11 +71,12 @@ pub(super) struct PeerClient {
     incoming: mpsc::Sender<Incoming>,
     proofs: mpsc::Sender<ValidationRequest>,
     news: mpsc::Sender<PeerNotice>,
+    configure: Option<Configure>,
 }
 
 impl PeerClient {
     /// Creates the client, and the channels for requests from other members.
-    pub(super) fn new(replica: Replica<AdcState>) -> (Arc<Self>, FromPeers) {
+    pub(super) fn new(replica: Replica<AdcState>, configure: Option<Configure>) -> (Arc<Self>, FromPeers) {
         let (incoming, lines) = mpsc::channel(INCOMING_MAX);
         let (to_prove, proofs) = mpsc::channel(PROOFS_MAX);
         let (to_tell, news) = mpsc::channel(NOTICES_MAX);
@@ -80,6 +86,7 @@ impl PeerClient {
             incoming,
             proofs: to_prove,
             news: to_tell,
+            configure,
         });
         let answer = async |link: Arc<Self>, request: Bytes| link.answer(&request).await;
         link.peers.answer_for(&link, answer);
@@ -124,6 +131,10 @@ impl PeerClient {
             }
             PeerRequest::Release { sid, link } => self.hear(PeerNotice::Released(sid, link)).await?,
             PeerRequest::WrongPassword(guess) => self.hear(PeerNotice::WrongPassword(guess)).await?,
+            PeerRequest::Set(sid, setting) => self
+                .set_here(sid, setting)
+                .await
+                .map_or(Reply::NotOrdered, Reply::Text),
         };
         Ok(peer::encode(&reply).into())
     }
@@ -163,6 +174,46 @@ impl PeerClient {
         };
         self.replica.propose(command).await.ok()?;
         Some(front.and_then(|front| self.replica.local(|state| state.front(front))))
+    }
+
+    /// Has the leader show or change an option for a user, and returns the response for that user.
+    pub(super) async fn set(&self, sid: Sid, setting: Setting) -> String {
+        let asked = async {
+            loop {
+                let response = match self.peers.leader() {
+                    Leader::Here => self.set_here(sid, setting.clone()).await,
+                    Leader::There(peer) => match self
+                        .ask_once(peer, &PeerRequest::Set(sid, setting.clone()))
+                        .await?
+                    {
+                        Reply::Text(text) => Some(text),
+                        _ => None,
+                    },
+                    Leader::Unknown => None,
+                };
+                if response.is_some() {
+                    return response;
+                }
+                tokio::time::sleep(SET_RETRY).await;
+            }
+        };
+        let text = tokio::time::timeout(SET_WAIT, asked).await.ok().flatten();
+        text.unwrap_or_else(|| {
+            "The hub's leader did not respond. +set shows whether anything has changed.".to_owned()
+        })
+    }
+
+    /// `None` if this member cannot act as the leader now, and has changed nothing.
+    async fn set_here(&self, sid: Sid, setting: Setting) -> Option<String> {
+        // The user's own member may not know yet that the user was dismissed.
+        let owner = self.replica.local(|state| {
+            let user = state.user(sid).filter(|_| state.class_now(sid) == Class::Owner);
+            user.map(|user| user.nick.to_string())
+        });
+        match owner.zip(self.configure.as_ref()) {
+            Some((nick, configure)) => configure(nick, setting).await,
+            None => Some("You may not do this.".to_owned()),
+        }
     }
 
     /// Whether another member's hub responds.

@@ -106,6 +106,18 @@ impl Relays {
         }
     }
 
+    /// The other members that serve clients.
+    pub(super) fn open_peers(&self) -> impl Iterator<Item = NodeId> {
+        let open = self.queues.peers.iter().filter(|(_, peer)| peer.is_open);
+        open.map(|(id, _)| *id)
+    }
+
+    /// Whether the members that serve clients have acknowledged all lines.
+    pub(super) fn is_empty(&self) -> bool {
+        let mut peers = self.queues.peers.values();
+        peers.all(|peer| !peer.is_open || peer.lines.is_empty())
+    }
+
     /// Queues a line for the users of all other members.
     pub(super) fn put_to_all(&mut self, relayed: &Relayed) {
         for peer in self.queues.peers.values_mut().filter(|peer| peer.is_open) {

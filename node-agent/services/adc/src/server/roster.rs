@@ -4,7 +4,6 @@
 
 mod packed;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,6 +11,7 @@ use replication::NodeId;
 
 use packed::Packed;
 
+use super::id_map::IdMap;
 use crate::message::{Sid, fields};
 use crate::state::{Home, LinkId, User, merged_inf};
 
@@ -57,7 +57,7 @@ pub(super) struct PackedList {
 /// All users of the hub, by SID.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    users: BTreeMap<Sid, Entry>,
+    users: IdMap<Sid, Entry>,
     segments: Vec<Segment>,
     /// Numbers of the segments with room for more users.
     open: Vec<usize>,
@@ -186,7 +186,7 @@ impl Roster {
 const PACKED_BYTES_MIN: usize = 4096;
 
 impl Ready {
-    fn of(sids: &[Sid], users: &BTreeMap<Sid, Entry>) -> Self {
+    fn of(sids: &[Sid], users: &IdMap<Sid, Entry>) -> Self {
         let infs = || sids.iter().filter_map(|sid| Some((*sid, users.get(sid)?)));
         // The size is computed first, so that the lines take no more memory than they need.
         let size = infs().map(|(_, entry)| entry.inf.len() + INF_LINE_BYTES).sum();

@@ -1,6 +1,7 @@
 //! The hub's options that may change while it runs.
 
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use tokio::sync::watch;
 
 use super::counters::Counters;
 use super::tls::{CERTIFICATE, Tls};
-use crate::session::Settings;
+use crate::peer::Setting;
+use crate::session::{Nat, Policy, Settings};
 use crate::state::{BanTarget, Limits};
 
 /// The options that take effect without a restart. Each field means the same as in [`Options`](super::Options).
@@ -44,6 +46,7 @@ impl LiveSettings {
             },
             tls: self.tls.clone(),
             proxies: self.proxies.clone(),
+            nat: Arc::default(),
             counters,
         }
     }
@@ -51,6 +54,36 @@ impl LiveSettings {
     pub(super) fn set_limit(&self, limit: &ConnectionLimit) {
         let connections_max = usize::try_from(self.connections_max).unwrap_or(usize::MAX);
         limit.set(connections_max, self.connections_per_address_max);
+    }
+}
+
+/// Shows or changes options for the owner with this nick, and returns the response for that owner. `None` means that
+/// this member cannot act as the leader now, so that the request is retried.
+pub type Configure =
+    Arc<dyn Fn(String, Setting) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> + Send + Sync>;
+
+/// Optional inputs of a hub. Start from [`Extras::default`], and set the fields.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Extras {
+    /// The addresses that only the leader's machine holds. Their users are told to reconnect when the leader changes.
+    pub virtual_ips: watch::Receiver<Vec<IpAddr>>,
+    /// The rights of each class, and the filters.
+    pub policy: watch::Receiver<Arc<Policy>>,
+    /// Receives the certificate that the hub has made, while it serves that one.
+    pub own_certificate: watch::Sender<Option<Tls>>,
+    /// Carries out `+set` on the leader. Without it the command is refused.
+    pub configure: Option<Configure>,
+}
+
+impl Default for Extras {
+    fn default() -> Self {
+        Self {
+            virtual_ips: watch::channel(Vec::new()).1,
+            policy: watch::channel(Arc::default()).1,
+            own_certificate: watch::Sender::new(None),
+            configure: None,
+        }
     }
 }
 
@@ -85,6 +118,7 @@ pub(super) struct WorkerShared {
     pub(super) tls: Option<Tls>,
     /// Networks of load balancers, whose connections start with a PROXY header.
     pub(super) proxies: Vec<BanTarget>,
+    pub(super) nat: Arc<Nat>,
     pub(super) counters: Arc<Counters>,
 }
 

@@ -9,6 +9,9 @@ use replication::Health;
 use rustls::ServerConfig;
 use tracing::info;
 
+use crate::state::OwnCertificate;
+use crate::vault::Vault;
+
 /// The ALPN protocol id of ADC.
 const ALPN: &str = "adc";
 /// Name of the certificate in the member's health report.
@@ -24,7 +27,7 @@ impl Tls {
     /// # Errors
     /// A message, when the files cannot be read or the key does not match the certificate.
     pub fn read(cert_file: &Path, key_file: &Path) -> Result<Self, String> {
-        Certificate::open(cert_file, key_file, &[ALPN]).map(Self)
+        Self::load(cert_file.into(), key_file.into())
     }
 
     /// Like [`Tls::read`], for PEM texts that may be in memory instead of in files.
@@ -32,7 +35,30 @@ impl Tls {
     /// # Errors
     /// As [`Tls::read`].
     pub fn load(chain: base::TextInput, key: base::TextInput) -> Result<Self, String> {
-        Certificate::load(None, chain, key, &[ALPN]).map(Self)
+        Certificate::load_pinned(chain, key, &[ALPN]).map(Self)
+    }
+
+    /// Makes a self-signed certificate. It never expires, because a renewal would change the keyprint.
+    pub(super) fn make(vault: &Vault) -> Result<OwnCertificate, rcgen::Error> {
+        let key = rcgen::KeyPair::generate()?;
+        let mut params = rcgen::CertificateParams::default();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "Quorate hub");
+        Ok(OwnCertificate {
+            certificate: params.self_signed(&key)?.pem(),
+            key: vault.seal(OwnCertificate::SEALED_AS, &key.serialize_pem(), rand::random()),
+        })
+    }
+
+    /// Loads a certificate that the hub has made; `None` if its key was encrypted by another vault.
+    pub(super) fn open(own: &OwnCertificate, vault: &Vault) -> Option<Self> {
+        let input = |text: &str| base::TextInput::Memory {
+            name: "the hub's own certificate".to_owned(),
+            text: text.into(),
+        };
+        let key = vault.open(OwnCertificate::SEALED_AS, &own.key).ok()?;
+        Self::load(input(&own.certificate), input(&key)).ok()
     }
 
     /// The certificate's fingerprint as `SHA256/...`, the form that clients use in `?kp=` (ADC-EXT, KEYP).

@@ -8,7 +8,6 @@ mod pending;
 mod socket;
 mod wire;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::accept::Accepted;
 use super::events::{Admitted, ToHub, ToWorker};
+use super::id_map::IdMap;
 use super::settings::WorkerShared;
 use crate::message::{LineBuilder, Sid};
 use crate::session::Input;
@@ -47,6 +47,8 @@ const BROADCAST_MIN: Duration = Duration::from_millis(1);
 const UNSHARED_BYTES_MAX: usize = 32 << 20;
 /// Interval at which connection timeouts are checked.
 const TICK: Duration = Duration::from_millis(500);
+const STOPPING: &str = "This hub server is stopping: you will be reconnected in a moment";
+const MOVING: &str = "The hub moves to another server: you will be reconnected in a moment";
 
 /// The hub task's handle to a worker thread.
 #[derive(Debug)]
@@ -106,7 +108,7 @@ impl BroadcastPacer {
 
 struct Worker {
     common: Arc<WorkerShared>,
-    connections: BTreeMap<LinkId, Box<Connection>>,
+    connections: IdMap<LinkId, Box<Connection>>,
     /// Connections to write to in this iteration.
     dirty: Vec<LinkId>,
     /// Connections to write to in the next broadcast.
@@ -131,7 +133,7 @@ impl Worker {
     fn new(common: Arc<WorkerShared>, to_hub: mpsc::Sender<Vec<ToHub>>, sockets: Sockets) -> Self {
         Self {
             common,
-            connections: BTreeMap::new(),
+            connections: IdMap::default(),
             dirty: Vec::new(),
             broadcast: BroadcastPacer::default(),
             pending: Pending::default(),
@@ -221,7 +223,11 @@ impl Worker {
                         .for_each(|connection| connection.reconfigure(&common));
                     self.common = common;
                 }
-                ToWorker::Drain { spread_s } => self.drain(spread_s),
+                ToWorker::Drain { spread_s } => drop(self.drain(STOPPING, spread_s, |_| true)),
+                ToWorker::Vacate { addresses, spread_s } => {
+                    let links = self.drain(MOVING, spread_s, |connection| connection.is_at(&addresses));
+                    self.backlog.push(ToHub::Vacated { links });
+                }
             }
         }
     }
@@ -371,21 +377,22 @@ impl Worker {
         }
     }
 
-    fn drain(&mut self, spread_s: u64) {
+    /// Asks the selected clients to reconnect, and closes their connections, which it returns.
+    fn drain(&mut self, reason: &str, spread_s: u64, selects: impl Fn(&Connection) -> bool) -> Vec<LinkId> {
+        let mut links = Vec::new();
         for (link, connection) in &mut self.connections {
-            if !connection.is_closing() {
+            if !connection.is_closing() && selects(connection) {
                 let sid = connection.sid().unwrap_or(Sid::NONE);
                 let quit = LineBuilder::new(&format!("IQUI {sid}"))
-                    .named(
-                        "MS",
-                        "This hub server is stopping: you will be reconnected in a moment",
-                    )
+                    .named("MS", reason)
                     .named("TL", 1 + link % (spread_s + 1));
                 connection.sends(quit.end().into());
                 connection.close();
                 connection.mark(&mut self.dirty);
+                links.push(*link);
             }
         }
+        links
     }
 
     /// Writes to all clients for which something waits.

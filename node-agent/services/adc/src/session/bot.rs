@@ -51,10 +51,32 @@ pub enum Request {
     },
     /// A moderation order that can be proposed to the Raft log without further processing.
     Order(Order),
+    /// The entries of a list that contain a text; all if it is empty.
+    Find(List, String),
+    /// Show or change options of the hub.
+    Set {
+        /// The option; empty to list all that are set.
+        option: String,
+        /// The new value; `None` to show the current one.
+        value: Option<String>,
+    },
+}
+
+/// A list that operators can search.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum List {
+    /// The bans.
+    Bans,
+    /// The mutes.
+    Mutes,
+    /// The registered users.
+    Accounts,
+    /// The connected users and the login history.
+    Logins,
 }
 
 /// The commands, who may give them, and what they do.
-const COMMANDS: [(&str, Class, &str); 17] = [
+const COMMANDS: [(&str, Class, &str); 26] = [
     ("+help", Class::Guest, "this list"),
     ("+rules", Class::Guest, "the rules of the hub"),
     ("+motd", Class::Guest, "the message of the day"),
@@ -66,6 +88,7 @@ const COMMANDS: [(&str, Class, &str); 17] = [
         Class::Guest,
         "registers your nick, or changes your password",
     ),
+    ("+passwd PASSWORD", Class::Registered, "changes your password"),
     (
         "+topic TEXT",
         Class::Operator,
@@ -74,14 +97,19 @@ const COMMANDS: [(&str, Class, &str); 17] = [
     (
         "+kick NICK [REASON]",
         Class::Operator,
-        "removes a user; \"nicks with spaces\" in quotes",
+        "removes a user; NICK may also be \"a nick with spaces\", sid:SID or cid:CID",
     ),
     (
-        "+ban NICK|cid:CID|ADDRESS[/BITS] [30m|2h|7d|1w] [REASON]",
+        "+ban NICK|cid:CID|ADDRESS[/BITS]|FIRST-LAST [30m|2h|7d|1w] [REASON]",
         Class::Operator,
         "bans a nick, a client or an address",
     ),
-    ("+bans", Class::Operator, "who is banned, with numbers"),
+    ("+bans [TEXT]", Class::Operator, "the newest bans, with numbers"),
+    (
+        "+seen [NICK|CID|ADDRESS]",
+        Class::Operator,
+        "who is or was here, with CID and address",
+    ),
     (
         "+unban NUMBER|NICK",
         Class::Operator,
@@ -90,9 +118,22 @@ const COMMANDS: [(&str, Class, &str); 17] = [
     (
         "+mute NICK [30m]",
         Class::Operator,
-        "silences a nick in the main chat",
+        "silences a user in the main chat",
     ),
     ("+unmute NICK", Class::Operator, "lets a nick speak again"),
+    ("+mutes [TEXT]", Class::Operator, "who is muted"),
+    (
+        "+announce TEXT",
+        Class::Operator,
+        "sends all users a message from the hub",
+    ),
+    (
+        "+tell NICK TEXT",
+        Class::Operator,
+        "sends one user a message from the hub",
+    ),
+    ("+op TEXT", Class::Operator, "writes in the operators' chat"),
+    ("+clearhistory", Class::Operator, "deletes the chat history"),
     (
         "+redirect NICK [permanent] ADDRESS[,ADDRESS] [REASON]",
         Class::Operator,
@@ -101,25 +142,33 @@ const COMMANDS: [(&str, Class, &str); 17] = [
     (
         "+reg NICK registered|operator|owner PASSWORD",
         Class::Owner,
-        "registers a nick; +unreg NICK removes it",
+        "registers a nick",
     ),
-    ("+accounts", Class::Owner, "who is registered"),
+    ("+unreg NICK", Class::Owner, "removes an account"),
+    ("+accounts [TEXT]", Class::Owner, "who is registered"),
+    (
+        "+set [OPTION [VALUE]]",
+        Class::Owner,
+        "shows or changes options, such as motd; the value - resets one",
+    ),
 ];
 
 /// Context menu entries for operators' clients (ADC-EXT, UCMD): the label, and the command with the client's
-/// placeholders.
-const MENUS: [(&str, &str); 5] = [
-    ("Hub/Kick", "+kick \"%[userNI]\" %[line:Reason]"),
+/// placeholders. They name the user by an id, because a nick may contain quotes. A ban uses the SID, since `cid:` would
+/// ban the client without its nick.
+const MENUS: [(&str, &str); 6] = [
+    ("Hub/Kick", "+kick cid:%[userCID] %[line:Reason]"),
     (
         "Hub/Ban",
-        "+ban \"%[userNI]\" %[line:Time, such as 30m] %[line:Reason]",
+        "+ban sid:%[userSID] %[line:Time, such as 30m] %[line:Reason]",
     ),
-    ("Hub/Mute", "+mute \"%[userNI]\" %[line:Time, such as 30m]"),
-    ("Hub/Let speak", "+unmute \"%[userNI]\""),
+    ("Hub/Mute", "+mute cid:%[userCID] %[line:Time, such as 30m]"),
+    ("Hub/Let speak", "+unmute cid:%[userCID]"),
     (
         "Hub/Redirect",
-        "+redirect \"%[userNI]\" %[line:Address] %[line:Reason]",
+        "+redirect cid:%[userCID] %[line:Address] %[line:Reason]",
     ),
+    ("Hub/Logins", "+seen cid:%[userCID]"),
 ];
 /// Menu context "user list" (ADC-EXT, UCMD, `CT`).
 const MENU_ON_USERS: u8 = 2;
@@ -162,7 +211,7 @@ pub fn help(class: Class) -> String {
 pub fn help_with(class: Class, offers: Offers) -> String {
     let works = |command: &str| match command.split(' ').next() {
         Some("+regme") => offers.accounts && (offers.self_registration || class > Class::Guest),
-        Some("+reg" | "+accounts") => offers.accounts,
+        Some("+passwd" | "+reg" | "+unreg" | "+accounts") => offers.accounts,
         _ => true,
     };
     let allowed = COMMANDS
@@ -189,8 +238,16 @@ pub fn parse(text: &str) -> Result<Request, String> {
         "+motd" => Ok(Request::Motd),
         "+history" => Ok(Request::History),
         "+myip" => Ok(Request::MyAddress),
-        "+bans" => Ok(Request::Bans),
-        "+accounts" => Ok(Request::Accounts),
+        "+bans" if rest.is_empty() => Ok(Request::Bans),
+        "+bans" => Ok(Request::Find(List::Bans, rest.to_owned())),
+        "+accounts" if rest.is_empty() => Ok(Request::Accounts),
+        "+accounts" => Ok(Request::Find(List::Accounts, rest.to_owned())),
+        "+mutes" => Ok(Request::Find(List::Mutes, rest.to_owned())),
+        "+seen" => Ok(Request::Find(List::Logins, rest.to_owned())),
+        "+announce" => some(rest).map(|text| Request::Order(Order::Announce { text })).ok_or_else(usage),
+        "+op" => some(rest).map(|text| Request::Order(Order::TellOperators { text })).ok_or_else(usage),
+        "+clearhistory" => Ok(Request::Order(Order::ClearHistory)),
+        "+set" => take(rest).map(|(option, value)| Request::Set { option, value: some(value) }),
         "+topic" => Ok(match rest {
             "" => Request::Topic,
             "-" => Request::Order(Order::Topic { topic: None }),
@@ -211,7 +268,7 @@ pub fn parse(text: &str) -> Result<Request, String> {
                 },
             })
         }
-        "+kick" | "+ban" | "+mute" | "+unmute" | "+redirect" | "+reg" | "+unreg" => {
+        "+kick" | "+ban" | "+mute" | "+unmute" | "+redirect" | "+tell" | "+reg" | "+unreg" => {
             let (who, rest) = take(rest)?;
             let who = some(&who).ok_or_else(usage)?;
             about(&command, who, rest)?.ok_or_else(usage)
@@ -246,6 +303,11 @@ fn about(command: &str, who: String, rest: &str) -> Result<Option<Request>, Stri
             for_ms: time::take_duration(rest)?.0,
         },
         "+unmute" => Order::Unmute { nick: who },
+        "+tell" if rest.is_empty() => return Ok(None),
+        "+tell" => Order::Tell {
+            nick: who,
+            text: rest.to_owned(),
+        },
         "+unreg" => Order::RemoveAccount { nick: who },
         "+redirect" => {
             let (is_for_good, rest) = match take(rest)? {
@@ -391,6 +453,7 @@ mod tests {
         );
         assert!(parse("+reg ann king x").unwrap_err().contains("+reg NICK"));
         assert!(parse("+fly").unwrap_err().contains("+help"));
+        assert!(parse("+passwd").unwrap_err().ends_with("+passwd PASSWORD"));
         assert!(parse("+kick \"bob").is_err());
         assert!(!help(Class::Guest).contains("+kick") && help(Class::Owner).contains("+reg "));
         let offers = |accounts, self_registration| Offers {

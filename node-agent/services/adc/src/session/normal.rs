@@ -52,7 +52,7 @@ impl Session {
     }
 
     fn relay(&mut self, reach: Reach, message: &Message<'_>) {
-        let line = format!("{}\n", message.raw());
+        let line = [message.raw(), "\n"].concat();
         self.out.push(Output::Relay { reach, line });
     }
 

@@ -19,6 +19,8 @@ pub enum Barred {
     },
     /// A guest's nick looks like the hub's name, or like a registered nick.
     Lookalike,
+    /// Guests may not use this nick.
+    Forbidden,
 }
 
 impl Session {
@@ -35,6 +37,10 @@ impl Session {
             Barred::Lookalike => {
                 let text =
                     "Your nick looks like another user's: choose another one in your client's settings";
+                self.refuse_code(221, text, None);
+            }
+            Barred::Forbidden => {
+                let text = "This hub does not allow your nick: choose another one in your client's settings";
                 self.refuse_code(221, text, None);
             }
         }

@@ -7,7 +7,10 @@ use replication::{LogTime, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::records::second_address;
-use super::{AdcState, Ban, Class, Departure, Effect, Home, INF_BYTES_MAX, Limits, LinkId, User, folded};
+use super::{
+    Activity, ActivityKind, AdcState, Ban, Class, Departure, Effect, Home, INF_BYTES_MAX, Limits, LinkId,
+    User, folded,
+};
 use crate::message::{Cid, Sid, fields};
 
 /// A login request. The client's PID, and its password where one is needed, are already verified.
@@ -163,6 +166,11 @@ impl AdcState {
             self.depart(holder, Departure::GaveWay);
         }
         let sid = claim.sid;
+        let is_same = |before: &User| before.folded_nick == folded_nick && before.address == claim.address;
+        let is_new = !returned.as_ref().is_some_and(is_same);
+        if let Some(before) = returned.as_ref().filter(|_| is_new) {
+            self.end_visit(before, "returned with another nick or address");
+        }
         self.effects.push(match &returned {
             Some(before) => Effect::Returned {
                 sid,
@@ -177,7 +185,7 @@ impl AdcState {
                 inf: inf.clone(),
             },
         });
-        self.admit(User {
+        let user = User {
             sid,
             cid: claim.cid,
             nick: claim.nick.into(),
@@ -188,7 +196,11 @@ impl AdcState {
             class,
             since_unix_ms: returned.map_or(at.unix_ms, |before| before.since_unix_ms),
             home: Home::Front { front, link },
-        });
+        };
+        if is_new {
+            self.publish(Activity::of(ActivityKind::Login, &user, "".into()));
+        }
+        self.admit(user);
     }
 
     pub(super) fn update(&mut self, at: LogTime, sid: Sid, changes: &str) {

@@ -3,7 +3,7 @@
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{Claim, Departure, Order, Ordered};
+use super::{Claim, Departure, Order, Ordered, OwnCertificate};
 use crate::message::Sid;
 
 /// One log entry. A stored format: variants and fields are only appended.
@@ -53,6 +53,13 @@ pub enum Command {
         /// Limits of the hub, as the proposing member is configured.
         limits: Limits,
     },
+    /// Sets how long the login history keeps a session that has ended. Needs [`super::EXTENDED_FORMAT`].
+    KeepVisits {
+        /// The time in milliseconds; 0 keeps none.
+        for_ms: u64,
+    },
+    /// Stores a certificate that the leader has made. Needs [`super::EXTENDED_FORMAT`].
+    AddCertificate(OwnCertificate),
 }
 
 /// A client event that a member proposes as part of a batch.

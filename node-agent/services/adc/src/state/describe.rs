@@ -12,6 +12,8 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
         Command::Lose { .. } => plain("a member is lost; its users' sessions are kept"),
         Command::Expire => plain("expiry of sessions, bans and mutes"),
         Command::Order { .. } => plain("order of an operator"),
+        Command::KeepVisits { .. } => plain("retention of the login history"),
+        Command::AddCertificate(_) => plain("the hub's own certificate"),
         Command::Batch { events, .. } => {
             EntrySummary::of(events.iter().map(|event| (what(event), None::<&str>)))
         }

@@ -1,12 +1,13 @@
 //! Effects: what commands change for users, numbered, in order.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::Arc;
 
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{ChatLine, Refusal};
+use super::{ChatLine, Class, Refusal};
 use crate::message::{Sid, SidBlock};
 
 /// Id of a client connection. It is unique only within one member, until that member's hub service restarts.
@@ -93,6 +94,13 @@ pub enum Effect {
         /// What was done, or why not, as a text for the user.
         text: String,
     },
+    /// A message from the hub to all users of a class, and of the classes above it.
+    Notice {
+        /// The lowest class that gets the message.
+        class: Class,
+        /// The message, unescaped.
+        text: String,
+    },
 }
 
 /// Why a user is gone.
@@ -142,6 +150,23 @@ pub enum Departure {
         /// The reason that the user is told.
         reason: String,
     },
+}
+
+/// The login history stores this text, so members of all versions must produce the same.
+impl fmt::Display for Departure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Left => f.write_str("left"),
+            Self::Dropped { reason } => write!(f, "disconnected: {reason}"),
+            Self::Lost | Self::GaveWay => f.write_str("did not reconnect"),
+            Self::Moved => f.write_str("had to log in again"),
+            Self::Kicked { by, banned: true, .. } => write!(f, "banned by {by}"),
+            Self::Kicked { by, .. } => write!(f, "kicked by {by}"),
+            Self::Redirected { by, .. } | Self::RedirectedForGood { by, .. } => {
+                write!(f, "redirected by {by}")
+            }
+        }
+    }
 }
 
 /// Some of the requested effects are no longer retained.
@@ -201,7 +226,7 @@ fn text_bytes(effect: &Effect) -> usize {
         | Effect::Returned {
             changes: Some(text), ..
         } => text.len(),
-        Effect::Answered { text, .. } => text.len(),
+        Effect::Answered { text, .. } | Effect::Notice { text, .. } => text.len(),
         _ => 0,
     }
 }

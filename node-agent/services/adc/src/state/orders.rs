@@ -6,8 +6,10 @@ use std::sync::Arc;
 use replication::{LogTime, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::accounts::summary;
 use super::{
-    Account, AdcState, Ban, BanTarget, Class, Departure, Effect, Limits, Mute, SealedPassword, User, folded,
+    Account, Activity, AdcState, Ban, BanTarget, Class, Departure, Effect, FileChange, Limits, Mute,
+    SealedPassword, User, folded,
 };
 use crate::message::Sid;
 
@@ -17,9 +19,8 @@ const AUDIT_ENTRIES_MAX: usize = 1000;
 const TEXT_BYTES_MAX: usize = 1024;
 /// Nicks that may be muted at once.
 const MUTES_MAX: usize = 10_000;
-
-/// What a guest is told when the file of registered users registers its nick.
-const NICK_REGISTERED: &str = "This nick is registered now: come back with its password";
+/// The reason of every imported ban. uhub stores none.
+const IMPORTED: &str = "this ban was imported from the former hub";
 
 /// An operator's order. A stored format: variants and fields are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +116,62 @@ pub enum Order {
         /// The reason that the user is told.
         reason: String,
     },
+    /// Silences a nick in the main chat, and whichever user has one of these CIDs or addresses.
+    MutePerson {
+        /// The nick, under which the mute is listed and lifted. Its user need not be here.
+        nick: String,
+        /// The CID and the address that the mute also covers.
+        covered: Vec<BanTarget>,
+        /// How long the mute lasts, in milliseconds; until it is lifted if `None`.
+        for_ms: Option<u64>,
+    },
+    /// Sends all users a message from the hub.
+    Announce {
+        /// The message.
+        text: String,
+    },
+    /// Sends one user a message from the hub. Not recorded in the audit log.
+    Tell {
+        /// Nick of the user.
+        nick: String,
+        /// The message.
+        text: String,
+    },
+    /// Writes in the operators' chat. Not recorded in the audit log.
+    TellOperators {
+        /// The message.
+        text: String,
+    },
+    /// Deletes the chat history.
+    ClearHistory,
+    /// Applies changes of the users file, with one entry in the audit log.
+    FollowFile {
+        /// The changes, in order.
+        changes: Vec<FileChange>,
+    },
+    /// Adds another hub's accounts and bans, with one entry in the audit log. Existing accounts stay as they are.
+    Import {
+        /// The accounts to create.
+        accounts: Vec<Account>,
+        /// The targets to ban permanently.
+        bans: Vec<BanTarget>,
+    },
+}
+
+impl Order {
+    /// The lowest class that may give this order.
+    pub(super) const fn class_needed(&self) -> Class {
+        match self {
+            Self::Register { .. } => Class::Guest,
+            Self::PutAccount { .. }
+            | Self::RemoveAccount { .. }
+            | Self::ListAccount { .. }
+            | Self::UnlistAccount { .. }
+            | Self::FollowFile { .. }
+            | Self::Import { .. } => Class::Owner,
+            _ => Class::Operator,
+        }
+    }
 }
 
 /// The result of an order, as a message for its author.
@@ -166,10 +223,14 @@ impl AdcState {
     ) {
         let Some(user) = self.users.get(&sid) else { return };
         let (by, class) = (user.nick.to_string(), user.class);
+        let is_echoed = matches!(order, Order::TellOperators { .. });
         let ordered = match order {
             Order::Register { password } => self.register(at, sid, password, limits),
             order => self.order(at, &by, class, order, limits),
         };
+        if is_echoed && ordered.is_ok() {
+            return;
+        }
         let text = ordered.unwrap_or_else(|error| error.to_string());
         self.effects.push(Effect::Answered { front, sid, text });
     }
@@ -182,22 +243,23 @@ impl AdcState {
         order: Order,
         limits: Limits,
     ) -> Ordered {
-        let needed = match order {
-            Order::PutAccount { .. }
-            | Order::RemoveAccount { .. }
-            | Order::ListAccount { .. }
-            | Order::UnlistAccount { .. } => Class::Owner,
-            Order::Register { .. } => {
-                return Err(OrderError::Invalid(
-                    "self-registration is only possible for a connected user, in the chat",
-                ));
-            }
-            _ => Class::Operator,
-        };
-        if class < needed {
+        if class < order.class_needed() {
             return Err(OrderError::NotAllowed);
         }
-        let what = match order {
+        if order.is_extended() {
+            self.extend();
+        }
+        let is_audited = !matches!(order, Order::Tell { .. } | Order::TellOperators { .. });
+        let what = self.execute(at, by, class, order, limits)?;
+        if is_audited {
+            self.record(at, by, what.clone());
+        }
+        Ok(what)
+    }
+
+    #[expect(clippy::too_many_lines, reason = "one arm for each order")]
+    fn execute(&mut self, at: LogTime, by: &str, class: Class, order: Order, limits: Limits) -> Ordered {
+        Ok(match order {
             Order::Kick { nick, reason } => self.kick(by, class, &nick, reason, &limits)?,
             Order::Ban {
                 target,
@@ -210,7 +272,10 @@ impl AdcState {
             },
             Order::Mute { nick, for_ms } => self.mute_nick(at, by, class, &nick, for_ms, &limits)?,
             Order::Unmute { nick } => match self.mutes.remove(&folded(&nick, &limits)) {
-                Some(_) => format!("let {nick} speak again"),
+                Some(_) => {
+                    self.forget_lifted_mutes();
+                    format!("let {nick} speak again")
+                }
                 None => return Err(OrderError::NotFound(format!("mute of {nick}"))),
             },
             Order::Redirect {
@@ -248,10 +313,36 @@ impl AdcState {
                 password,
             } => self.list_account(by, nick, class, password, &limits)?,
             Order::UnlistAccount { nick } => self.unlist_account(&nick, &limits)?,
-            Order::Register { .. } => return Err(OrderError::NotAllowed),
-        };
-        self.record(at, by, what.clone());
-        Ok(what)
+            Order::Register { .. } => {
+                return Err(OrderError::Invalid(
+                    "self-registration is only possible for a connected user, in the chat",
+                ));
+            }
+            Order::MutePerson {
+                nick,
+                covered,
+                for_ms,
+            } => {
+                self.check_rank(class, &nick, &limits)?;
+                let key = folded(&nick, &limits);
+                self.put_mute(at, by, key.clone(), for_ms)?;
+                self.cover(&key, covered);
+                format!("muted {nick}")
+            }
+            Order::Announce { text } => self.announce(&text)?,
+            Order::Tell { nick, text } => self.tell(&nick, text, &limits)?,
+            Order::TellOperators { text } => self.tell_operators(by, &text)?,
+            Order::ClearHistory => self.clear_history(),
+            Order::FollowFile { changes } => self.follow_file(by, changes, &limits),
+            Order::Import { accounts, bans } => {
+                let accounts = accounts.into_iter();
+                let mut results: Vec<_> = accounts.map(|one| self.import_account(one, &limits)).collect();
+                for target in bans {
+                    results.push(self.ban(at, by, class, target, None, IMPORTED.to_owned(), &limits));
+                }
+                format!("import: {}", summary(results))
+            }
+        })
     }
 
     fn set_topic(&mut self, topic: Option<String>) -> Ordered {
@@ -273,12 +364,16 @@ impl AdcState {
             return Err(OrderError::NotAllowed);
         }
         let class = user.class.max(Class::Registered);
+        // A user of the users file must not escape a later removal from it by choosing a password.
+        let listed = Some(user.folded_nick.clone()).filter(|key| self.is_extended() && self.is_listed(key));
         let what = self.put_account(nick.clone(), class, password, &limits)?;
+        self.listed.extend(listed);
         self.record(at, &nick, what);
         Ok("you are registered; your client asks for the password next time".to_owned())
     }
 
     fn record(&mut self, at: LogTime, by: &str, what: String) {
+        self.publish(Activity::order(by, &what));
         if self.audit.len() == AUDIT_ENTRIES_MAX {
             self.audit.pop_front();
         }
@@ -397,96 +492,33 @@ impl AdcState {
         let Some(user) = self.users.get(&sid) else {
             return Err(OrderError::NoSuchUser(nick.to_owned()));
         };
-        if self.mutes.len() >= MUTES_MAX {
+        self.put_mute(at, by, user.folded_nick.clone(), for_ms)?;
+        Ok(format!("muted {nick}"))
+    }
+
+    fn put_mute(
+        &mut self,
+        at: LogTime,
+        by: &str,
+        key: String,
+        for_ms: Option<u64>,
+    ) -> Result<(), OrderError> {
+        let covered = self
+            .extension
+            .as_ref()
+            .map_or(0, |extension| extension.muted.len());
+        // A mute covers a CID and an address, and more if the nick is muted again.
+        if self.mutes.len() >= MUTES_MAX || covered >= 2 * MUTES_MAX {
             return Err(OrderError::TooMany("mutes"));
         }
         self.mutes.insert(
-            user.folded_nick.clone(),
+            key,
             Mute {
                 until_unix_ms: for_ms.map(|length| at.unix_ms.saturating_add(length)),
                 by: by.to_owned(),
             },
         );
-        Ok(format!("muted {nick}"))
-    }
-
-    fn put_account(
-        &mut self,
-        nick: String,
-        class: Class,
-        password: SealedPassword,
-        limits: &Limits,
-    ) -> Ordered {
-        if class == Class::Guest {
-            return Err(OrderError::Invalid(
-                "an account's class must be registered, operator or owner, not guest",
-            ));
-        }
-        if crate::message::check_nick(&nick).is_err() {
-            return Err(OrderError::Invalid("this nick is invalid"));
-        }
-        let key = folded(&nick, limits);
-        let accounts = u32::try_from(self.accounts.len()).unwrap_or(u32::MAX);
-        if !self.accounts.contains_key(&key) && accounts >= limits.accounts_max {
-            return Err(OrderError::TooMany("accounts"));
-        }
-        let what = format!("registered {nick} as {}", class.name());
-        self.account_changes += 1;
-        self.listed.remove(&key);
-        self.accounts.insert(
-            key,
-            Account {
-                nick,
-                class,
-                password,
-            },
-        );
-        Ok(what)
-    }
-}
-
-impl AdcState {
-    fn list_account(
-        &mut self,
-        by: &str,
-        nick: String,
-        class: Class,
-        password: SealedPassword,
-        limits: &Limits,
-    ) -> Ordered {
-        let key = folded(&nick, limits);
-        let what = self.put_account(nick, class, password, limits)?;
-        let holder = self.user_by_nick(&key).filter(|user| user.class == Class::Guest);
-        if let Some(sid) = holder.map(|holder| holder.sid) {
-            // This guest logged in before the nick was registered. Disconnect it, so that it must prove with the
-            // password that it owns the nick.
-            let departure = Departure::Kicked {
-                by: by.to_owned(),
-                reason: NICK_REGISTERED.to_owned(),
-                until_unix_ms: None,
-                banned: false,
-            };
-            self.depart(sid, departure);
-        }
-        self.listed.insert(key);
-        Ok(what)
-    }
-
-    fn unlist_account(&mut self, nick: &str, limits: &Limits) -> Ordered {
-        if !self.listed.contains(&folded(nick, limits)) {
-            return Err(OrderError::NotFound(format!("{nick} of the file")));
-        }
-        self.remove_account(nick, limits)
-    }
-
-    fn remove_account(&mut self, nick: &str, limits: &Limits) -> Ordered {
-        let key = folded(nick, limits);
-        self.account_changes += 1;
-        self.listed.remove(&key);
-        match self.accounts.remove(&key) {
-            Some(_) => Ok(format!("removed the account {nick}")),
-            None => Err(OrderError::NotFound(format!("account {nick}"))),
-        }
+        Ok(())
     }
 }
 

@@ -201,6 +201,13 @@ pub enum BanTarget {
         /// How many leading bits of `address` count.
         prefix: u8,
     },
+    /// The addresses from `first` to `last`, which are of one IP family. Needs [`super::EXTENDED_FORMAT`].
+    Range {
+        /// The lowest address.
+        first: IpAddr,
+        /// The highest address.
+        last: IpAddr,
+    },
 }
 
 impl BanTarget {
@@ -210,13 +217,16 @@ impl BanTarget {
         match self {
             Self::Nick(nick) => nick == folded_nick,
             Self::Cid(banned) => banned == cid,
-            Self::Network { .. } => addresses.iter().any(|address| self.holds(*address)),
+            Self::Network { .. } | Self::Range { .. } => addresses.iter().any(|address| self.holds(*address)),
         }
     }
 
-    /// Whether this is a network that contains the address.
+    /// Whether this is a network or range that contains the address.
     #[must_use]
     pub fn holds(&self, address: IpAddr) -> bool {
+        if let Self::Range { first, last } = self {
+            return (*first..=*last).contains(&address);
+        }
         let Self::Network {
             address: network,
             prefix,
@@ -248,6 +258,7 @@ impl fmt::Display for BanTarget {
             Self::Nick(nick) => write!(f, "nick {nick}"),
             Self::Cid(cid) => write!(f, "cid {cid}"),
             Self::Network { address, prefix } => write!(f, "address {address}/{prefix}"),
+            Self::Range { first, last } => write!(f, "address {first}-{last}"),
         }
     }
 }

@@ -1,3 +1,5 @@
+mod extended;
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use expect_test::expect;

@@ -6,11 +6,13 @@
 //!
 //! - A long poll waits at an upstream member until the file list differs from the cache's (`list.rs`).
 //! - `plan.rs` decides which files to keep and which content to fetch.
+//! - Files that changed together are replaced and removed only once all their new content is there (`changes.rs`).
 //! - Content comes from any upstream member. An interrupted download resumes at its offset, even after a restart, so no
 //!   byte crosses the link twice. A file keeps its old content until the new content is complete.
 //! - Edge caches at the same site share downloads: only one of them fetches a given blob over the link
 //!   (`neighbours.rs`).
 
+mod changes;
 mod neighbours;
 mod plan;
 mod rate_limit;
@@ -35,6 +37,7 @@ use super::{FilesOf, Group, lock};
 use crate::content::{BlobWriter, ContentError};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, NewFile};
+use changes::PendingChanges;
 use neighbours::{NeighbourWait, Neighbours};
 use plan::{Plan, plan};
 use rate_limit::RateLimiter;
@@ -315,7 +318,12 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             known,
         });
         let request = self.inner.files.marked(request);
-        let lacks = self.plan(&list).fetch.iter().map(|(_, size)| size).sum();
+        let lacks = self
+            .plan(&list, &self.own_list())
+            .fetch
+            .iter()
+            .map(|(_, size)| size)
+            .sum();
         let asked = self.inner.link.ask(0, request, Some(lacks)).await;
         let mut replies = asked.map_err(|error| error.to_string())?;
         let first = tokio::select! {
@@ -418,9 +426,17 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut list = self.inner.list.subscribe();
         let mut running = FuturesUnordered::new();
         let mut under_way = BTreeSet::new();
+        let mut changes = PendingChanges::new(Arc::new(self.own_list()));
         loop {
-            let known = list.borrow_and_update().clone();
-            let fetch = self.apply_plan(&known).await;
+            let (known, own) = (list.borrow_and_update().clone(), self.own_list());
+            changes.record(&known, Instant::now());
+            let mut plan = self.plan(&known, &own);
+            let deferred = changes.defer(&mut plan, &own, self.inner.options.bytes_max, Instant::now());
+            let _pins: Vec<_> = deferred
+                .into_iter()
+                .map(|content| self.inner.files.pin(content))
+                .collect();
+            let fetch = self.apply_plan(&known, plan).await;
             for (content, size) in fetch {
                 if under_way.len() < FETCHES_MAX && under_way.insert(content) {
                     running.push(self.fetch(content, size));
@@ -437,35 +453,32 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    fn plan(&self, list: &List) -> Plan {
+    fn plan(&self, list: &List, own: &List) -> Plan {
         let Inner {
             files,
             options,
             cache,
             ..
         } = &*self.inner;
-        let own = self
-            .own_list()
-            .into_iter()
-            .map(|(path, file)| (path, file.content));
         let options = plan::CachePolicy {
             prefixes: &options.prefixes,
             bytes_max: options.bytes_max,
             asked: &lock(cache).asked,
         };
         let is_here = |content: &ContentHash, size| files.inner.store.size(content) == Some(size);
-        plan(list, &own.collect(), &options, is_here)
+        plan(list, own, &options, is_here)
     }
 
     /// Commits the files whose content has arrived and removes obsolete files. Returns the content still to be fetched,
     /// most urgent first.
-    async fn apply_plan(&self, list: &List) -> Vec<(ContentHash, u64)> {
+    async fn apply_plan(&self, list: &List, plan: Plan) -> Vec<(ContentHash, u64)> {
         let Plan {
             enter,
             remove,
             fetch,
             left_out,
-        } = self.plan(list);
+            ..
+        } = plan;
         let files = &self.inner.files;
         let lacking: BTreeMap<_, _> = fetch.iter().copied().collect();
         // Keep all partial downloads until the upstream list has arrived: any of them may still be needed.

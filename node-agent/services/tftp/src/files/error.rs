@@ -56,6 +56,9 @@ pub enum PutError {
     /// The file exists, and the upload may not overwrite it.
     #[error("a file of that name already exists, and this upload may not overwrite it")]
     Exists,
+    /// A faulty template or table would replace a better one. The text says what is wrong with it.
+    #[error("{0}")]
+    Faulty(String),
     /// Writing to this member's disk failed.
     #[error("the file's content could not be stored on this member's disk")]
     Store(#[source] ContentError),

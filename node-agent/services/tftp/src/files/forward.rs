@@ -15,10 +15,10 @@ use super::peer::{ContentResponse, Request, encode_request, next_response};
 use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError};
 use crate::content::ContentError;
 use crate::path::FilePath;
-use crate::state::{ContentHash, FileVersion};
+use crate::state::{ContentHash, FileVersion, NewFile};
 
 /// How long a member waits for a leader to accept a file. It covers several elections.
-const LEADER_WAIT: Duration = Duration::from_secs(15);
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(15);
 /// Delay before the request to the leader is retried.
 const LEADER_RETRY: Duration = Duration::from_millis(200);
 
@@ -47,7 +47,7 @@ pub(crate) enum DeclineKind {
     Exists,
     /// A size limit is reached, or the disk is full.
     NoRoom,
-    /// The data differs from what the client declared, or the client disconnected.
+    /// The data differs from what the client declared, the client disconnected, or a template or table is faulty.
     Broken,
     /// The member that received the request is not the leader.
     NoLeader,
@@ -56,12 +56,12 @@ pub(crate) enum DeclineKind {
 }
 
 impl Declined {
-    fn new(kind: DeclineKind, reason: impl Into<String>) -> Self {
+    pub(super) fn new(kind: DeclineKind, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self { kind, reason }
     }
 
-    fn no_leader() -> Self {
+    pub(super) fn no_leader() -> Self {
         Self::new(
             DeclineKind::NoLeader,
             "the group has no leader now: try again later",
@@ -82,9 +82,10 @@ impl From<PutError> for Declined {
             | PutError::TooManyFiles { .. }
             | PutError::Store(ContentError::DiskFull { .. })
             | PutError::Propose(ProposeError::StorageFull) => DeclineKind::NoRoom,
-            PutError::Receive(_) | PutError::SizeDiffers { .. } | PutError::HashDiffers { .. } => {
-                DeclineKind::Broken
-            }
+            PutError::Receive(_)
+            | PutError::Faulty(_)
+            | PutError::SizeDiffers { .. }
+            | PutError::HashDiffers { .. } => DeclineKind::Broken,
             PutError::Propose(ProposeError::NotLeader { .. }) => return Self::no_leader(),
             PutError::Store(_) | PutError::NoQuorum { .. } | PutError::Propose(_) => DeclineKind::Failed,
         };
@@ -107,25 +108,20 @@ impl<G: Group> FilesOf<G> {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         let expected = ExpectedContent::size(declared);
-        self.put_anywhere(path, bytes, expected, (overwrite, None)).await
+        let kept = self.stage(&path, bytes, expected, mode(overwrite, None)).await?;
+        let (content, size) = kept.stored;
+        self.commit_via_leader(NewFile { path, content, size }, overwrite, None)
+            .await
     }
 
-    /// Like [`FilesOf::put_via_leader`]. With a `source`, the put is on its behalf.
-    pub(crate) async fn put_anywhere<S, E>(
+    /// Has the leader commit a file, whose content the caller keeps pinned on this member. With a `source`, the put is
+    /// on its behalf.
+    pub(super) async fn commit_via_leader(
         &self,
-        path: FilePath,
-        bytes: S,
-        expected: ExpectedContent,
-        (overwrite, source): (bool, Option<&str>),
-    ) -> Result<FileVersion, Declined>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
-        let kept = self
-            .stage(&path, bytes, expected, mode(overwrite, source))
-            .await?;
-        let (content, size) = kept.stored;
+        NewFile { path, content, size }: NewFile,
+        overwrite: bool,
+        source: Option<&str>,
+    ) -> Result<FileVersion, Declined> {
         let file = ForwardedPut {
             path,
             content,
@@ -224,7 +220,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Like [`FilesOf::remove_from`], on any member. A file that is already gone is no error.
-    pub(crate) async fn remove_anywhere(&self, source: &str, path: FilePath) -> Result<(), String> {
+    pub(super) async fn remove_anywhere(&self, source: &str, path: FilePath) -> Result<(), String> {
         let role = *self.inner.group.leadership().borrow();
         let mut response = ContentResponse::Working;
         if let Leadership::Follower { leader: Some(leader) } = role {
@@ -261,6 +257,7 @@ fn mode(overwrite: bool, source: Option<&str>) -> PutMode<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::change::Change;
     use crate::files::peer::encode_response;
 
     /// Members of different versions exchange these messages during a rolling upgrade.
@@ -286,6 +283,24 @@ mod tests {
         assert_eq!(
             hex::encode(encode_response(&committed)),
             format!("07{aa}ac020701")
+        );
+        let change = Request::ChangeFrom(Change {
+            source: "s".to_owned(),
+            holder: 2,
+            put: vec![NewFile {
+                path: FilePath::try_new("a").unwrap(),
+                content,
+                size: 300,
+            }],
+            remove: vec![FilePath::try_new("b").unwrap()],
+        });
+        assert_eq!(
+            hex::encode(encode_request(&change)),
+            format!("0107017302010161{aa}ac02010162")
+        );
+        assert_eq!(
+            hex::encode(encode_response(&ContentResponse::Changed { index: 7 })),
+            "0a07"
         );
         let declined = ContentResponse::Declined(Declined::new(DeclineKind::NoRoom, "no"));
         assert_eq!(hex::encode(encode_response(&declined)), "0801026e6f");

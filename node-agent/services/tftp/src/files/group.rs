@@ -25,6 +25,10 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn uuid(&self) -> Option<Uuid> {
         None
     }
+    /// The newest log format that all members are known to read; 0 if it is unknown.
+    fn format(&self) -> u32 {
+        0
+    }
     /// Watches the index of the last entry applied on this member.
     fn applied(&self) -> watch::Receiver<u64>;
     /// Reads this member's local state, which may be stale.
@@ -54,6 +58,9 @@ impl Group for Replica<TftpState> {
     }
     fn uuid(&self) -> Option<Uuid> {
         Some(Uuid::from_u128(self.group())).filter(|group| !group.is_nil())
+    }
+    fn format(&self) -> u32 {
+        self.group_format()
     }
     fn applied(&self) -> watch::Receiver<u64> {
         Self::applied(self)

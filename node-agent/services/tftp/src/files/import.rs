@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::path::FilePath;
+use crate::path::{FilePath, without_end_option};
 
 /// Maximum number of files, and of directories, in one import. A larger tree probably means that the path is wrong.
 pub const IMPORT_FILES_MAX: usize = 1_000_000;
@@ -201,15 +201,18 @@ impl Walk {
     }
 
     fn examine(&mut self, source: &Path, parent: &Rc<Directory>) -> Result<Option<Directory>, SkipReason> {
-        let segment = source
-            .file_name()
-            .and_then(|name| name.to_str())
-            .ok_or("its name is not UTF-8")?;
+        let segment = &*base::bytes::escape(source.file_name().unwrap_or_default().as_encoded_bytes());
         if is_of_kubelet(segment) {
             return Ok(None);
         }
         if segment.starts_with("..") {
             return Err("its name begins with two dots".into());
+        }
+        if without_end_option(segment) != segment {
+            return Err("its name ends with the byte 0xFF, which is ignored in requests".into());
+        }
+        if is_of_editor(segment) {
+            return Err("it is an editor's swap or backup file".into());
         }
         if segment.contains('\\') {
             return Err("its name contains a backslash, which clients use as a path separator".into());
@@ -263,6 +266,19 @@ impl Walk {
             reason: skip.reason,
         });
     }
+}
+
+/// Whether vim, nano or Emacs uses this name for a copy of a file. The copy would evade a rule that refuses the file.
+fn is_of_editor(segment: &str) -> bool {
+    let is_swap_file = matches!(
+        segment.as_bytes(),
+        [b'.', .., b'.', b's', b'w', b'a'..=b'p' | b'x']
+    );
+    is_swap_file
+        || matches!(
+            segment.as_bytes(),
+            [b'.', b'#', ..] | [b'#', .., b'#'] | [_, .., b'~']
+        )
 }
 
 /// Whether the name is internal to the kubelet. The kubelet stores a mounted ConfigMap in `..2026_11_21_…` behind the
@@ -378,19 +394,22 @@ mod tests {
     #[test]
     fn odd_names_are_left_out_one_by_one() {
         let dir = tempfile::tempdir().unwrap();
-        let odd: [&[u8]; 5] = [
+        let odd: [&[u8]; 8] = [
+            b".phones.json.swp",
+            b"phones.json~",
+            b"#phones.json#",
             b"netboot.kpxe\xff",
             b"tab\tx",
             b"line\nbreak",
             b"C:\\boot",
             b"..hidden",
         ];
-        for name in odd.into_iter().chain([b"good".as_slice()]) {
+        for name in odd.into_iter().chain([b".caf\xe9~1".as_slice()]) {
             fs::write(dir.path().join(OsStr::from_bytes(name)), "").unwrap();
         }
         let found = import(dir.path()).unwrap();
         assert_eq!(found.files.len(), 1, "{found:?}");
-        assert_eq!(found.files[0].path.as_str(), "good");
+        assert_eq!(found.files[0].path.as_str(), ".caf\u{10fee9}~1");
         assert_eq!(found.skipped.len(), odd.len(), "{found:?}");
         assert!(found.unread.is_empty(), "{found:?}");
     }

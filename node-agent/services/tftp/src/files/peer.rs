@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+use super::change::Change;
 use super::forward::{Declined, ForwardedPut};
 use super::list::{self, List, Listed};
 use super::{FilesOf, Group, Inner, Pin, partial, sharing};
@@ -76,6 +77,8 @@ pub(super) enum Request {
     CommitFrom(String, ForwardedPut),
     /// Remove this file on behalf of this file source. Only the leader accepts it.
     RemoveFrom(String, FilePath),
+    /// Commit this change of a file source as one log entry. Only the leader accepts it.
+    ChangeFrom(Change),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +103,8 @@ pub(super) enum ContentResponse {
     Declined(Declined),
     /// The file was removed, or did not exist.
     Removed,
+    /// The change was committed at this log index.
+    Changed { index: u64 },
 }
 
 /// Why content could not be fetched.
@@ -243,6 +248,10 @@ impl<G: Group> FilesOf<G> {
             Ok(Request::RemoveFrom(source, path)) => {
                 let files = self.clone();
                 with_keepalives(async move { files.handle_remove(&source, path).await })
+            }
+            Ok(Request::ChangeFrom(change)) => {
+                let files = self.clone();
+                with_keepalives(async move { files.handle_change(change).await })
             }
             Err(reason) => refused(&reason),
         }

@@ -1,16 +1,17 @@
 //! Replicates content to a majority of the voters before a log entry references it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::stream::{self, FuturesUnordered};
+use futures::{StreamExt, TryStreamExt};
 use replication::{Leadership, NodeId, ProposeError};
 use tokio::time::sleep;
 
 use super::{FilesOf, Group, PutError, lock, pins};
-use crate::state::ContentHash;
+use crate::state::{ContentHash, NewFile};
 
 /// Base timeout for a quorum to store content. It covers several elections and the restart of a member.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
@@ -25,6 +26,12 @@ const HOLD_RETRY: Duration = Duration::from_millis(500);
 /// catch up. Each request restarts the grace period ([`pins::GRACE`]) after which the member would delete the
 /// unreferenced content.
 const HOLD_REFRESH: Duration = Duration::from_secs(pins::GRACE.as_secs() / 3);
+
+/// Maximum number of concurrent requests for small content, and for content that is stored already.
+const CONCURRENT_HOLDS_MAX: usize = 16;
+
+/// Content up to this size is replicated concurrently. All of it crosses the slowest link well within [`HOLD_TIMEOUT`].
+const SMALL_BYTES_MAX: u64 = 256 << 10;
 
 /// The last error of each member that does not have the content yet.
 type Failures = Mutex<BTreeMap<NodeId, String>>;
@@ -67,6 +74,40 @@ impl<G: Group> FilesOf<G> {
             holders,
             failures: failures.join("; "),
         })
+    }
+
+    /// Like [`Self::replicate`] for all `files`. That can take longer than the grace period, so the members are
+    /// regularly asked to keep the content that they have received so far.
+    pub(super) async fn replicate_all(&self, files: &[NewFile]) -> Result<(), PutError> {
+        let by_size: BTreeSet<_> = files.iter().map(|file| (file.size, file.content)).collect();
+        let contents = Vec::from_iter(by_size);
+        let small = contents.partition_point(|(size, _)| *size <= SMALL_BYTES_MAX);
+        let replicate = |index: usize| self.replicate(contents[index].1, contents[index].0);
+        let done = AtomicUsize::new(0);
+        let send = async {
+            // Large content goes one at a time, because its timeout assumes that it has the whole link.
+            for (indexes, at_once) in [(0..small, CONCURRENT_HOLDS_MAX), (small..contents.len(), 1)] {
+                let mut sent = stream::iter(indexes).map(replicate).buffered(at_once);
+                while sent.try_next().await?.is_some() {
+                    done.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            Ok(())
+        };
+        let refresh = async {
+            loop {
+                sleep(HOLD_REFRESH).await;
+                let stored = stream::iter(0..done.load(Ordering::Relaxed)).map(replicate);
+                let kept = stored.buffer_unordered(CONCURRENT_HOLDS_MAX).try_collect::<()>();
+                if let Err(error) = kept.await {
+                    return error;
+                }
+            }
+        };
+        tokio::select! {
+            sent = send => sent,
+            error = refresh => Err(error),
+        }
     }
 
     /// Waits for `pause`, then asks `peer` to store the content, and retries until that succeeds.

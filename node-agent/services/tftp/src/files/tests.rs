@@ -1,5 +1,6 @@
 mod abandoned;
 mod cache;
+mod change;
 mod forward;
 mod partial;
 
@@ -35,6 +36,7 @@ struct Net {
     leader: NodeId,
     index: Mutex<u64>,
     asked: Mutex<Vec<NodeId>>,
+    format: Mutex<u32>,
 }
 
 struct Member {
@@ -73,6 +75,7 @@ impl Net {
             leader: 1,
             index: Mutex::new(0),
             asked: Mutex::default(),
+            format: Mutex::new(replication::LOG_FORMAT),
         })
     }
 
@@ -143,6 +146,9 @@ impl Group for TestGroup {
     }
     fn is_current(&self) -> bool {
         true
+    }
+    fn format(&self) -> u32 {
+        *lock(&self.net.format)
     }
     fn applied(&self) -> watch::Receiver<u64> {
         self.member().applied.subscribe()

@@ -128,7 +128,8 @@ fn chunk_size(line: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
-fn has_bare_line_feed(bytes: &[u8]) -> bool {
+/// Whether one of the complete lines in `bytes` ends without a carriage return.
+pub(super) fn has_bare_line_feed(bytes: &[u8]) -> bool {
     let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
     lines.any(|line| !line.ends_with(b"\r\n"))
 }

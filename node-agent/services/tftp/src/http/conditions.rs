@@ -81,37 +81,15 @@ impl Conditions {
         }
     }
 
-    /// The requested byte range: `None` for the whole file, and an empty range if it is unsatisfiable. A request for
-    /// several ranges gets the whole file, as RFC 9110 §14.2 allows.
-    pub(super) fn range(&self, tag: &str, modified: u64, size: u64) -> Option<Range<u64>> {
+    /// The requested byte ranges that are satisfiable, or `None` for the whole file.
+    pub(super) fn ranges(&self, tag: &str, modified: u64, size: u64) -> Option<Vec<Range<u64>>> {
         let is_same = match &self.if_range {
             None => true,
             Some(own) if own.starts_with('"') => own == tag,
             // RFC 9110 §13.1.5: a date in `If-Range` must match the modification time exactly.
             Some(date) => seconds(date) == Some(modified),
         };
-        let (unit, range) = self.range.as_ref().filter(|_| is_same)?.split_once('=')?;
-        let (first, last) = range.trim().split_once('-')?;
-        if !unit.trim().eq_ignore_ascii_case("bytes") || last.contains(',') {
-            return None;
-        }
-        let number = |text: &str| text.trim().parse::<u64>().ok();
-        if first.is_empty() {
-            let from_end = number(last)?;
-            return Some(size.saturating_sub(from_end)..size);
-        }
-        let first = number(first)?;
-        let end = if last.is_empty() {
-            size
-        } else {
-            let last = number(last)?;
-            // A range whose end precedes its start is invalid and is ignored (RFC 9110 §14.1.1).
-            if last < first {
-                return None;
-            }
-            last.saturating_add(1).min(size)
-        };
-        Some(first.min(end)..end)
+        super::ranges::parse(self.range.as_ref().filter(|_| is_same)?, size)
     }
 }
 

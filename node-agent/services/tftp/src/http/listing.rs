@@ -1,6 +1,6 @@
 //! The HTML page of a directory listing.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 /// Characters to percent-encode in links: all but the unreserved ones (RFC 3986 §2.3).
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -33,7 +33,8 @@ pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>, is_c
             Entry::Directory(name) => (name, "/", String::new()),
             Entry::File(name, size) => (name, "", format!(" {size}")),
         };
-        let (link, name) = (utf8_percent_encode(&name, ESCAPED), escape(&name));
+        let bytes = base::bytes::unescape(&name);
+        let (link, name) = (percent_encode(&bytes, ESCAPED), escape(&name));
         page.push_str(&format!("<a href=\"./{link}{slash}\">{name}{slash}</a>{size}\n"));
     }
     page.push_str("</pre>\n");

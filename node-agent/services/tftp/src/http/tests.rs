@@ -26,9 +26,10 @@ fn request(text: &str) -> Request {
 
 /// The status and byte range of the response to a request with these headers, for a file of 1000 bytes.
 fn asked(fields: &str) -> (u16, Option<Range<u64>>) {
-    let response = request(&format!("GET /a HTTP/1.1\n{fields}\n")).respond(&file(1000));
+    let response = request(&format!("GET /a HTTP/1.1\n{fields}\n"));
+    let response = response.respond(&file(1000), Media::of(["a", ""], false));
     let bytes = match response.body {
-        Body::File(range) => Some(range),
+        Body::File(parts) => Some(parts[0].bytes.clone()),
         Body::Nothing | Body::Text(_) => None,
     };
     (response.status.code(), bytes)
@@ -36,7 +37,7 @@ fn asked(fields: &str) -> (u16, Option<Range<u64>>) {
 
 fn check(request_text: &str, expected: Expect) {
     let request = request(request_text);
-    let response = request.respond(&file(1000));
+    let response = request.respond(&file(1000), Media::of([&request.name, ""], false));
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(NOON);
     let head = String::from_utf8(response.head(Some(&request), now)).unwrap();
     expected.assert_eq(&head.replace('\r', ""));
@@ -82,14 +83,55 @@ fn ranges_are_cut_to_the_file() {
         ("bytes=-5000", (206, Some(0..1000))),
         ("bytes=1000-", (416, None)),
         ("bytes=-0", (416, None)),
-        // Anything but a single byte range is ignored.
-        ("bytes=0-1,5-6", (200, Some(0..1000))),
+        ("bytes=2000-,5-6", (206, Some(5..7))),
+        // Anything but valid byte ranges is ignored.
         ("bytes=9-1", (200, Some(0..1000))),
         ("lines=1-2", (200, Some(0..1000))),
         ("bytes=x-", (200, Some(0..1000))),
     ] {
         assert_eq!(asked(&format!("Range: {range}\n")), expected, "{range}");
     }
+}
+
+#[test]
+fn several_ranges_are_parts_of_one_body() {
+    let response = request("GET /a HTTP/1.1\nRange: bytes=7-9,0-1\n\n");
+    let response = response.respond(&file(10), Media::of(["a.css", ""], false));
+    let Body::File(parts) = &response.body else {
+        panic!("{response:?}");
+    };
+    let content = |Part { text, bytes }: &Part| {
+        let within = |offset| usize::try_from(offset).unwrap();
+        format!("{text}{}", &"0123456789"[within(bytes.start)..within(bytes.end)])
+    };
+    let body: String = parts.iter().map(content).collect();
+    assert_eq!(response.length(), body.len() as u64);
+    let head = String::from_utf8(response.head(None, SystemTime::UNIX_EPOCH)).unwrap();
+    expect![[r#"
+        HTTP/1.1 206 Partial Content
+        Date: Thu, 01 Jan 1970 00:00:00 GMT
+        Content-Length: 327
+        ETag: "HASH"
+        Last-Modified: Sun, 21 Dec 2025 12:00:00 GMT
+        Accept-Ranges: bytes
+        Content-Type: multipart/byteranges; boundary=HASH
+        X-Content-Type-Options: nosniff
+        Connection: close
+
+
+        --HASH
+        Content-Type: text/css
+        Content-Range: bytes 7-9/10
+
+        789
+        --HASH
+        Content-Type: text/css
+        Content-Range: bytes 0-1/10
+
+        01
+        --HASH--
+    "#]]
+    .assert_eq(&(head + &body).replace('\r', "").replace(&"ab".repeat(32), "HASH"));
 }
 
 #[test]
@@ -138,7 +180,9 @@ fn targets_are_names() {
         ("/a%20b/c?x=1", "/a b/c"),
         ("http://boot.example:80/a", "/a"),
         ("http://boot.example", "/"),
+        ("http://boot.example?next=/a", "/"),
         ("/x://y", "/x://y"),
+        ("/caf%e9", "/caf\u{10fee9}"),
         ("/gr%C3%B6%C3%9Fe", "/größe"),
     ] {
         assert_eq!(
@@ -156,7 +200,6 @@ fn what_cannot_be_served_is_refused() {
         other => panic!("{text}: {other:?}"),
     };
     assert_eq!(refused("\x16\x03\x01 hello"), 400);
-    assert_eq!(refused("GET /%ff HTTP/1.1\r\n\r\n"), 404);
     assert_eq!(refused("GET /a HTTP/1.1\r\n\r\n"), 400);
     assert_eq!(refused("GET /a HTTP/1.1\r\nHost: a/b\r\n\r\n"), 400);
     assert_eq!(
@@ -173,6 +216,14 @@ fn what_cannot_be_served_is_refused() {
         ("Transfer-Encoding: \u{a0}chunked", 400),
         ("Content-Length: \u{a0}1", 400),
         ("host: a", 400),
+        ("A: b\nContent-Length: 1", 400),
+        ("A: b\rContent-Length: 1", 400),
+        ("A: b\r\n Content-Length: 1", 400),
+        ("Content-Length : 1", 400),
+        ("Content-Length: 1, 1", 400),
+        ("Content-Length:", 400),
+        ("Transfer-Encoding:", 400),
+        (&format!("A: {}", "b".repeat(HEAD_BYTES_MAX)), 431),
     ] {
         assert_eq!(
             refused(&format!("PUT /a HTTP/1.1\r\nHost: a\r\n{fields}\r\n\r\n")),
@@ -198,12 +249,29 @@ fn connection_stays_open_as_the_client_wants_it() {
         ("GET /a HTTP/1.1\nConnection: Close\n\n", false),
         ("GET /a HTTP/1.1\nConnection: close, keep-alive\n\n", false),
         ("GET /a HTTP/1.0\n\n", false),
+        (
+            "GET /a HTTP/1.0\nConnection: close\nConnection: keep-alive\n\n",
+            false,
+        ),
         ("GET /a HTTP/1.0\nConnection: Keep-Alive\n\n", true),
     ] {
         assert_eq!(request(head).keeps_alive, stays, "{head}");
     }
     assert!(request("GET /a HTTP/1.1\nContent-Length: 3\n\n").has_body());
     assert!(!request("GET /a HTTP/1.1\nContent-Length: 0\n\n").has_body());
+}
+
+#[test]
+fn request_with_bare_line_feeds_is_the_last_of_its_connection() {
+    let parsed = parse(b"GET /a HTTP/1.1\r\nHost: a\n\nGET /b HTTP/1.1\r\n");
+    assert!(matches!(parsed, Parsed::Request(request, _) if !request.keeps_alive));
+}
+
+#[test]
+fn host_of_an_absolute_target_replaces_the_header() {
+    assert_eq!(request("GET http://b:80/c HTTP/1.1\n\n").host, "b:80");
+    let with_password = parse(b"GET http://user:password@b/c HTTP/1.0\r\n\r\n");
+    assert!(matches!(with_password, Parsed::Refused(Status::BadRequest, _)));
 }
 
 #[test]

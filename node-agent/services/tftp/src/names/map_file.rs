@@ -8,6 +8,8 @@
 //! ```
 //! The expressions differ from POSIX in one respect: in an alternation the first match wins, not the longest.
 
+mod posix;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -114,6 +116,14 @@ pub struct NameRequest<'a> {
 }
 
 impl MapFile {
+    /// Like [`MapFile::parse`], for a file in any encoding. A byte that is not UTF-8 matches the same byte in a name.
+    ///
+    /// # Errors
+    /// As [`MapFile::parse`].
+    pub fn parse_bytes(bytes: &[u8]) -> Result<Self, String> {
+        Self::parse(&base::bytes::escape(bytes))
+    }
+
     /// Parses the text of a map file.
     ///
     /// # Errors
@@ -253,11 +263,16 @@ impl Rule {
         // A regex search stores the positions of all capture groups for each automaton state. Divide the memory limit
         // by the group count to allow for that.
         let groups = 1 + pattern.matches('(').count();
-        let pattern = RegexBuilder::new(pattern)
+        let pattern = RegexBuilder::new(&posix::translate(pattern))
             .size_limit(share * pattern.len() / groups)
             .case_insensitive(ignores_case)
             .build()
-            .map_err(|error| format!("`{pattern}` is not a valid regular expression: {error}"))?;
+            .map_err(|error| {
+                format!(
+                    "`{}` is not a valid regular expression: {error}",
+                    base::printable(pattern)
+                )
+            })?;
         let act = if replaces {
             Act::Replace(with, repeat)
         } else {
@@ -426,6 +441,27 @@ mod tests {
         check("rE ^a nowhere\nr a b", "a", Ok("b"));
         check("j ^a end\nr ^ x\n:end\nr $ y", "a", Ok("ay"));
         check("r [[:digit:]]+ N", "ab123", Ok("abN"));
+    }
+
+    #[test]
+    fn bracket_expressions_are_read_as_in_posix() {
+        check(r"rg [\] /", r"a\b\c", Ok("a/b/c"));
+        check(r"rg [\d] -", r"1\d", Ok("1--"));
+        check(r"rgg [][&&~~-] .", "[a]&~-", Ok(".a...."));
+        check(r"rgg [^][:digit:]a-c] .", "1]bx", Ok("1]b."));
+        check(r"r \[a] b", "[a]", Ok("b"));
+    }
+
+    #[test]
+    fn rules_and_comments_may_have_any_bytes() {
+        let map = MapFile::parse_bytes(b"# caf\xe9\nr [\x80-\xfe]+\\\xff$ \xe9\n").unwrap();
+        let asked = NameRequest {
+            name: &base::bytes::escape(b"a\x90\xfd\xff"),
+            client: [192, 0, 2, 169].into(),
+            writes: false,
+        };
+        let name = map.apply(asked, &|_| false).unwrap();
+        assert_eq!(base::bytes::unescape(&name), b"a\xe9");
     }
 
     #[test]

@@ -152,7 +152,6 @@ fn malformed_packets_name_their_error_code() {
         (b"\0\x01file", Some(ErrorCode::IllegalOperation)),
         (b"\0\x01file\0octet", Some(ErrorCode::IllegalOperation)),
         (b"\0\x01file\0oct\xff\0", Some(ErrorCode::IllegalOperation)),
-        (b"\0\x01fi\xffle\0octet\0", Some(ErrorCode::FileNotFound)),
         (
             b"\0\x01f\0octet\0blksize\x008\0BLKSIZE\x009\0",
             Some(ErrorCode::OptionsRefused),
@@ -354,4 +353,12 @@ proptest! {
         prop_assert!(size < 8 || u32::from(granted.block_size) <= size);
         prop_assert!(window == 0 || u32::from(granted.window_size) <= window);
     }
+}
+
+#[test]
+fn path_may_have_any_bytes() {
+    let sent = b"\0\x01caf\xe9\xff\xff\0octet\0";
+    let packet = Packet::decode(sent).unwrap();
+    assert!(matches!(&packet, Packet::Request(request) if request.path == "caf\u{10fee9}\u{10feff}"));
+    assert_eq!(packet.encode(), sent);
 }

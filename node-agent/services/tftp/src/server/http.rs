@@ -4,6 +4,9 @@
 //! It does not use hyper, because hyper cannot send files with zero-copy `sendfile`.
 
 mod directory;
+mod lookup;
+mod report;
+mod template;
 mod upload;
 
 use std::fs::File;
@@ -27,15 +30,14 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
-use super::templates::RenderError;
 use super::{Controls, ExplainCacheMiss, Metrics, Options};
 use crate::content::CHUNK_BYTES;
 use crate::files::{Files, GetError, OpenFile};
-use crate::http::{Body, HttpResponse, Method, Parsed, Request, Status, parse};
+use crate::http::{Body, HttpResponse, Media, Method, Parsed, Part, Request, Status, parse};
 use crate::names::Resolution;
-use crate::names::map_file::NameRequest;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, TftpState};
+use report::Report;
 use upload::UploadSlots;
 
 /// Timeout for receiving a request head, which includes the idle time between two requests on a connection.
@@ -88,6 +90,9 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
+    /// The name of the server's port in the member's health. It is reported as well once it is open.
+    pub const PORT: &str = "HTTP port";
+
     /// Creates a server on the port in `http`. It serves the same files, under the same rules, as the TFTP server with
     /// these `options`.
     #[must_use]
@@ -137,7 +142,7 @@ impl HttpServer {
                 None => std::future::pending().await,
             }
         };
-        let port = Port::tcp("HTTP port", self.options.listen, self.replica.health());
+        let port = Port::tcp(Self::PORT, self.options.listen, self.replica.health());
         let mut settings = self.controls.settings.clone();
         let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max, 0);
         let resize = async {
@@ -171,39 +176,29 @@ impl HttpServer {
         Ok(())
     }
 
-    /// Handles any request but `PUT`. Returns the response and the source of its body.
-    async fn respond(&self, request: &Request, client: IpAddr) -> (HttpResponse, Option<BodySource>) {
+    /// Handles any request but `PUT`. Returns the response and the source of its body. The templates that have
+    /// `declined` the request count as missing.
+    async fn respond(
+        &self,
+        request: &Request,
+        client: IpAddr,
+        declined: &[FilePath],
+    ) -> (HttpResponse, Option<BodySource>) {
         if request.method == Method::Other {
             return (
                 HttpResponse::not_allowed(!self.controls.settings().uploads.rules.is_empty()),
                 None,
             );
         }
-        let asked = NameRequest {
-            name: &request.name,
-            client,
-            writes: false,
-        };
         self.caught_up().await;
         let naming = self.controls.settings().naming.clone();
-        let resolve = |state: &TftpState| naming.resolve(state, asked, &mut |_| {});
-        let path = match self.replica.local(resolve) {
+        let named = match self.look_up(&naming, request, client, declined) {
+            Ok(named) => named,
+            Err(response) => return (response, None),
+        };
+        let path = match named {
             Resolution::File(path, terms) if terms.tables.is_some() => {
-                return match naming.render(&self.files, &path, &terms, client).await {
-                    Ok(bytes) => (
-                        request.respond(&version_of(&bytes)),
-                        Some(BodySource::Memory(bytes)),
-                    ),
-                    Err(error) => {
-                        let reason = error.to_string();
-                        warn!(%client, %path, reason, "could not render a template");
-                        let status = match error {
-                            RenderError::Busy => Status::Unavailable,
-                            RenderError::Failed(_) => Status::ServerError,
-                        };
-                        (HttpResponse::text(status, &reason), None)
-                    }
-                };
+                return self.render((request, client), (path, terms), declined).await;
             }
             Resolution::File(path, _) => path,
             Resolution::Refused => {
@@ -214,8 +209,16 @@ impl HttpServer {
             }
             Resolution::Missing(path) => return self.missing(request, client, path.as_ref()),
         };
+        let is_upload = self.controls.settings().uploads.covers(&path);
+        let media = Media::of([path.as_str(), &request.name], is_upload);
+        if let Err(why) = super::once::confirm(&self.files, &request.name).await {
+            return (HttpResponse::text(Status::Unavailable, why), None);
+        }
         match self.files.open(&path).await {
-            Ok(file) => (request.respond(&file.version), Some(BodySource::File(file))),
+            Ok(file) => (
+                request.respond(&file.version, media),
+                Some(BodySource::File(file, path)),
+            ),
             Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
                 warn!(
@@ -245,19 +248,20 @@ impl HttpServer {
             .and_then(|(absent, path)| absent(path));
         match why {
             Some(why) => (HttpResponse::text(Status::Unavailable, &why), None),
-            None => (
-                HttpResponse::text(Status::NotFound, "there is no such file"),
-                None,
-            ),
+            None => {
+                let invalid = crate::path::why_invalid(&request.name).filter(|_| request.name != "/");
+                let text = invalid.as_deref().unwrap_or("there is no such file");
+                (HttpResponse::text(Status::NotFound, text), None)
+            }
         }
     }
 }
 
 /// Where the body of a response comes from.
 enum BodySource {
-    File(OpenFile),
-    /// A rendered template or a directory listing.
-    Memory(Bytes),
+    File(OpenFile, FilePath),
+    /// A rendered template with its name, or a directory listing.
+    Memory(Bytes, Option<FilePath>),
 }
 
 /// Builds the metadata of a rendered template, from which its `ETag` and `Last-Modified` are derived.
@@ -317,10 +321,11 @@ impl HttpStream for TlsStream<TcpStream> {
 
 impl Serve for ConnectionHandler {
     async fn serve(self, stream: TcpStream, is_full: bool) {
-        let Ok(client) = stream.peer_addr() else {
+        let (Ok(client), Ok(server)) = (stream.peer_addr(), stream.local_addr()) else {
             return;
         };
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
+        let server = SocketAddr::new(server.ip().to_canonical(), server.port());
         stream.set_nodelay(true).ok();
         // This timeout covers both unacknowledged data and a closed receive window (tcp(7), TCP_USER_TIMEOUT).
         socket2::SockRef::from(&stream)
@@ -330,11 +335,11 @@ impl Serve for ConnectionHandler {
             .set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
             .ok();
         let ended = match &self.certificate {
-            None => self.serve_requests(stream, client, is_full).await,
+            None => self.serve_requests(stream, client, server, is_full).await,
             Some(certificate) => {
                 let handshake = TlsAcceptor::from(certificate.config()).accept(stream);
                 match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-                    Ok(Ok(stream)) => self.serve_requests(stream, client, is_full).await,
+                    Ok(Ok(stream)) => self.serve_requests(stream, client, server, is_full).await,
                     Ok(Err(error)) => Err(error),
                     Err(_) => Err(io::ErrorKind::TimedOut.into()),
                 }
@@ -352,6 +357,7 @@ impl ConnectionHandler {
         &self,
         mut connection: impl HttpStream,
         client: SocketAddr,
+        server: SocketAddr,
         is_full: bool,
     ) -> io::Result<()> {
         let mut bytes = BytesMut::new();
@@ -373,6 +379,7 @@ impl ConnectionHandler {
                 Ok(Ok(Parsed::Partial)) | Err(_) => return Ok(()),
                 Ok(Err(error)) => return Err(error),
             };
+            request.server = Some(server);
             let (response, file, is_read) = if is_full {
                 let text =
                     "this member has reached its connection limit (http.connectionsMax): try another member";
@@ -382,7 +389,7 @@ impl ConnectionHandler {
                 let (response, is_read) = taking.await?;
                 (response, None, is_read)
             } else {
-                let (response, file) = self.web.respond(&request, client.ip()).await;
+                let (response, file) = self.web.respond(&request, client.ip(), &[]).await;
                 (response, file, !request.has_body())
             };
             request.keeps_alive &= is_read && !self.until.is_requested();
@@ -402,40 +409,28 @@ impl ConnectionHandler {
         response: &HttpResponse,
         source: Option<BodySource>,
     ) -> io::Result<()> {
-        let began = tokio::time::Instant::now();
         let head = response.head(request, now());
         let is_head = request.is_some_and(|request| request.method == Method::Head);
-        let name = request
-            .map_or("", |request| &request.name)
-            .escape_debug()
-            .to_string();
-        let status = response.status.code();
-        self.web.metrics.http_request(status);
+        let mut report = Report::new(&self.web.metrics, client, request, response, source.as_ref());
         match (&response.body, source) {
-            (Body::File(range), Some(source)) if !is_head => {
+            (Body::File(parts), Some(source)) if !is_head => {
+                let bytes = response.length();
+                let sending = send_parts(connection, head, parts, &source, report.start_body(bytes));
                 match source {
-                    BodySource::File(file) => send_file(connection, head, &file, range.clone()).await?,
-                    BodySource::Memory(bytes) => {
-                        let within = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
-                        let part = &bytes[within(range.start)..within(range.end)];
-                        send_from_memory(connection, &head, part).await?;
-                    }
+                    BodySource::File(..) => sending.await?,
+                    BodySource::Memory(..) => timeout(from_memory_timeout(bytes), sending).await??,
                 }
-                let bytes = range.end - range.start;
-                self.web.metrics.http_sent(bytes);
-                let seconds = began.elapsed().as_secs_f64();
-                info!(%client, file = name, status, bytes, seconds, "file sent over HTTP");
             }
             (Body::Text(text), _) => {
-                if status >= 400 {
-                    info!(%client, file = name, status, reason = text.trim_end(), "HTTP request refused");
-                }
                 let body = if is_head { "" } else { text };
-                send_from_memory(connection, &head, body.as_bytes()).await?;
+                let mut both = Buf::chain(head.as_slice(), body.as_bytes());
+                timeout(WRITE_TIMEOUT, connection.write_all_buf(&mut both)).await??;
             }
             _ => connection.write_all(&head).await?,
         }
-        connection.flush().await
+        connection.flush().await?;
+        report.complete();
+        Ok(())
     }
 }
 
@@ -453,19 +448,45 @@ async fn next(connection: &mut impl HttpStream, bytes: &mut BytesMut) -> io::Res
     }
 }
 
-/// Sends a response whose body is in memory. The timeout disconnects very slow clients, so that they cannot hold the
+/// The time for sending a body of `bytes` from memory. It disconnects very slow clients, so that they cannot hold the
 /// memory budget.
-async fn send_from_memory(connection: &mut impl HttpStream, head: &[u8], body: &[u8]) -> io::Result<()> {
-    let time = WRITE_TIMEOUT + Duration::from_secs(body.len() as u64 / FROM_MEMORY_RATE_MIN);
-    timeout(time, connection.write_all_buf(&mut Buf::chain(head, body))).await?
+fn from_memory_timeout(bytes: u64) -> Duration {
+    WRITE_TIMEOUT + Duration::from_secs(bytes / FROM_MEMORY_RATE_MIN)
 }
 
-/// Sends the response head, followed by `range` of the file.
+/// Sends the response head, followed by the `parts` of the body. There is at least one. Adds the body's bytes to `sent`
+/// as the kernel accepts them.
+async fn send_parts(
+    connection: &mut impl HttpStream,
+    mut head: Vec<u8>,
+    parts: &[Part],
+    source: &BodySource,
+    sent: &mut u64,
+) -> io::Result<()> {
+    for Part { text, bytes } in parts {
+        let mut before = std::mem::take(&mut head);
+        before.extend_from_slice(text.as_bytes());
+        match source {
+            BodySource::File(file, _) => send_file(connection, before, file, bytes.clone(), sent).await?,
+            BodySource::Memory(all, _) => {
+                let within = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
+                let mut both = Buf::chain(before.as_slice(), &all[within(bytes.start)..within(bytes.end)]);
+                connection.write_all_buf(&mut both).await?;
+                *sent += bytes.end - bytes.start;
+            }
+        }
+        *sent += text.len() as u64;
+    }
+    Ok(())
+}
+
+/// Sends `head`, followed by `range` of the file.
 async fn send_file(
     connection: &mut impl HttpStream,
     head: Vec<u8>,
     file: &OpenFile,
     range: Range<u64>,
+    sent: &mut u64,
 ) -> io::Result<()> {
     let Range {
         start: mut offset,
@@ -483,15 +504,16 @@ async fn send_file(
         while !rest.is_empty() {
             socket.writable().await?;
             match socket.try_write(rest) {
-                Ok(sent) => rest = &rest[sent..],
+                Ok(written) => rest = &rest[written..],
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
         }
-        return sendfile_range(socket, opened, offset..end).await;
+        return sendfile_range(socket, opened, offset..end, sent).await;
     }
     while offset < end {
         let chunk = file.piece(offset..end).await.map_err(io::Error::other)?;
+        let first = offset;
         offset += chunk.len() as u64;
         let mut unsent = Buf::chain(waiting.as_slice(), chunk);
         connection.write_all_buf(&mut unsent).now_or_never().transpose()?;
@@ -503,22 +525,28 @@ async fn send_file(
         drop(chunk);
         waiting = Vec::new();
         connection.write_all(&copy).await?;
+        *sent += offset - first;
     }
     // For an empty file, the head has not been sent yet.
     connection.write_all(&waiting).await
 }
 
-async fn sendfile_range(socket: &TcpStream, file: &File, range: Range<u64>) -> io::Result<()> {
+async fn sendfile_range(
+    socket: &TcpStream,
+    file: &File,
+    range: Range<u64>,
+    sent: &mut u64,
+) -> io::Result<()> {
     let mut offset = range.start;
     while offset < range.end {
         socket.writable().await?;
         let count = usize::try_from((range.end - offset).min(SEND_BYTES_MAX)).unwrap_or(usize::MAX);
-        let sent = socket.try_io(Interest::WRITABLE, || {
+        let written = socket.try_io(Interest::WRITABLE, || {
             rustix::fs::sendfile(socket, file, Some(&mut offset), count).map_err(io::Error::from)
         });
-        match sent {
+        match written {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(_) => {}
+            Ok(written) => *sent += written as u64,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }

@@ -19,15 +19,15 @@ use futures::stream::FuturesUnordered;
 use replication::{Leadership, ProposeError, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::content::ContentError;
 use crate::files::PartialUpload;
 use crate::packet::Packet;
 use crate::server::Context;
-use crate::server::metrics::end_name;
 use crate::server::nat::relay::Relayed;
 use crate::server::open::{self, Opened, Refusal};
+use crate::server::request_log::EndedDownload;
 use crate::server::session::Session;
 use crate::server::socket::{Batch, Datagram, ServerSocket, unspecified};
 use crate::state::{Outcome, SessionId, SessionKey};
@@ -446,16 +446,18 @@ impl Leader {
         self.egress.routes.forget(key);
         self.context.options.metrics.ended(end);
         self.context.options.metrics.sessions(self.sessions.len());
-        let seconds = (self.now() - session.since).as_secs_f64();
-        info!(
-            peer = %key.peer(),
-            file = %session.fixed.path,
-            bytes = session.fixed.size,
-            blocks_sent = session.sent,
-            seconds,
-            end = end_name(end),
-            "transfer ended"
-        );
+        self.context
+            .options
+            .metrics
+            .request_log()
+            .download_ended(&EndedDownload {
+                id: session.id.0,
+                fixed: &session.fixed,
+                acked: session.acked(),
+                blocks_sent: session.sent,
+                time: self.now() - session.since,
+                end,
+            });
         Some(session.id)
     }
 }

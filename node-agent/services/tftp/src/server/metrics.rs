@@ -2,7 +2,10 @@
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
+use crate::files::UploadSpec;
+use crate::history::History;
 use crate::server::positions::PositionTable;
+use crate::server::request_log::RequestLog;
 use crate::state::SessionId;
 use crate::transfer::End;
 
@@ -44,6 +47,16 @@ const UPLOADS: [&str; 7] = [
     "too_slow",
 ];
 
+/// The values of the label `result` of ProxyDHCP requests.
+const DHCP_REQUESTS: [&str; 6] = [
+    "answered",
+    "failed",
+    "local",
+    "no_loader",
+    "unknown",
+    "unsupported",
+];
+
 /// The values of the label `status` that are exported from the start. Others appear when first used.
 const HTTP_STATUSES: [&str; 9] = ["200", "201", "204", "206", "304", "403", "404", "503", "507"];
 
@@ -63,8 +76,10 @@ pub struct Metrics {
     leading: IntGauge,
     http_requests: IntCounterVec,
     http_bytes: IntCounter,
+    dhcp_requests: IntCounterVec,
     open_seconds: Histogram,
     position_table: PositionTable,
+    request_log: RequestLog,
 }
 
 impl Metrics {
@@ -81,15 +96,13 @@ impl Metrics {
             (&metrics.transfers, &ENDS),
             (&metrics.uploads, &UPLOADS),
             (&metrics.http_requests, &HTTP_STATUSES),
+            (&metrics.dhcp_requests, &DHCP_REQUESTS),
         ] {
             for label in labels {
                 counter.with_label_values(&[label]);
             }
+            registry.register(Box::new(counter.clone()))?;
         }
-        registry.register(Box::new(metrics.requests.clone()))?;
-        registry.register(Box::new(metrics.transfers.clone()))?;
-        registry.register(Box::new(metrics.uploads.clone()))?;
-        registry.register(Box::new(metrics.http_requests.clone()))?;
         for counter in [
             &metrics.bytes,
             &metrics.uploaded_bytes,
@@ -159,8 +172,10 @@ impl Metrics {
                 "status",
             )?,
             http_bytes: counter("http_sent_bytes_total", "File bytes sent over HTTP.")?,
+            dhcp_requests: by("dhcp_requests_total", "ProxyDHCP requests, by result.", "result")?,
             open_seconds: Histogram::with_opts(open_seconds)?,
             position_table: PositionTable::default(),
+            request_log: RequestLog::default(),
         })
     }
 
@@ -170,6 +185,10 @@ impl Metrics {
 
     pub(crate) fn http_request(&self, status: u16) {
         self.http_requests.with_label_values(&[&status.to_string()]).inc();
+    }
+
+    pub(crate) fn dhcp_request(&self, result: &str) {
+        self.dhcp_requests.with_label_values(&[result]).inc();
     }
 
     pub(crate) fn http_sent(&self, bytes: u64) {
@@ -182,6 +201,13 @@ impl Metrics {
 
     pub(crate) fn uploaded(&self, end: &str) {
         self.uploads.with_label_values(&[end]).inc();
+    }
+
+    /// Counts a TFTP upload that has ended after `bytes` bytes, and adds it to the history.
+    pub(crate) fn tftp_uploaded(&self, spec: &UploadSpec, bytes: u64, end: &str) {
+        self.uploaded(end);
+        self.request_log
+            .upload_ended(spec.key.peer(), spec.path.as_str(), bytes, end);
     }
 
     pub(crate) fn uploaded_bytes(&self, bytes: u64) {
@@ -215,6 +241,16 @@ impl Metrics {
 
     pub(crate) fn opened_after(&self, seconds: f64) {
         self.open_seconds.observe(seconds);
+    }
+
+    /// A copy of the recent requests that this member knows of, including those that other members served.
+    #[must_use]
+    pub fn history(&self) -> History {
+        self.request_log.history()
+    }
+
+    pub(crate) const fn request_log(&self) -> &RequestLog {
+        &self.request_log
     }
 
     /// The table of client positions. It is kept here so that the status page can read it.

@@ -1,23 +1,22 @@
 //! Resolves requested names to the group's files, using the map file and the name rules.
 
 mod access;
+mod parents;
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::IpAddr;
 
 use base::Reloadable;
-use bytes::Bytes;
-use tracing::{info, warn};
 
 use super::Uploads;
 use super::memory::ResponseMemory;
-use super::templates::{RenderError, TemplatePool};
-use crate::files::Files;
+use super::templates::Templates;
+use super::users::Users;
 use crate::names::map_file::{MapFile, NameRequest};
-use crate::names::{Names, Resolution, RuleSettings};
+use crate::names::{Login, Names, Resolution, RuleSettings};
 use crate::packet::REQUEST_BYTES_MAX;
-use crate::path::FilePath;
+use crate::path::{FilePath, without_end_option};
 use crate::state::TftpState;
 
 /// Maps the names that clients request to files.
@@ -30,10 +29,12 @@ pub struct Naming {
     /// Whether to fall back to a case-insensitive match when no file has the exact name. If several files match, the
     /// alphabetically first one wins.
     pub ignores_case: bool,
+    /// The users who can log in over HTTP.
+    pub(super) users: Option<Reloadable<Users>>,
     /// Prefixes of the files that no client may read.
     write_only: Vec<String>,
     /// Renders the templates that the rules select.
-    pub(super) templates: TemplatePool,
+    pub(super) templates: Templates,
     /// The memory budget of rendered templates and listings.
     pub(super) memory: ResponseMemory,
 }
@@ -46,10 +47,18 @@ impl Naming {
             map_file,
             names,
             ignores_case,
+            users: None,
             write_only: Vec::new(),
-            templates: TemplatePool::default(),
+            templates: Templates::default(),
             memory: ResponseMemory::default(),
         }
+    }
+
+    /// Lets these users log in over HTTP, for the rules that admit only some users.
+    #[must_use]
+    pub fn with_users(mut self, users: Option<Reloadable<Users>>) -> Self {
+        self.users = users;
+        self
     }
 
     /// Renders templates in child processes, with limits on their memory and CPU time. `command` must start a binary
@@ -57,25 +66,8 @@ impl Naming {
     /// one with a self-referential value crashes the whole process.
     #[must_use]
     pub fn with_template_workers(mut self, command: fn() -> std::process::Command) -> Self {
-        self.templates.command = Some(command);
+        self.templates.pool.command = Some(command);
         self
-    }
-
-    /// Renders the template `path` for `client`, with the tables and capture groups in `terms`.
-    pub(super) async fn render(
-        &self,
-        files: &Files,
-        path: &FilePath,
-        terms: &RuleSettings,
-        client: IpAddr,
-    ) -> Result<Bytes, RenderError> {
-        let mut tables = terms.tables.iter().flatten();
-        if let Some(table) = tables.find(|table| self.is_write_only(table)) {
-            return Err(RenderError::Failed(format!("the table {table} is write-only")));
-        }
-        self.templates
-            .render_for_client((files, &self.memory), path, terms, client)
-            .await
     }
 
     /// Resolves a request to a file. `note` receives a human-readable trace of each step.
@@ -83,6 +75,36 @@ impl Naming {
         &self,
         state: &TftpState,
         asked: NameRequest<'_>,
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Resolution {
+        self.resolve_as(state, asked, &Login::default(), note)
+    }
+
+    /// Like [`Naming::resolve`], for a client that may have logged in.
+    pub fn resolve_as(
+        &self,
+        state: &TftpState,
+        asked: NameRequest<'_>,
+        login: &Login,
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Resolution {
+        self.resolve_without(state, asked, login, &[], note)
+    }
+
+    /// Whether `name` is that of a file which is not write-only.
+    fn is_file(&self, state: &TftpState, name: &str) -> bool {
+        let path = FilePath::try_new(name).ok();
+        let found = path.and_then(|path| self.find(state, &path));
+        found.is_some_and(|found| !self.is_write_only(&found))
+    }
+
+    /// Like [`Naming::resolve_as`], as if the templates that have `declined` the request did not exist.
+    pub(super) fn resolve_without(
+        &self,
+        state: &TftpState,
+        asked: NameRequest<'_>,
+        login: &Login,
+        declined: &[FilePath],
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
         let asked = NameRequest {
@@ -96,6 +118,18 @@ impl Naming {
             ));
             return Resolution::Missing(None);
         }
+        let Some(name) = &self.without_parents(asked, &|name| self.is_file(state, name), note) else {
+            return Resolution::Missing(None);
+        };
+        let asked = NameRequest { name, ..asked };
+        let stored = crate::boot::stored_name(state, asked.name);
+        if let Some(stored) = &stored {
+            note(format_args!("the boot assignments select `{stored}`"));
+        }
+        let asked = NameRequest {
+            name: stored.as_deref().unwrap_or(asked.name),
+            ..asked
+        };
         let is_folded = Cell::new(false);
         let write_only = RefCell::new(None);
         let find = |path: &FilePath| {
@@ -104,10 +138,11 @@ impl Naming {
                 write_only.replace(Some(path.clone()));
                 return None;
             }
-            let found = self.find(state, path).filter(|found| !self.is_write_only(found));
+            let found = self.find(state, path);
+            let found = found.filter(|found| !self.is_write_only(found) && !declined.contains(found));
             found.inspect(|found| is_folded.set(found != path))
         };
-        let named = self.apply_rules(asked, &find, note);
+        let named = self.apply_rules(asked, login, &find, note);
         if let Some(path) = write_only.take() {
             note(format_args!(
                 "`{path}` is write-only, so it is treated as missing even if it exists"
@@ -118,6 +153,10 @@ impl Naming {
         }
         let (file, terms) = match named {
             Resolution::File(file, terms) if is_folded.get() => (file, terms),
+            // An edge cache would take the name of a template that has declined for a cache miss.
+            Resolution::Missing(Some(first)) if declined.contains(&first) => {
+                return Resolution::Missing(None);
+            }
             named => return named,
         };
         // Patterns are case-sensitive. Apply the rules to the file's real spelling too, so that a different case cannot
@@ -128,7 +167,7 @@ impl Naming {
                 "the rules for the actual spelling `{}` also apply",
                 name.escape_debug()
             ));
-            match self.apply_rules(NameRequest { name, ..asked }, &find, note) {
+            match self.apply_rules(NameRequest { name, ..asked }, login, &find, note) {
                 Resolution::Refused => return Resolution::Refused,
                 Resolution::File(same, own)
                     if same == file && own.tables.is_some() && terms.tables.is_none() =>
@@ -144,18 +183,22 @@ impl Naming {
     fn apply_rules(
         &self,
         asked: NameRequest<'_>,
+        login: &Login,
         find: &dyn Fn(&FilePath) -> Option<FilePath>,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
         let Some(map_file) = &self.map_file else {
-            return self.names.resolve(asked.name, asked.client, find, note);
+            return self
+                .names
+                .resolve_as(without_end_option(asked.name), (asked.client, login), find, note);
         };
         let is_file = |name: &str| FilePath::try_new(name).is_ok_and(|path| find(&path).is_some());
         match map_file.read(|map_file| map_file.apply(asked, &is_file)) {
             Ok(name) => {
                 let (old, new) = (asked.name.escape_debug(), name.escape_debug());
                 note(format_args!("the map file rewrites `{old}` to `{new}`"));
-                self.names.resolve(&name, asked.client, find, note)
+                self.names
+                    .resolve_as(without_end_option(&name), (asked.client, login), find, note)
             }
             Err(refused) => {
                 note(format_args!("`{}`: {refused}", asked.name.escape_debug()));
@@ -173,18 +216,34 @@ impl Naming {
         name: &str,
         client: IpAddr,
     ) -> Option<(String, RuleSettings)> {
+        self.of_upload_as(uploads, name, client, &Login::default())
+    }
+
+    /// Like [`Naming::of_upload`], for a client that may have logged in.
+    pub(super) fn of_upload_as(
+        &self,
+        uploads: &Uploads,
+        name: &str,
+        client: IpAddr,
+        login: &Login,
+    ) -> Option<(String, RuleSettings)> {
         let client = client.to_canonical();
         let asked = NameRequest {
             name,
             client,
             writes: true,
         };
+        // A name that leads outside stays as it is, and the caller reports it as invalid.
+        let inside = self.without_parents(asked, &|_| false, &mut |_| {});
+        let name = inside.as_deref().unwrap_or(name);
+        let asked = NameRequest { name, ..asked };
         let name = match &self.map_file {
             None => name.to_owned(),
             Some(map_file) => map_file.read(|map_file| map_file.apply(asked, &|_| false)).ok()?,
         };
+        let name = without_end_option(&name).to_owned();
         let prefix_of = |path: &FilePath| uploads.rule(path, client).map(|rule| rule.prefix.as_str());
-        match self.names.resolve_upload(&name, client, &prefix_of) {
+        match self.names.resolve_upload(&name, (client, login), &prefix_of) {
             Resolution::File(path, terms)
                 if terms.tables.is_some() && !FilePath::try_new(&name).is_ok_and(|own| own == path) =>
             {
@@ -214,7 +273,10 @@ impl Naming {
 /// Rewrites each word of the requested `name` in the letter case that it has in the stored path `file`. Rules may have
 /// added or removed words, usually at the start, so words are paired from the end.
 fn spelled_like(name: &str, file: &FilePath) -> String {
-    let is_gap = |character: char| character.is_ascii() && !character.is_ascii_alphanumeric();
+    let is_gap = |character: char| {
+        character.is_ascii() && !character.is_ascii_alphanumeric()
+            || base::bytes::escaped_byte(character).is_some()
+    };
     let mut unpaired: Vec<&str> = file.as_str().split(is_gap).collect();
     let mut spelled = String::new();
     for part in name.split_inclusive(is_gap).rev() {
@@ -225,16 +287,6 @@ fn spelled_like(name: &str, file: &FilePath) -> String {
         spelled.insert_str(0, pair.map_or(word, |position| unpaired.remove(position)));
     }
     spelled
-}
-
-pub(super) fn log_change(alarm: Option<&str>) {
-    match alarm {
-        None => info!("reloaded the map file"),
-        Some(alarm) => warn!(
-            alarm,
-            "could not load the changed map file; still using the previous one"
-        ),
-    }
 }
 
 #[cfg(test)]

@@ -4,18 +4,21 @@
 use std::sync::Arc;
 
 use base::error_chain;
+use bytes::Bytes;
 use replication::ProposeError;
 use tracing::warn;
 
 use crate::files::RenderedContent;
 use crate::names::map_file::NameRequest;
-use crate::names::{Resolution, RuleSettings};
+use crate::names::{Login, Resolution, RuleSettings};
 use crate::packet::{self, ErrorCode, Mode, Request};
 use crate::path::FilePath;
 use crate::server::mtu::unfragmented_block_max;
 use crate::server::socket::is_broadcast_or_multicast;
+use crate::server::templates::RenderError;
 use crate::server::{Context, LiveSettings};
 use crate::state::{Command, ContentHash, NewSession, Outcome, SessionId, SessionKey, TransferMode};
+use crate::template::TemplateRequest;
 
 /// Source ports whose requests are ignored. Their services (echo, qotd, chargen, DNS, TFTP, NTP) respond to anything,
 /// so a forged request would start a packet loop (CVE-2024-2169). Port 0 cannot receive a response.
@@ -78,6 +81,16 @@ pub(crate) fn may_respond(key: &SessionKey) -> bool {
 
 /// Validates a read request and resolves its name to a file.
 pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Result<ReadRequest, Refusal> {
+    check_without(context, key, request, &[])
+}
+
+/// Like [`check`], as if the templates that have `declined` the request did not exist.
+fn check_without(
+    context: &Context,
+    key: SessionKey,
+    request: &Request,
+    declined: &[FilePath],
+) -> Result<ReadRequest, Refusal> {
     let mode = match &request.mode {
         Mode::Octet => TransferMode::Octet,
         Mode::Netascii => TransferMode::Netascii,
@@ -94,7 +107,7 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
     let naming = &context.settings().naming;
     let named = context
         .replica
-        .local(|state| naming.resolve(state, asked, &mut |_| {}));
+        .local(|state| naming.resolve_without(state, asked, &Login::default(), declined, &mut |_| {}));
     match named {
         Resolution::File(path, terms) => Ok(ReadRequest { path, mode, terms }),
         Resolution::Refused => {
@@ -102,8 +115,11 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
             Err(Refusal::new(ErrorCode::AccessViolation, message, "refused"))
         }
         Resolution::Missing(Some(path)) => Err(missing(context, &path)),
-        // An invalid file name is reported like a missing file.
-        Resolution::Missing(None) => Err(not_found()),
+        // An invalid file name has the code of a missing file, so that boot loaders try their next name.
+        Resolution::Missing(None) => Err(match crate::path::why_invalid(&request.path) {
+            Some(why) => Refusal::new(ErrorCode::FileNotFound, why, "not_found"),
+            None => not_found(),
+        }),
     }
 }
 
@@ -137,6 +153,9 @@ pub(crate) async fn open(
             );
             return Opened::Nothing;
         }
+    }
+    if let Err(why) = super::once::confirm(&context.options.files, &request.path).await {
+        return Opened::Refused(Refusal::new(ErrorCode::NotDefined, why, "busy"));
     }
     for _ in 0..REOPEN_MAX {
         let (fixed, rendered) = match agree(&context, key, &request, &wanted).await {
@@ -244,12 +263,16 @@ async fn agree(
     request: &Request,
     wanted: &ReadRequest,
 ) -> Result<(NewSession, Option<RenderedContent>), Refusal> {
-    let ReadRequest { path, mode, terms } = wanted;
+    let (wanted, bytes) = render(context, key, request, wanted).await?;
+    let ReadRequest { path, mode, .. } = &wanted;
     let file = context
         .replica
         .local(|state| state.lookup(path))
         .ok_or_else(|| missing(context, path))?;
-    let rendered = render_file(context, key, path, terms).await?;
+    let rendered = match bytes {
+        Some(bytes) => Some(store_rendered(context, key, path, bytes).await?),
+        None => None,
+    };
     let (content, size) = rendered.as_ref().map_or((file.content, file.size), |rendered| {
         (rendered.content, rendered.size)
     });
@@ -271,7 +294,7 @@ async fn agree(
             .map_err(|error| unreadable(error.to_string()))?,
     };
     Ok((
-        new_session(context, key, request, wanted, (content, size)),
+        new_session(context, key, request, &wanted, (content, size)),
         rendered,
     ))
 }
@@ -308,26 +331,43 @@ pub(super) fn unreadable(path: &FilePath, error: &str) -> Refusal {
     )
 }
 
-/// Renders the file for this client and stores the result on a quorum, if the name rules mark it as a template.
-async fn render_file(
+/// Renders the file for this client, if the name rules mark it as a template. If the template declines the request, the
+/// rules' next name takes its place. Returns the file that the client gets, with its bytes if it is a template.
+pub(super) async fn render(
+    context: &Context,
+    key: SessionKey,
+    request: &Request,
+    wanted: &ReadRequest,
+) -> Result<(ReadRequest, Option<Bytes>), Refusal> {
+    let (mut wanted, mut declined) = (wanted.clone(), Vec::new());
+    while wanted.terms.tables.is_some() {
+        let asked = TemplateRequest::new(&request.path, key.client(), Some(key.local().ip()));
+        let (naming, files) = (context.settings().naming.clone(), &context.options.files);
+        match naming.render(files, &wanted.path, &wanted.terms, &asked).await {
+            Ok(bytes) => return Ok((wanted, Some(bytes))),
+            Err(RenderError::Declined(_)) => declined.push(wanted.path),
+            Err(error) => return Err(Refusal::new(ErrorCode::NotDefined, error.to_string(), "not_made")),
+        }
+        wanted = check_without(context, key, request, &declined)?;
+    }
+    Ok((wanted, None))
+}
+
+/// Stores the rendered template `path` on a quorum.
+async fn store_rendered(
     context: &Context,
     key: SessionKey,
     path: &FilePath,
-    terms: &RuleSettings,
-) -> Result<Option<RenderedContent>, Refusal> {
-    if terms.tables.is_none() {
-        return Ok(None);
-    }
-    let files = &context.options.files;
-    let render_failed = |reason: String| {
-        warn!(peer = %key.peer(), %path, reason, "could not render a template");
-        Refusal::new(ErrorCode::NotDefined, reason, "not_made")
-    };
-    let naming = &context.settings().naming;
-    let bytes = naming
-        .render(files, path, terms, key.client().to_canonical())
-        .await;
-    let bytes = bytes.map_err(|error| render_failed(error.to_string()))?;
-    let kept = files.store_rendered(bytes).await;
-    kept.map(Some).map_err(|error| render_failed(error_chain(&error)))
+    bytes: Bytes,
+) -> Result<RenderedContent, Refusal> {
+    context
+        .options
+        .files
+        .store_rendered(bytes)
+        .await
+        .map_err(|error| {
+            let reason = error_chain(&error);
+            warn!(peer = %key.peer(), %path, reason, "could not store a rendered template");
+            Refusal::new(ErrorCode::NotDefined, reason, "not_made")
+        })
 }

@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::Context;
 use super::open::{self, Refusal};
 use super::socket::{Batch, Datagram, ServerSocket};
+use crate::boot;
 use crate::packet::{self, ErrorCode, Packet, Request, RequestKind};
 use crate::state::SessionKey;
 use download::{Download, Progress};
@@ -104,6 +105,10 @@ impl ReadOnlyServer {
             let message = "the server has no quorum and is read-only: upload the file later";
             return Err(Refusal::new(ErrorCode::AccessViolation, message, "write_refused"));
         }
+        if boot::confirmed_device(&request.path).is_some() {
+            let message = "the server has no quorum and cannot record a one-time boot: try again later";
+            return Err(Refusal::new(ErrorCode::NotDefined, message, "busy"));
+        }
         while self.tasks.try_join_next().is_some() {}
         self.running.retain(|_, running| !running.task.is_finished());
         if let Some(running) = self.running.get(&key.peer())
@@ -149,7 +154,7 @@ impl ReadOnlyServer {
 /// Counts and logs a refused request, and returns the ERROR for it.
 fn refuse(context: &Context, key: SessionKey, file: &str, refusal: &Refusal) -> Vec<u8> {
     context.options.metrics.request(refusal.result);
-    info!(peer = %key.peer(), file, reason = refusal.message, "request refused");
+    context.options.metrics.request_log().refused(key, file, refusal);
     packet::encode_error(refusal.code, &refusal.message)
 }
 

@@ -2,10 +2,15 @@
 
 use std::sync::Arc;
 
+use base::Reloadable;
+use replication::{Health, Replica};
 use tokio::sync::watch;
+use tracing::info;
 
-use super::naming::{self, Naming};
+use super::naming::Naming;
 use super::uploads::Uploads;
+use crate::files::Files;
+use crate::state::TftpState;
 use crate::transfer::Limits;
 
 /// The limits and rules that take effect without a restart. All limits must be positive.
@@ -49,21 +54,34 @@ impl Controls {
         self.settings.borrow().clone()
     }
 
-    /// Reloads the current map file, and stops idle template workers. Never returns.
-    pub(super) async fn maintain_naming(mut self) {
+    /// Reloads the current map file and users, and stops idle template workers. Never returns.
+    pub(super) async fn maintain_naming(mut self, files: Files, replica: Replica<TftpState>) {
+        let health = replica.health();
         loop {
             let naming = self.settings.borrow_and_update().naming.clone();
-            let reload = async {
-                match &naming.map_file {
-                    Some(map_file) => map_file.watch(naming::log_change).await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 Ok(()) = self.settings.changed() => {}
-                () = reload => {}
-                never = naming.templates.stop_idle_workers() => match never {},
+                () = reload("map file", naming.map_file.as_ref(), &health) => {}
+                () = reload("users file", naming.users.as_ref(), &health) => {}
+                never = naming.guard_templates(&files, &replica) => match never {},
+                never = naming.templates.pool.stop_idle_workers() => match never {},
             }
         }
     }
+}
+
+/// Reloads `file` whenever it changes, and keeps an alarm raised while it is invalid. Never returns.
+async fn reload<T: Send + Sync + 'static>(what: &'static str, file: Option<&Reloadable<T>>, health: &Health) {
+    health.well(what);
+    let Some(file) = file else {
+        return std::future::pending().await;
+    };
+    let report = |alarm: Option<&str>| match alarm {
+        None => {
+            info!("reloaded the {what}");
+            health.well(what);
+        }
+        Some(alarm) => health.trouble(what, format!("{alarm}; correct it before this member restarts")),
+    };
+    file.watch(report).await;
 }

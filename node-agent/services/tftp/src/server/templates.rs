@@ -1,170 +1,200 @@
 //! Renders templates for individual clients: opens a template and its tables, and passes them to a worker.
+//!
+//! A file whose fault shows without a request cannot replace a better one; see [`guard`]. Other faults show only when
+//! a template is rendered. The member then falls back to the files with which that template last worked.
 
+mod faults;
+mod guard;
+mod inputs;
+mod pool;
 mod render;
 mod worker;
 
-use std::convert::Infallible;
-use std::io;
-use std::net::IpAddr;
-use std::process::Command;
+use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use base::error_chain;
 use bytes::Bytes;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
+use replication::Replica;
+use tracing::{debug, warn};
 
-use super::memory::ResponseMemory;
-use crate::files::{Files, GetError, OpenFile};
-use crate::names::RuleSettings;
+use super::Naming;
+use crate::files::Files;
+use crate::names::map_file::NameRequest;
+use crate::names::{Login, Resolution, RuleSettings};
 use crate::path::FilePath;
+use crate::state::TftpState;
+use crate::template::TemplateRequest;
+use faults::Faults;
+use inputs::{Inputs, Opened};
+use pool::TemplatePool;
 use render::Job;
 pub use render::render_templates;
-use worker::Worker;
 
-/// Maximum size of a template or table in bytes: enough for a table of ten thousand phones.
-const SOURCE_BYTES_MAX: u64 = 4 << 20;
-/// Maximum number of concurrent renderings; further requests wait. Each worker has its own copy of the parsed tables.
-const WORKERS_MAX: usize = 2;
-/// How long a request waits for a worker. Clients give up before that.
-const WORKER_WAIT_MAX: Duration = Duration::from_secs(60);
-/// A worker that has been idle for this long is stopped to free its memory.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of templates whose last working files a member keeps on its disk.
+const WORKING_MAX: usize = 256;
 
-/// Why a template could not be rendered for a client.
+/// Why a template gives a client no file. The messages are meant for the template's author.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RenderError {
     /// All workers are busy, or the memory budget for responses is exhausted.
     #[error("the server is busy rendering other templates: try again later")]
     Busy,
-    /// Rendering failed. The message is meant for the template's author.
+    /// The template has nothing for this client, which continues with the next name of its rule.
+    #[error("{0}")]
+    Declined(String),
+    /// Rendering failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// The pool of template workers. Requests come in bursts, as when all IP phones reboot after a power failure. They
-/// queue for a few workers, which cache the parsed JSON tables.
-#[derive(Debug)]
-pub(crate) struct TemplatePool {
-    /// Builds the command that starts a worker process. If `None`, workers are threads.
-    pub(super) command: Option<fn() -> Command>,
-    /// Idle workers, each with the time of its last job; the most recently used is last.
-    idle: Mutex<Vec<(Worker, Instant)>>,
-    permits: Semaphore,
+/// What a client gets for a name; see [`Naming::preview`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Preview {
+    /// The file that is sent or rendered; `None` if the request fails.
+    pub file: Option<FilePath>,
+    /// The bytes that the client gets, if the file is a template.
+    pub rendered: Option<Bytes>,
 }
 
-impl Default for TemplatePool {
-    fn default() -> Self {
-        Self {
-            command: None,
-            idle: Mutex::default(),
-            permits: Semaphore::new(WORKERS_MAX),
-        }
-    }
+/// A member's template workers, and what it has learned about its templates.
+#[derive(Debug, Default)]
+pub(super) struct Templates {
+    pub(super) pool: TemplatePool,
+    faults: Faults,
+    /// For each template and its tables, the files of the last successful rendering.
+    working: Mutex<BTreeMap<(FilePath, Vec<FilePath>), Opened>>,
 }
 
-impl TemplatePool {
-    /// Renders the template `path` for `client`. The result counts against `memory` until it is dropped.
-    pub(super) async fn render_for_client(
+/// The result of [`Naming::attempt`].
+struct Attempt {
+    result: Result<Bytes, RenderError>,
+    /// Why the current files failed, also if earlier ones then worked.
+    fault: Option<String>,
+    /// The current files.
+    opened: Opened,
+}
+
+impl Naming {
+    /// Renders the template `path` with the tables and capture groups in `terms`, and raises an alarm if it is faulty.
+    /// The result counts against the memory budget until it is dropped.
+    pub(super) async fn render(
         &self,
-        (files, memory): (&Files, &ResponseMemory),
+        files: &Files,
         path: &FilePath,
         terms: &RuleSettings,
-        client: IpAddr,
+        request: &TemplateRequest,
     ) -> Result<Bytes, RenderError> {
-        // Open the files before taking a worker, because opening may have to fetch content from another member.
-        let template = open(files, path).await?;
-        let (mut tables, mut named) = (Vec::new(), Vec::new());
-        for path in terms.tables.iter().flatten() {
-            let table = open(files, path).await?;
-            named.push((path.clone(), table.version.content));
-            tables.push(table);
+        let job = Job::new(path, terms, request);
+        let Attempt {
+            result,
+            fault,
+            opened,
+        } = self.attempt(files, &job).await;
+        match (fault, &result) {
+            (Some(mut reason), _) => {
+                if result.is_ok() {
+                    reason.push_str(" (this member serves the version that worked before)");
+                }
+                warn!(client = %request.client, %path, reason, "could not render a template");
+                self.templates.faults.report(path, reason, opened.versions());
+            }
+            (None, Ok(_)) => {
+                self.templates
+                    .faults
+                    .learn(opened.paths().filter(|path| !job.tables.contains(path)));
+                let (key, mut working) = ((job.template, job.tables), lock(&self.templates.working));
+                if working.len() == WORKING_MAX && !working.contains_key(&key) {
+                    working.pop_first();
+                }
+                working.insert(key, opened);
+            }
+            (None, Err(reason)) => {
+                debug!(client = %request.client, %path, %reason, "a template gives no file")
+            }
         }
-        let job = Job {
-            template: path.clone(),
-            tables: named,
-            client,
-            groups: terms.groups.clone(),
-        };
-        let Ok(Ok(_permit)) = timeout(WORKER_WAIT_MAX, self.permits.acquire()).await else {
-            return Err(RenderError::Busy);
-        };
-        let bytes = self.render(&job, &template, &tables).await;
-        // Keep the worker's permit until the result is charged to the memory budget. That bounds the number of rendered
-        // files that are in memory but not charged.
-        let held = memory.hold(bytes.map_err(RenderError::Failed)?).await;
-        held.ok_or(RenderError::Busy)
+        result
     }
 
-    async fn render(&self, job: &Job, template: &OpenFile, tables: &[OpenFile]) -> Result<Vec<u8>, String> {
-        let failed = |reason: String| format!("the template {}: {reason}", job.template);
-        let mut used = self.idle().pop().map(|(worker, _)| worker);
-        loop {
-            let is_new = used.is_none();
-            let mut worker = match used.take() {
-                Some(worker) => worker,
-                None => self
-                    .start_worker()
-                    .map_err(|error| failed(format!("could not start a worker: {error}")))?,
+    /// Resolves a name and renders its template as for a client, but logs nothing and raises no alarm. The client counts
+    /// as logged in as `user`. `note` receives a human-readable trace of each step.
+    pub async fn preview(
+        &self,
+        (files, replica): (&Files, &Replica<TftpState>),
+        (request, user): (&TemplateRequest, Option<&str>),
+        note: &mut (dyn FnMut(fmt::Arguments<'_>) + Send),
+    ) -> Preview {
+        let asked = NameRequest {
+            name: &request.name,
+            client: request.client,
+            writes: false,
+        };
+        let mut declined = Vec::new();
+        let (file, rendered) = loop {
+            let named = replica.local(|state| {
+                let login = user.map_or_else(Login::default, Login::of);
+                self.resolve_without(state, asked, &login, &declined, note)
+            });
+            let (path, terms) = match named {
+                Resolution::File(path, terms) if terms.tables.is_some() => (path, terms),
+                Resolution::File(path, _) => break (Some(path), None),
+                Resolution::Missing(_) | Resolution::Refused => break (None, None),
             };
-            match worker.render(job, template, tables).await {
-                Ok(rendered) => {
-                    self.idle().push((worker, Instant::now()));
-                    return rendered;
+            let Attempt { result, fault, .. } = self.attempt(files, &Job::new(&path, &terms, request)).await;
+            match result {
+                Ok(bytes) => {
+                    if let Some(fault) = fault {
+                        note(format_args!("{fault}; the version that worked before is used"));
+                    }
+                    break (Some(path), Some(bytes));
+                }
+                Err(RenderError::Declined(reason)) => {
+                    note(format_args!("{reason}; trying again without `{path}`"));
+                    declined.push(path);
                 }
                 Err(error) => {
-                    let failure = worker.failure(error).await;
-                    // Retry once with a fresh worker. A reused one may have been killed while idle, or have leaked
-                    // memory.
-                    if is_new || failure.is_timeout() {
-                        return Err(failed(failure.to_string()));
-                    }
+                    note(format_args!("{error}"));
+                    break (None, None);
                 }
             }
-        }
+        };
+        Preview { file, rendered }
     }
 
-    fn start_worker(&self) -> io::Result<Worker> {
-        match Worker::start(self.command) {
-            // The worker binary cannot be found, for example in a chroot without /proc. Fall back to a thread: working
-            // templates matter more than isolation.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                warn!(
-                    %error,
-                    "the template worker's binary is missing: templates are rendered without limits on memory and CPU \
-                     time"
-                );
-                Worker::start(None)
+    /// Renders with the current files, and if these are faulty, with those that worked last.
+    async fn attempt(&self, files: &Files, job: &Job) -> Attempt {
+        let mut inputs = Inputs::new(self, files, Opened::default());
+        let mut result = self.templates.pool.render(job, &mut inputs, &self.memory).await;
+        let opened = inputs.opened;
+        let fault = match &result {
+            Err(RenderError::Failed(reason)) => Some(reason.clone()),
+            _ => None,
+        };
+        // Removing a table is deliberate, and must stop its use.
+        if fault.is_some()
+            && !job
+                .tables
+                .iter()
+                .chain([&job.template])
+                .any(|path| opened.lacks(path))
+        {
+            let key = (job.template.clone(), job.tables.clone());
+            let earlier = lock(&self.templates.working).get(&key).cloned();
+            if let Some(earlier) = earlier.filter(|earlier| earlier.differs_from(&opened)) {
+                let mut inputs = Inputs::new(self, files, earlier);
+                let again = self.templates.pool.render(job, &mut inputs, &self.memory).await;
+                result = again.or(result);
             }
-            started => started,
         }
-    }
-
-    /// Stops workers that have been idle for [`IDLE_MAX`].
-    pub(super) async fn stop_idle_workers(&self) -> Infallible {
-        loop {
-            sleep(IDLE_MAX).await;
-            self.idle().retain(|(_, since)| since.elapsed() < IDLE_MAX);
+        Attempt {
+            result,
+            fault,
+            opened,
         }
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(Worker, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, RenderError> {
-    let file = files.open(path).await.map_err(|error| match error {
-        GetError::NotFound(path) => RenderError::Failed(format!("there is no file {path}")),
-        error @ GetError::Fetch(_) => RenderError::Failed(error_chain(&error)),
-    })?;
-    let size = file.version.size;
-    if size > SOURCE_BYTES_MAX {
-        let reason =
-            format!("{path} has {size} bytes, but templates and tables are limited to {SOURCE_BYTES_MAX}");
-        return Err(RenderError::Failed(reason));
-    }
-    Ok(file)
+/// Locks a mutex and ignores poisoning: a panic cannot leave these collections inconsistent.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

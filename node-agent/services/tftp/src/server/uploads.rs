@@ -50,6 +50,12 @@ pub(crate) struct WriteRequest {
 }
 
 impl Uploads {
+    /// Whether any client may upload `path`.
+    pub(super) fn covers(&self, path: &FilePath) -> bool {
+        let mut rules = self.rules.iter();
+        rules.any(|rule| path.as_str().starts_with(&rule.prefix))
+    }
+
     pub(super) fn rule(&self, path: &FilePath, client: IpAddr) -> Option<&UploadRule> {
         // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
         let client = client.to_canonical();

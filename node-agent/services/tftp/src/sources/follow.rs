@@ -60,8 +60,10 @@ pub(super) async fn follow(mut source: Source, mut sync: SourceSync, pending: Pe
             std::future::pending().await
         };
         tokio::select! {
-            () = work => {}
+            // A former leader must not continue, or it would send its change to the new one.
+            biased;
             () = changed => {}
+            () = work => {}
         }
         sync.reset();
     }

@@ -163,6 +163,26 @@ impl Remote {
     }
 }
 
+/// Downloads a URL as a web source does: with its credentials, redirects, the system's CAs, and resumption.
+///
+/// # Errors
+/// When the URL is invalid, the server does not send the file, or the file has more than `bytes_max` bytes.
+pub async fn download(
+    url: &str,
+    bytes_max: u64,
+) -> anyhow::Result<impl futures::Stream<Item = anyhow::Result<Bytes>> + use<>> {
+    let file = HttpFile {
+        url,
+        // `open` reads neither the hash nor the path.
+        sha256: &ContentHash([0; 32]).to_string(),
+        path: "download",
+        bytes_max,
+        ca_file: None,
+    };
+    let proxies = Proxies::from_environment(&outbound::process_environment);
+    Ok(Download::new(&file, proxies)?.open().await?.bytes)
+}
+
 /// Most file servers redirect once or twice.
 const REDIRECTS_MAX: usize = 5;
 

@@ -43,8 +43,8 @@ pub(super) struct Plan {
     pub conflicts: Vec<FilePath>,
     /// Number of imported files that are kept because it is unknown whether the source still has them.
     pub unverified: usize,
-    /// Whether the hash of some file is not known yet.
-    pub waits: bool,
+    /// Files whose hash is not known yet, because they may still be being written.
+    pub unsettled: Vec<FilePath>,
 }
 
 /// Plans one sync. `own` has the group's files that came from this source, and `has_other_owner` returns whether a path
@@ -63,7 +63,7 @@ pub(super) fn plan(
         match content {
             Some(content) if own.get(path) != Some(content) => plan.put.push((path.clone(), *content)),
             Some(_) => {}
-            None => plan.waits = true,
+            None => plan.unsettled.push(path.clone()),
         }
     }
     for path in own.keys().filter(|path| !listing.files.contains_key(*path)) {
@@ -128,7 +128,7 @@ mod tests {
                 remove: vec![path("gone")],
                 conflicts: vec![path("by hand")],
                 unverified: 0,
-                waits: true,
+                unsettled: vec![path("changing"), path("unknown yet")],
             }
         );
     }

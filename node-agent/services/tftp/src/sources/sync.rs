@@ -6,17 +6,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use prometheus::IntGaugeVec;
-use replication::{ProposeError, Replica};
+use replication::Replica;
 use tokio::time::Instant;
 
 use super::baseline;
 use super::drift::{Drift, Hashes};
 use super::file::SourceFile;
 use super::plan::{Plan, SourceListing, plan};
+use super::settle::{Readiness, Settling};
 use super::source::{Copies, Source};
-use crate::files::{DeclineKind, Declined, ExpectedContent, Files, PutError};
+use crate::files::{DeclineKind, ExpectedContent, Files, PutError, StagedChange};
 use crate::path::FilePath;
-use crate::state::{ContentHash, TftpState};
+use crate::state::{ContentHash, NewFile, TftpState};
+
+type Change<'a> = StagedChange<'a, Replica<TftpState>>;
 
 /// Syncs one source: imports its new and changed files, and removes those that it no longer has.
 pub(super) struct SourceSync {
@@ -26,6 +29,7 @@ pub(super) struct SourceSync {
     same: IntGaugeVec,
     /// Files whose import failed and will be retried.
     failures: BTreeMap<FilePath, Failure>,
+    settling: Settling,
     /// The last warning about name conflicts. It is logged again only when it changes.
     conflict_warning: String,
     /// The value of [`TftpState::files_changed`] at the last scan, to detect changes of the group's files.
@@ -70,6 +74,7 @@ impl SourceSync {
             replica: replica.clone(),
             same: same.clone(),
             failures: BTreeMap::new(),
+            settling: Settling::default(),
             conflict_warning: String::new(),
             seen: 0,
             drift: None,
@@ -173,62 +178,90 @@ impl SourceSync {
         self.replica.health().trouble(self.health_key(), alarm);
     }
 
-    /// Scans the source and applies the differences to the group. A file that fails does not block the others.
+    /// Scans the source and applies the differences to the group, once the source has stopped changing.
     pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
         let listing = source.scan().await;
         self.seen = self.replica.local(TftpState::files_changed);
         let mut plan = self.plan(&listing);
         let outdated = self.hold_back(&listing, &mut plan).await;
-        let Plan {
-            put,
-            remove,
-            conflicts,
-            unverified,
-            waits,
-        } = plan;
         self.failures
-            .retain(|path, _| put.binary_search_by(|(listing, _)| listing.cmp(path)).is_ok());
-        for (path, content) in put {
-            if self.is_backing_off(&path, content) {
-                continue;
-            }
-            match self.put(source, &path, content).await {
-                Ok(()) => {
-                    self.failures.remove(&path);
-                }
-                Err(error) if is_group_unavailable(&error) => {
-                    tracing::info!(source = self.name, %path, error = format!("{error:#}"), "the group cannot store files at the moment; retrying");
-                    self.report(false);
-                    return SyncOutcome::Unavailable;
-                }
-                Err(error) => self.fail(path, content, &format!("{error:#}")),
-            }
-        }
-        for path in remove {
-            if self
-                .files
-                .remove_anywhere(&self.name, path.clone())
-                .await
-                .is_err()
-            {
-                return SyncOutcome::Unavailable;
-            }
-            tracing::info!(source = self.name, %path, "file removed: its source no longer has it");
+            .retain(|path, _| plan.put.binary_search_by(|(listed, _)| listed.cmp(path)).is_ok());
+        let outcome = match self
+            .settling
+            .check(&plan.unsettled, &plan.remove, Instant::now().into_std())
+        {
+            Readiness::Changing => SyncOutcome::Unsettled,
+            readiness => self.import(source, &plan, readiness).await,
+        };
+        if matches!(outcome, SyncOutcome::Unavailable) {
+            self.report(false);
+            return outcome;
         }
         self.compare(&listing, &self.group_files()).await;
-        self.log_conflicts(&conflicts);
+        self.log_conflicts(&plan.conflicts);
         let outdated = outdated.map(|why| format!("file source `{}`: {why}", self.name));
-        let trouble = self.trouble(&listing, unverified).or(outdated);
-        self.report(!waits && trouble.is_none() && self.failures.is_empty());
+        let trouble = self.trouble(&listing, plan.unverified).or(outdated);
+        self.report(matches!(outcome, SyncOutcome::Done) && trouble.is_none() && self.failures.is_empty());
         let part = self.health_key();
         match trouble {
             Some(trouble) => self.replica.health().trouble(part, trouble),
             None => self.replica.health().well(part),
         }
-        if waits {
-            SyncOutcome::Unsettled
-        } else {
-            SyncOutcome::Done
+        outcome
+    }
+
+    /// Commits the plan as one change. If a file cannot be imported, the group's files are neither replaced nor
+    /// removed, because the new ones may depend on that file.
+    async fn import(&mut self, source: &Source, plan: &Plan, readiness: Readiness) -> SyncOutcome {
+        let files = self.files.clone();
+        let (mut change, mut remove) = (StagedChange::new(&files, &self.name), plan.remove.as_slice());
+        // How often each file that is missing from the change has failed.
+        let mut failed = Vec::new();
+        for (path, content) in &plan.put {
+            if !self.is_backing_off(path, *content) {
+                match stage(&mut change, source, path, *content).await {
+                    Ok(()) => continue,
+                    Err(error) => self.fail(path.clone(), *content, &format!("{error:#}")),
+                }
+            }
+            failed.extend(self.failures.get(path).map(|failure| failure.count));
+        }
+        if failed.iter().any(|count| *count >= UNHEALTHY_AFTER) {
+            change.keep_only_additions();
+            remove = &[];
+        } else if !failed.is_empty() && readiness == Readiness::Settled {
+            return SyncOutcome::Unsettled;
+        }
+        match change.commit(remove).await {
+            Ok(()) => self.note_committed(&change, remove),
+            Err(declined) if matches!(declined.kind, DeclineKind::NoRoom | DeclineKind::Broken) => {
+                for file in change.files() {
+                    self.fail(file.path.clone(), file.content, &declined.reason);
+                }
+            }
+            Err(declined) => {
+                tracing::info!(
+                    source = self.name,
+                    error = declined.reason,
+                    "the group cannot store files at the moment; retrying"
+                );
+                return SyncOutcome::Unavailable;
+            }
+        }
+        self.settling.finish();
+        match plan.unsettled.is_empty() {
+            true => SyncOutcome::Done,
+            false => SyncOutcome::Unsettled,
+        }
+    }
+
+    fn note_committed(&mut self, change: &Change<'_>, removed: &[FilePath]) {
+        for NewFile { path, size, .. } in change.files() {
+            self.failures.remove(path);
+            tracing::info!(source = self.name, %path, size, "file imported from its source");
+        }
+        for path in removed {
+            tracing::info!(source = self.name, %path, "file removed: its source no longer has it");
         }
     }
 
@@ -252,6 +285,7 @@ impl SourceSync {
         self.drift.iter_mut().for_each(Drift::step_down);
         self.differs_since = None;
         self.failures.clear();
+        self.settling = Settling::default();
         self.same.remove_label_values(&[&self.name]).ok();
         self.replica.health().well(self.health_key());
     }
@@ -278,32 +312,6 @@ impl SourceSync {
         let own = self.group_files();
         self.replica
             .local(|state| plan(listing, &own, |path| self.has_other_owner(state, path)))
-    }
-
-    async fn put(&self, source: &Source, path: &FilePath, content: ContentHash) -> anyhow::Result<()> {
-        let SourceFile { bytes, size } = source.open(path).await?;
-        let expected = ExpectedContent {
-            size,
-            content: Some(content),
-        };
-        // In both cases, a client or another source may just have put a file of that name. The next scan reports that.
-        let version = if source.member.is_some() {
-            match self
-                .files
-                .put_anywhere(path.clone(), bytes, expected, (true, Some(&self.name)))
-                .await
-            {
-                Err(declined) if declined.kind == DeclineKind::Exists => return Ok(()),
-                put => put.map_err(|Declined { reason, .. }| anyhow::anyhow!(reason))?,
-            }
-        } else {
-            match self.files.put_of(&self.name, path.clone(), bytes, expected).await {
-                Err(PutError::OfAnother) => return Ok(()),
-                put => put?,
-            }
-        };
-        tracing::info!(source = self.name, %path, size = version.size, "file imported from its source");
-        Ok(())
     }
 
     fn is_backing_off(&self, path: &FilePath, content: ContentHash) -> bool {
@@ -334,7 +342,7 @@ impl SourceSync {
         let reason = match (listing.trouble.as_ref().or(uncertain), lasting) {
             (Some(reason), _) => reason.clone(),
             (None, Some((path, failure))) => format!(
-                "{} of its files cannot be imported, including {path}: {}",
+                "{} of its files cannot be imported, including {path}: {}; until then, it replaces and removes no file",
                 self.failures.len(),
                 failure.reason
             ),
@@ -382,12 +390,25 @@ fn outdated<'a>(mut files: impl ExactSizeIterator<Item = &'a FilePath>) -> Optio
     ))
 }
 
-/// Whether the error concerns the whole group, such as a lost quorum, and not this particular file.
-fn is_group_unavailable(error: &anyhow::Error) -> bool {
-    match error.downcast_ref::<PutError>() {
-        Some(PutError::NoQuorum { .. }) => true,
-        Some(PutError::Propose(error)) => !matches!(error, ProposeError::StorageFull),
-        _ => false,
+/// Adds a file of `source` to `change`.
+async fn stage(
+    change: &mut Change<'_>,
+    source: &Source,
+    path: &FilePath,
+    content: ContentHash,
+) -> anyhow::Result<()> {
+    if change.add_known(path, content)? {
+        return Ok(());
+    }
+    let SourceFile { bytes, size } = source.open(path).await?;
+    let expected = ExpectedContent {
+        size,
+        content: Some(content),
+    };
+    match change.add(path, bytes, expected).await {
+        // A client or another source has just put a file of that name. The next scan reports that.
+        Err(PutError::OfAnother) => Ok(()),
+        added => Ok(added?),
     }
 }
 

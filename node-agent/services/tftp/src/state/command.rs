@@ -81,6 +81,20 @@ pub enum Command {
         /// Maximum number of running sessions per client IP address.
         sessions_per_client_max: u32,
     },
+    /// Stores and removes files of a source atomically. Files that a client or another source owns are skipped. If a
+    /// limit would be exceeded before the removals, nothing changes. It needs log format 6.
+    ChangeFrom {
+        /// The source's name.
+        source: String,
+        /// The files to create or replace. A quorum must already have their content.
+        put: Vec<NewFile>,
+        /// The files to remove.
+        remove: Vec<FilePath>,
+        /// Maximum number of files in the group.
+        files_max: u32,
+        /// Maximum total size of all content, in bytes.
+        content_bytes_max: u64,
+    },
 }
 
 /// The metadata of a file to be stored.

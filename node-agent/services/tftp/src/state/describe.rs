@@ -17,6 +17,14 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
             "file imported from a source",
             Some(format!("{} from {source}", file.path)),
         )]),
+        Command::ChangeFrom {
+            source, put, remove, ..
+        } => {
+            let put = put.iter().map(|file| ("file imported from a source", &file.path));
+            let remove = remove.iter().map(|path| ("file removed from its source", path));
+            let changes = put.chain(remove);
+            EntrySummary::of(changes.map(|(what, path)| (what, Some(format!("{path} from {source}")))))
+        }
         Command::Remove { path } => EntrySummary::of([("file removed", Some(path))]),
         Command::RemoveFrom { source, path } => EntrySummary::of([(
             "file removed from its source",

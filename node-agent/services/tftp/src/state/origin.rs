@@ -65,6 +65,26 @@ impl TftpState {
         outcome
     }
 
+    pub(super) fn change_from(
+        &mut self,
+        at: LogTime,
+        source: &str,
+        (mut put, remove): (Vec<NewFile>, &[FilePath]),
+        (files_max, content_bytes_max): (u32, u64),
+    ) -> Outcome {
+        put.retain(|file| !self.files.contains_key(&file.path) || self.origin(&file.path) == Some(source));
+        let paths: Vec<_> = put.iter().map(|file| file.path.clone()).collect();
+        let outcome = self.put(at, put, files_max, content_bytes_max);
+        if matches!(outcome, Outcome::Put { .. }) {
+            let origins = paths.into_iter().map(|path| (path, source.to_owned()));
+            self.origins.0.extend(origins);
+            for path in remove {
+                self.remove_from(at, source, path);
+            }
+        }
+        outcome
+    }
+
     pub(super) fn remove_from(&mut self, at: LogTime, source: &str, path: &FilePath) -> Outcome {
         if self.origin(path) == Some(source) {
             self.remove(at, path)

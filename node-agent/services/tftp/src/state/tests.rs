@@ -61,6 +61,22 @@ fn put_from(source: &str, name: &str, byte: u8, size: u64) -> Command {
     }
 }
 
+/// A change of the source `boot` that stores content of 10 bytes under each name in `put`.
+fn change(put: &[&str], remove: &[&str], files_max: u32) -> Command {
+    let file = |name: &&str| NewFile {
+        path: path(name),
+        content: hash(0xaa),
+        size: 10,
+    };
+    Command::ChangeFrom {
+        source: "boot".to_owned(),
+        put: put.iter().map(file).collect(),
+        remove: remove.iter().map(|name| path(name)).collect(),
+        files_max,
+        content_bytes_max: 1 << 20,
+    }
+}
+
 fn put_new(name: &str, byte: u8, size: u64) -> Command {
     Command::PutNew {
         file: NewFile {
@@ -396,6 +412,12 @@ fn stored_commands_keep_their_bytes() {
     );
     check_golden(&remove_from("boot", "a"), expect!["0604626f6f740161"]);
     check_golden(
+        &change(&["a"], &["b"], 100),
+        expect![
+            "0904626f6f74010161aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa0a01016264808040"
+        ],
+    );
+    check_golden(
         &put_new("a", 0xaa, 300),
         expect!["070161aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaac0264808040"],
     );
@@ -548,6 +570,29 @@ fn source_changes_only_what_it_brought() {
         .map(|(path, version, source)| (path.as_str(), version.content, source))
         .collect();
     assert_eq!(sourced, [("a", hash(3), "boot")]);
+}
+
+#[test]
+fn change_of_a_source_applies_entirely_or_not_at_all_and_only_to_its_own_files() {
+    let files_after = |files_max| {
+        let (state, _) = apply_all(vec![
+            put("hand", 1, 10),
+            put_from("other", "other", 1, 10),
+            put_from("boot", "menu", 1, 10),
+            put_from("boot", "old", 1, 10),
+            change(&["hand", "menu", "new"], &["old", "other"], files_max),
+        ]);
+        let shown = state.files().map(|(path, file)| {
+            format!(
+                "{path}:{:x}:{}",
+                file.content.0[0],
+                state.origin(path).unwrap_or("-")
+            )
+        });
+        shown.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(files_after(5), "hand:1:- menu:aa:boot new:aa:boot other:1:other");
+    assert_eq!(files_after(4), "hand:1:- menu:1:boot old:1:boot other:1:other");
 }
 
 #[test]

@@ -6,8 +6,6 @@
 use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
-use super::TemplateError;
-
 /// Maximum depth of the syntax tree: enough for one `elif` for each of ten thousand machines.
 const DEPTH_MAX: usize = 10_000;
 
@@ -26,17 +24,18 @@ struct Depth {
     at_keyword: bool,
 }
 
-/// Rejects a template that is deeper than [`DEPTH_MAX`]. Syntax errors are left to the parser.
-pub(super) fn check(template: &str, syntax: SyntaxConfig) -> Result<(), TemplateError> {
+/// Rejects a template that is deeper than [`DEPTH_MAX`]. Syntax errors are left to the parser. `header_lines` precede
+/// the template in its file.
+pub(super) fn check(template: &str, syntax: SyntaxConfig, header_lines: usize) -> Result<(), String> {
     let mut depth = Depth::default();
     for (token, span) in tokenize(template, false, syntax).map_while(Result::ok) {
         depth.take(&token);
         if depth.total > DEPTH_MAX {
             let before = template.bytes().take(span.start_offset as usize);
-            let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            return Err(TemplateError(format!(
+            let line = header_lines + 1 + before.filter(|byte| *byte == b'\n').count();
+            return Err(format!(
                 "line {line}: more than {DEPTH_MAX} `elif`, operators or filters in a row: use a table"
-            )));
+            ));
         }
     }
     Ok(())
@@ -101,7 +100,7 @@ mod tests {
     use super::*;
 
     fn checked(template: &str) -> Result<(), String> {
-        check(template, SyntaxConfig::default()).map_err(|error| error.to_string())
+        check(template, SyntaxConfig::default(), 0)
     }
 
     #[test]

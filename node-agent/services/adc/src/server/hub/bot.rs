@@ -1,18 +1,62 @@
 //! Handles the hub commands that users type in the main chat.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio_util::task::TaskTracker;
 
 use super::super::events::ToWorker;
-use super::super::render;
-use super::{Client, Hub};
-use crate::date::utc;
+use super::super::peer_client::PeerClient;
+use super::super::{NOT_UPGRADED, check_format, is_upgraded, render};
+use super::{Client, Hub, lists};
 use crate::message::Sid;
-use crate::session::bot::{self, Offers, Request};
-use crate::state::{Account, Ban, Class, Event, LinkId, Order, SealedPassword, folded};
+use crate::peer::Setting;
+use crate::session::bot::{self, List, Offers, Request};
+use crate::state::{Class, Event, LinkId, Order, SealedPassword, folded};
 
-/// Maximum number of lines in a list of bans or accounts.
-const LIST_LINES_MAX: usize = 100;
 const PASSWORD_BYTES_MAX: usize = 256;
+/// Maximum number of `+set` commands in flight at one member.
+const SETTINGS_MAX: usize = 8;
+const NOT_ALLOWED: &str = "You may not do this.";
+
+/// Passes `+set` commands to the leader.
+pub(super) struct Setter {
+    link: Arc<PeerClient>,
+    responses: mpsc::Sender<(Sid, String)>,
+    tasks: TaskTracker,
+}
+
+impl Setter {
+    /// Creates the setter, and the channel for the responses to users.
+    pub(super) fn new(link: Arc<PeerClient>, tasks: TaskTracker) -> (Self, mpsc::Receiver<(Sid, String)>) {
+        let (responses, results) = mpsc::channel(SETTINGS_MAX);
+        (
+            Self {
+                link,
+                responses,
+                tasks,
+            },
+            results,
+        )
+    }
+
+    fn start(&self, sid: Sid, setting: Setting) -> Result<(), &'static str> {
+        // An older member could neither answer the request nor run a configuration with newer options.
+        if !is_upgraded(&self.link.replica) {
+            return Err(NOT_UPGRADED);
+        }
+        let place = self.responses.clone().try_reserve_owned();
+        let (place, link) = (
+            place.map_err(|_| "Too many changes are waiting: try again.")?,
+            self.link.clone(),
+        );
+        self.tasks.spawn(async move {
+            place.send((sid, link.set(sid, setting).await));
+        });
+        Ok(())
+    }
+}
 
 impl Hub {
     /// Executes a user's command, or responds to it.
@@ -58,16 +102,14 @@ impl Hub {
                     .local(|state| state.user(sid).map(|user| user.address));
                 address.map_or_else(String::new, |address| address.to_string())
             }
-            Request::Bans if class >= Class::Operator => self.replica.local(|state| {
-                list(
-                    state.bans().map(|(id, ban)| describe_ban(id, ban)),
-                    "There are no bans.",
-                )
-            }),
-            Request::Accounts if class >= Class::Owner => self
-                .replica
-                .local(|state| list(state.accounts().map(describe_account), "There are no accounts.")),
-            Request::Bans | Request::Accounts => "You may not do this.".to_owned(),
+            Request::Bans => self.find(class, List::Bans, ""),
+            Request::Accounts => self.find(class, List::Accounts, ""),
+            Request::Find(list, text) => self.find(class, list, &text),
+            Request::Set { .. } if class < Class::Owner => NOT_ALLOWED.to_owned(),
+            Request::Set { option, value } => match self.setter.start(sid, Setting { option, value }) {
+                Ok(()) => return,
+                Err(error) => error.to_owned(),
+            },
             Request::Register { password } => match self.register(sid, class, &password) {
                 Ok(password) => {
                     self.rights.is_told(sid);
@@ -75,11 +117,11 @@ impl Hub {
                     let order = Order::Register { password };
                     return self.batcher.put(Event::Order { sid, order });
                 }
-                Err(error) => error.to_owned(),
+                Err(error) => error,
             },
             Request::RegisterOther {
                 nick,
-                class,
+                class: granted,
                 password,
             } => match self.seal_password(&nick, &password) {
                 Ok(password) => {
@@ -88,10 +130,10 @@ impl Hub {
                     }
                     let order = Order::PutAccount {
                         nick,
-                        class,
+                        class: granted,
                         password,
                     };
-                    return self.batcher.put(Event::Order { sid, order });
+                    return self.give(sid, class, order);
                 }
                 Err(error) => error.to_owned(),
             },
@@ -99,6 +141,19 @@ impl Hub {
             Request::Order(order) => return self.give(sid, class, order),
         };
         self.say_to(sid, &answer);
+    }
+
+    fn find(&self, class: Class, list: List, text: &str) -> String {
+        let needed = if list == List::Accounts {
+            Class::Owner
+        } else {
+            Class::Operator
+        };
+        if class < needed {
+            return NOT_ALLOWED.to_owned();
+        }
+        self.replica
+            .local(|state| lists::find(state, list, text, &self.limits))
     }
 
     /// Lifts all bans that belong to a nick.
@@ -114,9 +169,10 @@ impl Hub {
     /// Proposes an operator's order, or tells the operator why it is invalid.
     fn give(&mut self, sid: Sid, class: Class, order: Order) {
         let lasts = matches!(order, Order::Ban { for_ms: None, .. });
-        let orders = self
-            .replica
-            .local(|state| state.orders_for(class, order, &self.limits));
+        let orders = check_format(&self.replica, &order).and_then(|()| {
+            self.replica
+                .local(|state| state.orders_for(class, order, &self.limits))
+        });
         match orders {
             Ok(orders) => {
                 self.put_orders(sid, orders);
@@ -138,14 +194,18 @@ impl Hub {
     }
 
     /// Encrypts the password that a user chose for its own nick, if the user may register it.
-    fn register(&self, sid: Sid, class: Class, password: &str) -> Result<SealedPassword, &'static str> {
+    fn register(&self, sid: Sid, class: Class, password: &str) -> Result<SealedPassword, String> {
         if class == Class::Guest && !self.settings.self_registration {
-            return Err("Ask an owner of this hub to register you.");
+            return Err("Ask an owner of this hub to register you.".to_owned());
         }
-        let nick = self
-            .replica
-            .local(|state| state.user(sid).map(|user| user.nick.to_string()));
-        self.seal_password(&nick.unwrap_or_default(), password)
+        let nick = self.replica.local(|state| {
+            let nick = state
+                .user(sid)
+                .map(|user| user.nick.to_string())
+                .unwrap_or_default();
+            state.check_not_filed(&folded(&nick, &self.limits)).map(|()| nick)
+        });
+        Ok(self.seal_password(&nick.map_err(|error| error.to_string())?, password)?)
     }
 
     fn seal_password(&self, nick: &str, password: &str) -> Result<SealedPassword, &'static str> {
@@ -169,30 +229,4 @@ impl Hub {
         let lines = self.history.1.clone();
         self.order(link, ToWorker::One { link, lines });
     }
-}
-
-fn list(lines: impl Iterator<Item = String>, none: &str) -> String {
-    let mut all: Vec<String> = lines.take(LIST_LINES_MAX).collect();
-    if all.is_empty() {
-        all.push(none.to_owned());
-    }
-    all.join("\n")
-}
-
-fn describe_ban(id: u64, ban: &Ban) -> String {
-    let Ban {
-        target,
-        reason,
-        by,
-        until_unix_ms,
-    } = ban;
-    let until = until_unix_ms.map_or_else(
-        || "for ever".to_owned(),
-        |until| format!("until {}", utc(until / 1000)),
-    );
-    format!("{id}: {target}, {until}, by {by}: {reason}")
-}
-
-fn describe_account(account: &Account) -> String {
-    format!("{}: {}", account.nick, account.class.name())
 }

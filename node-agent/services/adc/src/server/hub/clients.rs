@@ -29,7 +29,12 @@ impl Hub {
                     nick,
                     cid,
                     address,
-                } => self.look_up(link, &nick, cid, address),
+                    plain,
+                } => {
+                    if !plain.is_some_and(|plain| self.sends_to_tls(link, &nick, plain)) {
+                        self.look_up(link, &nick, cid, address);
+                    }
+                }
                 ToHub::WrongPassword { link } => self.wrong_password(link),
                 ToHub::Claim { link, login } => self.claim(link, *login),
                 ToHub::Event(event) => self.event(event),
@@ -37,33 +42,19 @@ impl Hub {
                 ToHub::Relay { link, reach, line } => self.relay(link, reach, line),
                 ToHub::Prove { link, proof } => self.proves(link, proof),
                 ToHub::Ended { link, departure } => self.ended(link, departure),
+                ToHub::Vacated { links } => self.vacated(links),
             }
         }
     }
 
-    /// Proposes what a user did, unless it is a line of chat and the user is muted.
+    /// Proposes what a user did, unless it is a line of chat that may not pass.
     fn event(&mut self, event: Event) {
-        let speaker = match &event {
-            Event::Say { sid, .. } => Some(*sid),
-            _ => None,
-        };
-        if speaker.is_none_or(|sid| self.may_speak(sid)) {
-            self.batcher.put(event);
+        if let Event::Say { sid, text, .. } = &event
+            && !self.may_speak(*sid, text)
+        {
+            return;
         }
-    }
-
-    /// Whether a user may broadcast. A muted user is notified that its message was dropped.
-    fn may_speak(&mut self, sid: Sid) -> bool {
-        let muted = self.replica.local(|state| {
-            let user = state.user(sid)?;
-            Some(state.mute(&user.folded_nick)?.until_unix_ms)
-        });
-        let Some(until) = muted else { return true };
-        let left_s = until.map(|until| until.saturating_sub(self.replica.unix_ms()).div_ceil(1000));
-        let for_long = left_s.map_or_else(String::new, |left_s| format!(" for {left_s} seconds more"));
-        let text = format!("You are muted{for_long}: your message was not sent");
-        self.say_to(sid, &text);
-        false
+        self.batcher.put(event);
     }
 
     fn need_sid(&mut self, link: LinkId, offer: &str, address: IpAddr) {
@@ -230,7 +221,7 @@ impl Hub {
         }
     }
 
-    fn ended(&mut self, link: LinkId, departure: Departure) {
+    pub(super) fn ended(&mut self, link: LinkId, departure: Departure) {
         self.throttle.ends(link);
         match self.clients.get_mut(&link) {
             Some(Client::User { sid }) => {
@@ -263,7 +254,7 @@ impl Hub {
             return;
         };
         let sid = *sid;
-        if matches!(reach, Reach::Selected(_)) && is_message(&line) && !self.may_speak(sid) {
+        if !self.may_relay(sid, &reach, &line) {
             return;
         }
         let relayed = match &reach {
@@ -305,6 +296,7 @@ impl Hub {
             }
             Reach::One(to) | Reach::Echo(to) => match self.link_of(to) {
                 Some(link) => {
+                    self.note_request(to, &relayed.line);
                     self.seal();
                     let lines = Bytes::from(relayed.line);
                     self.order(link, ToWorker::One { link, lines });
@@ -316,10 +308,9 @@ impl Hub {
 
     /// Relays a line to the recipient's member. Private messages to a user that is reconnecting are queued.
     fn hand_over(&mut self, to: Sid, line: String) {
-        let Some(entry) = self.roster.get(to) else { return };
         let reach = Reach::One(to);
         let relayed = Relayed { reach, line };
-        let refused = match entry.home {
+        let refused = match self.roster.get(to).and_then(|entry| entry.home) {
             Some((front, _)) if front != self.me && !self.is_away(to, &relayed.line) => {
                 self.relays.put(front, relayed).err()
             }
@@ -333,7 +324,9 @@ impl Hub {
     /// Whether a line is a message to an orphan (a disconnected user whose session is kept). The roster cannot tell,
     /// because no effect announces that a user has become an orphan.
     fn is_away(&self, to: Sid, line: &str) -> bool {
-        let is_orphan = |state: &AdcState| state.user(to).is_some_and(|user| user.orphan_until().is_some());
+        let is_orphan = |state: &AdcState| {
+            state.orphans() > 0 && state.user(to).is_some_and(|user| user.orphan_until().is_some())
+        };
         is_message(line) && self.replica.local(is_orphan)
     }
 
@@ -354,10 +347,13 @@ impl Hub {
         }
     }
 
-    /// Delivers a line from another member to local users. It is never forwarded to a third member.
+    /// Delivers a line from another member to local users. A private message for a user who has just
+    /// lost its connection here is queued.
     fn deliver_here(&mut self, relayed: Relayed) {
         match &relayed.reach {
-            Reach::One(to) | Reach::Echo(to) if self.link_of(*to).is_none() => {}
+            Reach::One(to) | Reach::Echo(to) if self.link_of(*to).is_none() => {
+                self.queue_offline_message(*to, relayed.line)
+            }
             _ => self.deliver(relayed),
         }
     }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::super::events::ToWorker;
+use super::super::id_map::IdMap;
 use super::super::peer_client::PeerClient;
 use super::super::roster;
 use super::{Client, Hub};
@@ -203,7 +204,7 @@ impl Hub {
     }
 
     pub(super) fn tidy_seconds(&mut self) {
-        let clients: &BTreeMap<LinkId, Client> = &self.clients;
+        let clients: &IdMap<LinkId, Client> = &self.clients;
         self.seconds.tidy(|link| clients.contains_key(&link));
     }
 }

@@ -212,6 +212,12 @@ impl Maintenance {
         }
     }
 
+    /// Whether this member leads, and every member can read entries of the extended format.
+    pub(super) fn may_extend(&self) -> bool {
+        let replica = &self.link.replica;
+        self.link.leads() && replica.lease().is_valid() && crate::server::is_upgraded(replica)
+    }
+
     /// Proposes a command on a best-effort basis.
     pub(super) fn report(&self, command: Command) {
         let link = self.link.clone();
@@ -240,7 +246,7 @@ impl Maintenance {
     }
 
     /// Proposes a command, unless another one is in flight. Returns whether it did.
-    fn order(&self, command: Command) -> bool {
+    pub(super) fn order(&self, command: Command) -> bool {
         let Ok(permit) = self.is_busy.clone().try_acquire_owned() else {
             return false;
         };
@@ -261,7 +267,7 @@ impl Hub {
         let (front, is_told) = self
             .replica
             .local(|state| (state.front(self.me), state.next_effect() == self.cursor));
-        if front.is_some_and(|front| front.lost) && self.batcher.is_open() {
+        if self.batcher.is_lost_in(front) && self.batcher.is_open() {
             warn!(
                 front = self.me,
                 "the leader declared this member lost, because it had no contact with it; registering its \

@@ -124,6 +124,23 @@ impl Hub {
                     self.say_to(*sid, text);
                 }
             }
+            Effect::Notice { class, text } => self.say_to_class(*class, text),
+        }
+    }
+
+    /// Sends a chat message from the hub to the local users of a class, and of the classes above it.
+    fn say_to_class(&mut self, class: Class, text: &str) {
+        if class == Class::Guest {
+            return self.all(render::notice(text).as_bytes());
+        }
+        let sids: Vec<Sid> = self.replica.local(|state| {
+            let users = state
+                .users()
+                .filter(|user| user.class >= class && state.class_now(user.sid) >= class);
+            users.map(|user| user.sid).collect()
+        });
+        for sid in sids {
+            self.say_to(sid, text);
         }
     }
 
@@ -175,6 +192,7 @@ impl Hub {
                     claim,
                     ..
                 }) => {
+                    super::logins::log_login(claim);
                     let unpacks = claim.offer.split(' ').any(|feature| feature == "ZLIF");
                     self.clients.insert(link, Client::User { sid });
                     self.admit(&newcomer, read, unpacks);
@@ -246,6 +264,7 @@ impl Hub {
             let lines = render::last_words(sid, &inf, departure, by, self.replica.unix_ms()).into();
             self.order(link, ToWorker::Close { link, lines });
         }
+        self.log_departure(sid, departure);
         self.note_departure(sid);
         if self.roster.remove(sid).is_some() {
             self.all(render::gone(sid, departure, by).as_bytes());

@@ -13,7 +13,7 @@ use crate::session::Reach;
 /// is notified. Each message has at most `lineBytesMax` bytes, so by default the queue takes at most 16 MiB.
 const MESSAGES_MAX: usize = 1000;
 const MESSAGES_PER_USER_MAX: usize = 100;
-/// Number of recently departed users whose nicks are kept, to attribute their late messages. Such messages arrive
+/// Number of recently departed users who are remembered, for late messages from and to them. Such messages arrive
 /// within a round trip.
 const DEPARTED_MAX: usize = 256;
 
@@ -30,8 +30,16 @@ struct QueuedMessage {
 #[derive(Debug, Default)]
 pub(super) struct OfflineMessages {
     by_reader: BTreeMap<Cid, Vec<QueuedMessage>>,
-    /// SIDs and nicks of the users who left last, the latest at the end.
-    departed: VecDeque<(Sid, String)>,
+    /// The users who left last, the latest at the end.
+    departed: VecDeque<Departed>,
+}
+
+/// What late messages need to know of a session that has ended.
+#[derive(Debug)]
+struct Departed {
+    sid: Sid,
+    nick: String,
+    cid: Option<Cid>,
 }
 
 /// Whether a message was kept.
@@ -67,13 +75,13 @@ enum Reader {
 }
 
 impl Hub {
-    /// Remembers the nick of a user who is about to leave the roster.
+    /// Remembers a user who is about to leave the roster.
     pub(super) fn note_departure(&mut self, sid: Sid) {
         if self.letters.departed.len() == DEPARTED_MAX {
             self.letters.departed.pop_front();
         }
-        let nick = self.nick_of(sid);
-        self.letters.departed.push_back((sid, nick));
+        let (nick, cid) = (self.nick_of(sid), self.cid_of(sid));
+        self.letters.departed.push_back(Departed { sid, nick, cid });
     }
 
     /// Makes a relayed line deliverable even if its sender has left. A departure goes through the Raft log and can
@@ -89,8 +97,7 @@ impl Hub {
         if !matches!(relayed.reach, Reach::One(_) | Reach::Echo(_)) || sender(line).is_none() {
             return None;
         }
-        let departed = self.letters.departed.iter().rfind(|(sid, _)| *sid == gone);
-        let nick = departed.map_or("A user", |(_, nick)| nick);
+        let nick = self.nick_of(gone);
         let text = format!("{nick} wrote to you before leaving: {}", text_of(line));
         Some(Relayed {
             line: LineBuilder::new("IMSG").arg(&text).end(),
@@ -102,7 +109,8 @@ impl Hub {
     pub(super) fn queue_offline_message(&mut self, to: Sid, line: String) {
         let Some(from) = sender(&line) else { return };
         let reader = self.replica.local(|state| {
-            let user = state.user(to)?;
+            // A client that reconnects just as its member is declared lost gets a new SID.
+            let user = state.user(to).or_else(|| state.user_by_cid(&self.cid_of(to)?))?;
             Some((user.cid, user.nick.clone(), user.orphan_until().is_some()))
         });
         let Some((cid, reader, is_away)) = reader else {
@@ -152,6 +160,25 @@ impl Hub {
         }
     }
 
+    /// Passes the queued messages to another member, because this one is stopping and keeps them only in memory.
+    pub(super) fn pass_on_offline_messages(&mut self) {
+        let peers = self.relays.open_peers();
+        let Some(peer) = peers.max_by_key(|peer| self.maintenance.is_surely_there(*peer)) else {
+            return;
+        };
+        for (cid, letters) in std::mem::take(&mut self.letters.by_reader) {
+            let Some(to) = self.replica.local(|state| Some(state.user_by_cid(&cid)?.sid)) else {
+                continue;
+            };
+            for QueuedMessage { mut line, .. } in letters {
+                line.replace_range(READER, &to.to_string());
+                let reach = Reach::One(to);
+                // The messages are fewer than a relay's queue holds, unless that member is far behind.
+                self.relays.put(peer, Relayed { reach, line }).ok();
+            }
+        }
+    }
+
     /// Looks up a recipient in the user list that this member's clients know.
     fn reader(&self, cid: &Cid) -> Reader {
         let user = self
@@ -189,9 +216,25 @@ impl Hub {
     }
 
     fn nick_of(&self, sid: Sid) -> String {
-        let entry = self.roster.get(sid);
-        let nick = entry.and_then(|entry| fields(&entry.inf).find_map(|field| field.strip_prefix("NI")));
-        nick.map_or_else(String::new, |nick| unescape(nick).into_owned())
+        match self.inf_field(sid, "NI") {
+            Some(nick) => unescape(nick).into_owned(),
+            None => self.departed(sid).map_or("A user", |user| &user.nick).to_owned(),
+        }
+    }
+
+    fn cid_of(&self, sid: Sid) -> Option<Cid> {
+        match self.inf_field(sid, "ID") {
+            Some(cid) => cid.parse().ok(),
+            None => self.departed(sid)?.cid,
+        }
+    }
+
+    fn inf_field(&self, sid: Sid, name: &str) -> Option<&str> {
+        fields(&self.roster.get(sid)?.inf).find_map(|field| field.strip_prefix(name))
+    }
+
+    fn departed(&self, sid: Sid) -> Option<&Departed> {
+        self.letters.departed.iter().rfind(|user| user.sid == sid)
     }
 }
 

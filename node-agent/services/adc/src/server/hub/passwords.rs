@@ -11,7 +11,7 @@ use super::throttle::Prompt;
 use crate::message::{Cid, Sid, fields, look_of};
 use crate::peer::{Guess, PeerRequest};
 use crate::session::Barred;
-use crate::state::{BanTarget, Command, LinkId, Order, folded};
+use crate::state::{BanTarget, Command, LinkId, Order, folded, is_reference};
 
 /// The name under which the audit log lists the hub's own orders.
 const BY_HUB: &str = "the hub";
@@ -28,6 +28,9 @@ impl Hub {
         let Some(password) = sealed else {
             if self.is_lookalike(nick) {
                 let barred = Barred::Lookalike;
+                self.order(link, ToWorker::Barred { link, barred });
+            } else if is_reference(nick) || self.policy.forbids_nick(nick) {
+                let barred = Barred::Forbidden;
                 self.order(link, ToWorker::Barred { link, barred });
             } else {
                 self.order(link, ToWorker::Account { link, account: None });

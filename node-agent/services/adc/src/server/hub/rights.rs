@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::super::id_map::IdMap;
 use super::{Client, Hub};
 use crate::message::Sid;
 use crate::state::{AdcState, Departure, Event, LinkId, SealedPassword};
@@ -33,7 +34,7 @@ impl Rights {
     }
 
     /// Forgets users that are gone.
-    fn tidy(&mut self, clients: &BTreeMap<LinkId, Client>) {
+    fn tidy(&mut self, clients: &IdMap<LinkId, Client>) {
         self.passwords.retain(|link, _| clients.contains_key(link));
     }
 

@@ -4,7 +4,7 @@ mod writing;
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use crate::message::{LineReader, ProxyHeader, Sid, feature_list, proxy_header, s
 use crate::peer::Proof;
 use crate::server::Tls;
 use crate::server::accept::{Accepted, Open};
-use crate::server::events::ToHub;
+use crate::server::events::{Plain, ToHub};
 use crate::server::settings::{Rules, WorkerShared};
 use crate::session::{Input, Origin, Output, Reach, Session, selects_among};
 use crate::state::{Event, LinkId};
@@ -91,6 +91,8 @@ impl Connection {
         socket::prepare(&accepted.stream, common.rules.keep_alive)?;
         sockets.add(link, &accepted.stream)?;
         let now = Instant::now();
+        let mut session = Session::new(common.settings.clone(), Origin { address });
+        session.set_nat(common.nat.clone());
         Ok(Self {
             link,
             stream: accepted.stream,
@@ -101,7 +103,7 @@ impl Connection {
             is_in_broadcast: false,
             rules: common.rules,
             started: now,
-            session: Session::new(common.settings.clone(), Origin { address }),
+            session,
             lines: LineReader::new(common.rules.line_bytes_max),
             alias: None,
             features: Vec::new(),
@@ -129,6 +131,12 @@ impl Connection {
 
     pub(super) const fn is_closing(&self) -> bool {
         self.closing.is_some()
+    }
+
+    /// Whether the client connected to one of these addresses.
+    pub(super) fn is_at(&self, addresses: &[IpAddr]) -> bool {
+        let local = self.stream.local_addr();
+        local.is_ok_and(|local| addresses.contains(&local.ip().to_canonical()))
     }
 
     /// The SID that the client was given.
@@ -277,6 +285,10 @@ impl Connection {
                 nick,
                 cid,
                 address: self.session.address(),
+                plain: (!self.wire.is_tls()).then(|| Plain {
+                    sid: self.real_sid(),
+                    hub: self.stream.local_addr().ok(),
+                }),
             }),
             Output::WrongPassword => to_hub.push(ToHub::WrongPassword { link }),
             Output::Claim(login) => to_hub.push(ToHub::Claim { link, login }),

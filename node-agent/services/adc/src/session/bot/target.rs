@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use crate::message::Cid;
 use crate::state::BanTarget;
 
-/// Parses a ban target: `cid:CID`, an IP address, a network such as `10.0.0.0/8`, or else a nick. `nick:NICK` is always
-/// a nick.
+/// Parses a ban target: a CID with or without `cid:`, an IP address, a network such as `10.0.0.0/8`, a range such as
+/// `10.0.0.7-10.0.0.9`, or else a nick. `nick:NICK` is always a nick.
 ///
 /// # Errors
 /// A message for the operator, when the text resembles an address or a CID but is malformed.
@@ -17,6 +17,21 @@ pub fn read_ban_target(text: &str) -> Result<BanTarget, String> {
     if let Some(cid) = text.strip_prefix("cid:") {
         let cid = cid.parse::<Cid>().map(BanTarget::Cid);
         return cid.map_err(|_| format!("{text} is not a CID: those have 39 letters and digits"));
+    }
+    if let Ok(cid) = text.parse() {
+        return Ok(BanTarget::Cid(cid));
+    }
+    let ends = text
+        .split_once('-')
+        .map(|(first, last)| (first.parse::<IpAddr>(), last.parse::<IpAddr>()));
+    if let Some((Ok(first), Ok(last))) = ends {
+        let (first, last) = (first.to_canonical(), last.to_canonical());
+        if first.is_ipv4() != last.is_ipv4() || first > last {
+            return Err(format!(
+                "{text} is not a range: write the lower address first, and both in one IP family"
+            ));
+        }
+        return Ok(BanTarget::Range { first, last });
     }
     let (address, prefix) = text.split_once('/').unwrap_or((text, ""));
     let network = address.parse::<IpAddr>().ok().and_then(|address| {
@@ -86,6 +101,8 @@ mod tests {
             ("::ffff:192.0.2.7", network("192.0.2.7", 32)),
             ("::ffff:10.0.0.0/104", network("10.0.0.0", 8)),
             ("bob", nick("bob")),
+            ("A".repeat(39).as_str(), BanTarget::Cid(Cid([0; 24]))),
+            ("a-b", nick("a-b")),
             ("24/7", nick("24/7")),
             ("v1.2", nick("v1.2")),
             ("a:b:c:xyz", nick("a:b:c:xyz")),
@@ -102,8 +119,18 @@ mod tests {
             "10.0.0.0/",
             "2001:db8:::1",
             "cid:XYZ",
+            "10.0.0.9-10.0.0.7",
+            "10.0.0.9-2001:db8::1",
         ] {
             assert!(read_ban_target(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_range_holds_both_ends_and_nothing_else() {
+        let range = read_ban_target("10.21.44.7-10.21.44.9").unwrap();
+        let holds = |address: &str| range.holds(address.parse().unwrap());
+        let addresses = ["10.21.44.6", "10.21.44.7", "10.21.44.9", "10.21.44.10", "::1"];
+        assert_eq!(addresses.map(holds), [false, true, true, false, false]);
     }
 }

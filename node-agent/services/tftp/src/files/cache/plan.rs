@@ -1,6 +1,6 @@
 //! Decides which files an edge cache keeps and which content it fetches. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::files::list::List;
 use crate::path::FilePath;
@@ -17,6 +17,8 @@ pub(super) struct Plan {
     pub(super) fetch: Vec<(ContentHash, u64)>,
     /// Files that do not fit into the size limit.
     pub(super) left_out: BTreeSet<FilePath>,
+    /// Total size of the content that the cache holds once it is in sync.
+    pub(super) bytes: u64,
 }
 
 /// The cache's priorities and size limit.
@@ -32,25 +34,24 @@ pub(super) struct CachePolicy<'a> {
 /// until its new content has arrived.
 pub(super) fn plan(
     list: &List,
-    own: &BTreeMap<FilePath, ContentHash>,
+    own: &List,
     policy: &CachePolicy<'_>,
     is_here: impl Fn(&ContentHash, u64) -> bool,
 ) -> Plan {
     let mut plan = Plan::default();
     let mut held = BTreeSet::new();
-    let mut bytes = 0_u64;
     let mut files: Vec<_> = list.iter().collect();
     // Within a prefix, the files that are served keep their room.
     files.sort_by_key(|(path, _)| (rank(path, policy.prefixes), !own.contains_key(*path)));
     let mut urgent = Vec::new();
     for (path, file) in files {
         if !held.contains(&file.content) {
-            let with_it = bytes.saturating_add(file.size);
+            let with_it = plan.bytes.saturating_add(file.size);
             if with_it > policy.bytes_max {
                 plan.left_out.insert(path.clone());
                 continue;
             }
-            bytes = with_it;
+            plan.bytes = with_it;
             held.insert(file.content);
             if !is_here(&file.content, file.size) {
                 plan.fetch.push((file.content, file.size));
@@ -59,7 +60,7 @@ pub(super) fn plan(
         if policy.asked.contains(path) {
             urgent.push(file.content);
         }
-        if own.get(path) != Some(&file.content) && is_here(&file.content, file.size) {
+        if own.get(path).map(|own| own.content) != Some(file.content) && is_here(&file.content, file.size) {
             plan.enter.push(NewFile {
                 path: path.clone(),
                 content: file.content,
@@ -82,11 +83,11 @@ fn rank(path: &FilePath, prefixes: &[String]) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::files::list::Listed;
 
-    const fn hash(byte: u8) -> ContentHash {
+    pub(in crate::files::cache) const fn hash(byte: u8) -> ContentHash {
         ContentHash([byte; 32])
     }
 
@@ -94,7 +95,7 @@ mod tests {
         FilePath::try_new(name).unwrap()
     }
 
-    fn list(files: &[(&str, u8, u64)]) -> List {
+    pub(in crate::files::cache) fn list(files: &[(&str, u8, u64)]) -> List {
         let file = |(name, byte, size): &(&str, u8, u64)| {
             let content = hash(*byte);
             (path(name), Listed { content, size: *size })
@@ -102,11 +103,9 @@ mod tests {
         files.iter().map(file).collect()
     }
 
-    fn own(files: &[(&str, u8)]) -> BTreeMap<FilePath, ContentHash> {
-        files
-            .iter()
-            .map(|(name, byte)| (path(name), hash(*byte)))
-            .collect()
+    fn own(files: &[(&str, u8)]) -> List {
+        let sized: Vec<_> = files.iter().map(|(name, byte)| (*name, *byte, 1)).collect();
+        list(&sized)
     }
 
     fn entered(plan: &Plan) -> String {

@@ -184,6 +184,31 @@ async fn restarted_cache_resumes_and_serves_the_old_file_meanwhile() {
 }
 
 #[tokio::test]
+async fn old_menu_and_kernel_stay_until_the_new_kernel_has_arrived() {
+    let (group, link, edge) = connected().await;
+    let has = |name: &str| edge.net.members[&1].has(name);
+    group.put("kernel-1", b"old kernel").await.unwrap();
+    let old = group.put("menu", b"boot kernel-1").await.unwrap();
+    let cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), all());
+    run_until(&cache, || has("kernel-1").is_some() && has("menu").is_some()).await;
+
+    link.seen.breaks_after.store(20, Ordering::Relaxed);
+    group.put("kernel-2", &pattern(600_000)).await.unwrap();
+    let new = group.put("menu", b"boot kernel-2").await.unwrap();
+    group.files[&1].remove(path("kernel-1")).await.unwrap();
+    run_until(&cache, || {
+        let named = if has("menu") == Some(old.content) {
+            "kernel-1"
+        } else {
+            "kernel-2"
+        };
+        assert!(has(named).is_some(), "the menu names the missing {named}");
+        has("menu") == Some(new.content) && has("kernel-1").is_none()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn cache_holds_what_it_is_asked_to() {
     let (group, link, edge) = connected().await;
     for (name, bytes) in [("boot/a", "aaaa"), ("boot/b", "bb"), ("other", "c")] {

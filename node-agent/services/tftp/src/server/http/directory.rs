@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use super::lookup::authenticate;
 use super::{BodySource, HttpServer};
 use crate::http::{Entry, HttpResponse, Request, Status, listing};
 use crate::names::Resolution;
@@ -33,6 +34,7 @@ impl HttpServer {
         } else {
             format!("{}/", path?)
         };
+        let login = authenticate(&settings.naming, request);
         let (entries, is_cut) = self.entries(&name, |path, rest| {
             let asked = NameRequest {
                 name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
@@ -41,7 +43,7 @@ impl HttpServer {
             };
             let named = self
                 .replica
-                .local(|state| settings.naming.resolve(state, asked, &mut |_| {}));
+                .local(|state| settings.naming.resolve_as(state, asked, &login, &mut |_| {}));
             matches!(named, Resolution::File(file, _) if file == *path)
         });
         if !is_root && entries.is_empty() {
@@ -55,7 +57,7 @@ impl HttpServer {
         Some(match settings.naming.memory.try_hold(page) {
             Some(page) => (
                 HttpResponse::page(page.len() as u64),
-                Some(BodySource::Memory(page)),
+                Some(BodySource::Memory(page, None)),
             ),
             None => (HttpResponse::text(Status::Unavailable, busy), None),
         })

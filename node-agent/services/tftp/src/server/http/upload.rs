@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use super::lookup::{authenticate, check_login};
 use super::{HttpServer, HttpStream, Metrics};
 use crate::files::{DeclineKind, Declined};
 use crate::http::{Decoder, Framing, HttpResponse, Request, Status};
@@ -210,9 +211,11 @@ impl HttpServer {
         if settings.uploads.rules.is_empty() {
             return Err(HttpResponse::not_allowed(false));
         }
+        let login = authenticate(&settings.naming, request);
         let name = settings
             .naming
-            .of_upload(&settings.uploads, &request.name, client);
+            .of_upload_as(&settings.uploads, &request.name, client, &login);
+        check_login(&login, request)?;
         let permitted = name.map(|(name, _)| settings.uploads.permit(&name, client));
         let (path, rule) = match permitted {
             Some(Ok(permitted)) => permitted,

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use tracing::info;
 
 use super::{Done, Leader};
 use crate::packet::{self, ErrorCode, Mode, PROBE_MODE, Request, RequestKind};
@@ -15,8 +14,6 @@ use crate::transfer::{End, Input};
 
 /// Maximum number of sessions being opened at once. Further requests are dropped, and their clients retry.
 const OPENING_MAX: usize = 1024;
-/// Maximum bytes of the file name that are logged for a refused request. Real devices request shorter names.
-const NAME_SHOWN_MAX: usize = 200;
 
 /// When the session limit is reached, a session can be evicted once it has been idle for `idle_max` divided by this
 /// value: 15 s by default. Nearly all live clients retransmit within 5 s.
@@ -127,6 +124,9 @@ impl Leader {
                 let now = self.now();
                 metrics.request("opened");
                 metrics.opened_after((now - since).as_secs_f64());
+                metrics
+                    .request_log()
+                    .download_started(id.0, &request.path, &fixed);
                 self.admit(key, Session::open(id, fixed, self.context.settings().limits, now));
             }
             Opened::Full { of_client, refusal } => {
@@ -150,9 +150,11 @@ impl Leader {
     /// why a device does not boot.
     pub(super) fn refuse(&self, key: SessionKey, file: &str, refusal: &Refusal) {
         self.context.options.metrics.request(refusal.result);
-        // The name is logged as a string value, so the logger quotes and escapes it.
-        let file = &file[..file.floor_char_boundary(NAME_SHOWN_MAX)];
-        info!(peer = %key.peer(), file, reason = refusal.message, "request refused");
+        self.context
+            .options
+            .metrics
+            .request_log()
+            .refused(key, file, refusal);
         self.send_error(key, refusal.code, &refusal.message);
     }
 

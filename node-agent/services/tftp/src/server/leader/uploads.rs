@@ -113,7 +113,11 @@ impl Leader {
             && let Some(running) = self.give_up(key)
         {
             info!(peer = %key.peer(), file = %running.partial.spec.path, end = "too_slow", "upload aborted");
-            self.context.options.metrics.uploaded("too_slow");
+            self.context.options.metrics.tftp_uploaded(
+                &running.partial.spec,
+                running.upload.bytes(),
+                "too_slow",
+            );
             self.send_error(key, ErrorCode::NotDefined, TOO_SLOW);
         }
     }
@@ -311,7 +315,10 @@ impl Leader {
                     seconds = (now - running.since).as_secs_f64(),
                     "file uploaded"
                 );
-                self.context.options.metrics.uploaded("complete");
+                self.context
+                    .options
+                    .metrics
+                    .tftp_uploaded(&running.partial.spec, version.size, "complete");
                 running.upload.stored(now);
                 if running.partial.spec.netascii {
                     // Other members drop their partial copy when its hash appears in a committed file. Decoding
@@ -445,7 +452,10 @@ impl Leader {
             ),
         };
         info!(peer = %key.peer(), file = %running.partial.spec.path, bytes = running.upload.bytes(), end = name, "upload aborted");
-        self.context.options.metrics.uploaded(name);
+        self.context
+            .options
+            .metrics
+            .tftp_uploaded(&running.partial.spec, running.upload.bytes(), name);
         if let Some((code, message)) = error {
             self.send_error(key, code, message);
         }
@@ -460,6 +470,7 @@ fn exists_already() -> Refusal {
 fn not_stored(error: &PutError) -> Refusal {
     let (code, message) = match error {
         PutError::Exists => return exists_already(),
+        PutError::Faulty(reason) => (ErrorCode::NotDefined, reason.as_str()),
         PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => {
             (ErrorCode::DiskFull, "the server's storage limit is reached")
         }

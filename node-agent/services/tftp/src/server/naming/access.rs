@@ -23,7 +23,7 @@ impl Naming {
         self
     }
 
-    pub(super) fn is_write_only(&self, path: &FilePath) -> bool {
+    pub(in crate::server) fn is_write_only(&self, path: &FilePath) -> bool {
         let name = path.as_str();
         self.write_only.iter().any(|prefix| {
             name.starts_with(prefix)
@@ -65,7 +65,7 @@ impl Naming {
         let naming = self.clone();
         files.share(Sharing {
             has_rules: self.has_access_rules(),
-            // An edge cache with its own access rules enforces them itself. It also needs the JSON tables that clients
+            // An edge cache with its own access rules enforces them itself. It also needs the tables that clients
             // may not read, to render its templates.
             withholds: Box::new(move |path, cache_has_rules| {
                 naming.is_write_only(path) || !cache_has_rules && naming.names.refuse_to_all(path)
@@ -78,7 +78,7 @@ impl Naming {
 mod tests {
     use super::super::tests::{resolved, rule, state};
     use super::*;
-    use crate::names::{Action, NameRule, Names};
+    use crate::names::{Action, Login, NameRule, Names};
     use crate::server::{UploadRule, Uploads};
 
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
@@ -122,6 +122,54 @@ mod tests {
             );
         }
         assert_eq!(resolved(&naming, &state, "any").as_deref(), Some("open"));
+    }
+
+    #[test]
+    fn no_spelling_of_a_name_evades_its_users() {
+        let rules = vec![
+            to("^old/", &["phones/"]),
+            rule("^phones/(?<mac>[^.]+)", Action::Keep),
+        ];
+        let users = vec![Vec::new(), vec!["$mac".to_owned(), "admin".to_owned()]];
+        let naming = Naming::new(None, Names::new(rules).with_users(users), true);
+        let state = state(&["phones/aa.cfg", "phones/*.cfg"]);
+        let gets = |name, login: Login| {
+            let asked = NameRequest {
+                name,
+                client: CLIENT,
+                writes: false,
+            };
+            let named = naming.resolve_as(&state, asked, &login, &mut |_| {});
+            assert_eq!(named == Resolution::Refused, login.is_insufficient(), "{name}");
+            matches!(named, Resolution::File(..))
+        };
+        for name in [
+            "phones/aa.cfg",
+            "/PHONES\\AA.cfg",
+            "x/../phones/aa.cfg",
+            "old/aa.cfg",
+        ] {
+            let logins = [
+                Login::default(),
+                Login::of("bb"),
+                Login::of("AA"),
+                Login::of("admin"),
+            ];
+            assert_eq!(
+                logins.map(|login| gets(name, login)),
+                [false, false, true, true],
+                "{name}"
+            );
+        }
+        assert!(
+            !gets("phones/*.cfg", Login::of("bb")),
+            "only the rule can say `*`"
+        );
+        assert!(
+            naming
+                .names
+                .refuse_to_all(&FilePath::try_new("phones/aa.cfg").unwrap())
+        );
     }
 
     #[test]

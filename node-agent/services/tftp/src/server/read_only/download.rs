@@ -13,14 +13,14 @@ use socket2::{Domain, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::handover::Handover;
 use crate::content::{BlobKey, CHUNK_BYTES, ContentError};
 use crate::packet::{self, ErrorCode, Packet, Request};
 use crate::server::Context;
-use crate::server::metrics::end_name;
 use crate::server::open::{self, ReadRequest, Refusal};
+use crate::server::request_log::EndedDownload;
 use crate::server::session::terms;
 use crate::state::{NewSession, SessionKey, TransferMode};
 use crate::transfer::{End, Input, Output, Position, ResumeState, Transfer, wire_number};
@@ -63,6 +63,8 @@ pub(super) struct Download {
     content: Content,
     transfer: Transfer,
     progress: Arc<Progress>,
+    /// Blocks sent by this member.
+    sent: u64,
     /// The transfer's timestamps count from this instant.
     epoch: Instant,
 }
@@ -91,6 +93,11 @@ impl Download {
             }
         };
         context.options.metrics.request("opened");
+        context
+            .options
+            .metrics
+            .request_log()
+            .download_started(history_id(key), &request.path, &fixed);
         let download = Self {
             transfer: Transfer::open(terms(&fixed), context.settings().limits, Duration::ZERO),
             context,
@@ -98,6 +105,7 @@ impl Download {
             fixed,
             content,
             progress,
+            sent: 0,
             epoch: Instant::now(),
         };
         download.run().await;
@@ -132,6 +140,7 @@ impl Download {
             fixed,
             content,
             progress: Arc::default(),
+            sent: 0,
             epoch: Instant::now(),
         };
         download.run().await;
@@ -152,14 +161,25 @@ impl Download {
             }
         };
         self.context.options.metrics.ended(end);
-        info!(
-            peer = %self.fixed.key.peer(),
-            file = %self.fixed.path,
-            bytes = self.fixed.size,
-            seconds = self.epoch.elapsed().as_secs_f64(),
-            end = end_name(end),
-            "transfer ended, which began without a quorum"
-        );
+        self.context
+            .options
+            .metrics
+            .request_log()
+            .download_ended(&EndedDownload {
+                id: history_id(self.fixed.key),
+                fixed: &self.fixed,
+                acked: self.acked(),
+                blocks_sent: self.sent,
+                time: self.epoch.elapsed(),
+                end,
+            });
+    }
+
+    fn acked(&self) -> Option<u64> {
+        match self.transfer.position() {
+            Position::Unheard => None,
+            Position::Acked(block) => Some(block),
+        }
     }
 
     /// Waits until this member may send. Returns false if the download has moved to the leader, or has been given up.
@@ -191,10 +211,7 @@ impl Download {
         }
         let handover = Handover {
             fixed: self.fixed.clone(),
-            acked: match self.transfer.position() {
-                Position::Unheard => None,
-                Position::Acked(block) => Some(block),
-            },
+            acked: self.acked(),
         };
         let sent = timeout(HANDOVER_TIMEOUT, handover.send(&self.context.replica, leader)).await;
         matches!(sent, Ok(Ok(())))
@@ -252,6 +269,7 @@ impl Download {
                     for block in first..first + u64::from(count) {
                         let data = self.data(block).await?;
                         self.send(&data).await;
+                        self.sent += 1;
                         self.context
                             .options
                             .metrics
@@ -313,20 +331,16 @@ async fn prepare(
     request: &Request,
     wanted: &ReadRequest,
 ) -> Result<(NewSession, Content), Refusal> {
-    let ReadRequest { path, mode, terms } = wanted;
+    let (wanted, rendered) = open::render(context, key, request, wanted).await?;
+    let ReadRequest { path, mode, .. } = &wanted;
     let file = context.replica.local(|state| state.lookup(path));
     let file = file.ok_or_else(|| open::missing(context, path))?;
-    let session = |size| open::new_session(context, key, request, wanted, (file.content, size));
-    if terms.tables.is_none() {
+    let session = |size| open::new_session(context, key, request, &wanted, (file.content, size));
+    let Some(mut bytes) = rendered else {
         let opened = stored(context, &session(file.size)).await;
         let (content, size) = opened.map_err(|error| open::unreadable(path, &error))?;
         return Ok((session(size), content));
-    }
-    let naming = context.settings().naming.clone();
-    let rendered = naming.render(&context.options.files, path, terms, key.client().to_canonical());
-    let mut bytes = rendered
-        .await
-        .map_err(|error| Refusal::new(ErrorCode::NotDefined, error.to_string(), "not_made"))?;
+    };
     if *mode == TransferMode::Netascii {
         let mut text = Vec::new();
         crate::netascii::encode(&bytes, &mut text);
@@ -347,6 +361,11 @@ async fn stored(context: &Context, fixed: &NewSession) -> Result<(Content, u64),
         Content::Stored(BlobKey::Netascii(fixed.content), kept),
         size.map_err(|error| error_chain(&error))?,
     ))
+}
+
+/// Identifies a download in the history, also after a handover. The top bit keeps it apart from the IDs of sessions.
+fn history_id(key: SessionKey) -> u64 {
+    1 << 63 | u64::from(key.peer().port()) << 16 | u64::from(key.local().port())
 }
 
 /// Converts an IPv4-mapped IPv6 address, as a dual-stack socket reports it, to IPv4.

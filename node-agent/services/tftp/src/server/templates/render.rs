@@ -1,26 +1,29 @@
 //! The worker side: renders one template at a time, under resource limits that the kernel enforces.
 //!
 //! ```text
-//! member: Job, template       worker: SendTable(n)    member: the table       for each table that is not parsed yet
-//!                             worker: Failed(reason), or Rendered and the file
+//! member: Task::Render, template   worker: SendTable(n)     member: the table            unless it is parsed already
+//!                                  worker: Include(name)    member: Found, the file      for each included name
+//!                                  worker: Failed(error), or Rendered and the file
+//! member: Task::Check, file        worker: Checked(finding)
 //! ```
 //! Each message is prefixed with its length (u64, big-endian). Both ends are the same binary, so the format may change.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::io::{self, Read as _, Write as _};
-use std::net::IpAddr;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use minijinja::Value;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+use crate::names::RuleSettings;
 use crate::path::FilePath;
 use crate::state::ContentHash;
-use crate::template::{Variables, render_template, table};
+use crate::template::{Finding, Loader, Table, TemplateError, TemplateRequest, Variables, render_template};
 
 /// Heap limit of a worker process, in bytes. A 4 MiB table takes about 25 MiB once parsed.
 pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
@@ -29,16 +32,32 @@ pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
 pub(super) const CPU_SECONDS_MAX: u64 = 10;
 /// Stack size for the deepest allowed template, even in a debug build. Only touched pages use memory.
 const STACK_BYTES: usize = 64 << 20;
-/// Number of parsed JSON tables that a worker caches. It equals the maximum number of tables in one name rule.
+/// Number of parsed tables that a worker caches. It equals the maximum number of tables in one name rule.
 const TABLES_MAX: usize = 8;
 
 /// One file to render.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Job {
     pub(super) template: FilePath,
-    pub(super) tables: Vec<(FilePath, ContentHash)>,
-    pub(super) client: IpAddr,
-    pub(super) groups: Vec<(String, String)>,
+    pub(super) tables: Vec<FilePath>,
+    request: TemplateRequest,
+    groups: Vec<(String, String)>,
+}
+
+/// What a file is used as.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Role {
+    Template,
+    Table,
+}
+
+/// What the member asks of a worker.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Task {
+    /// Render the template that follows. The hashes are those of the job's tables.
+    Render(Box<Job>, Vec<ContentHash>),
+    /// Check the file that follows.
+    Check(Role, FilePath),
 }
 
 /// A message from the worker to the member.
@@ -46,10 +65,38 @@ pub(super) struct Job {
 pub(super) enum Reply {
     /// Requests the table at this index of [`Job::tables`].
     SendTable(usize),
+    /// Requests the file that the template includes under this name.
+    Include(String),
     /// The rendered file follows.
     Rendered,
-    /// Rendering failed. The message is meant for the template's author.
-    Failed(String),
+    /// There is no rendered file.
+    Failed(TemplateError),
+    /// The result of [`Task::Check`].
+    Checked(Finding),
+}
+
+/// The response to [`Reply::Include`]: whether there is such a file, which then follows, or why it cannot be used.
+pub(super) type Found = Result<bool, String>;
+
+impl Job {
+    pub(super) fn new(template: &FilePath, terms: &RuleSettings, request: &TemplateRequest) -> Self {
+        Self {
+            template: template.clone(),
+            tables: terms.tables.clone().unwrap_or_default(),
+            request: request.clone(),
+            groups: terms.groups.clone(),
+        }
+    }
+}
+
+impl Role {
+    /// The message for a fault of the file `path`.
+    pub(super) fn blame(self, path: &FilePath, reason: impl Display) -> String {
+        match self {
+            Self::Template => format!("the template {path}: {reason}"),
+            Self::Table => format!("the table {path}: {reason}"),
+        }
+    }
 }
 
 /// The entry point of a worker process; see [`Naming::with_template_workers`](crate::Naming::with_template_workers).
@@ -83,7 +130,7 @@ fn limit(resource: Resource, wanted: u64) {
 /// Starts a thread that runs the jobs arriving on `socket`.
 pub(super) fn spawn(socket: UnixStream, before_job: fn()) -> io::Result<JoinHandle<io::Result<()>>> {
     let mut renderer = Renderer {
-        socket,
+        member: Arc::new(Member(socket)),
         tables: VecDeque::new(),
     };
     let thread = thread::Builder::new().name("templates".to_owned());
@@ -99,35 +146,63 @@ pub(super) fn spawn(socket: UnixStream, before_job: fn()) -> io::Result<JoinHand
 }
 
 struct Renderer {
-    socket: UnixStream,
+    member: Arc<Member>,
     /// LRU cache of parsed tables; the most recently used is last.
-    tables: VecDeque<(FilePath, ContentHash, Value)>,
+    tables: VecDeque<(FilePath, ContentHash, Table)>,
 }
+
+/// The connection to the member.
+struct Member(UnixStream);
 
 impl Renderer {
     fn do_job(&mut self) -> io::Result<()> {
-        let job: Job = postcard::from_bytes(&self.receive()?).map_err(io::Error::other)?;
-        let template = self.receive()?;
+        let task = postcard::from_bytes(&self.member.receive()?).map_err(io::Error::other)?;
+        let file = self.member.receive()?;
+        let reply = match task {
+            Task::Check(Role::Template, _) => Reply::Checked(Finding::of_template(file)),
+            Task::Check(Role::Table, path) => Reply::Checked(Finding::of_table(&path, file)),
+            Task::Render(job, contents) => match self.render(&job, &contents, file)? {
+                Ok(file) => {
+                    return self
+                        .member
+                        .reply(&Reply::Rendered)
+                        .and_then(|()| self.member.send(&file));
+                }
+                Err(error) => Reply::Failed(error),
+            },
+        };
+        self.member.reply(&reply)
+    }
+
+    fn render(
+        &mut self,
+        job: &Job,
+        contents: &[ContentHash],
+        template: Vec<u8>,
+    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
         let mut tables = Vec::new();
-        for (index, (path, content)) in job.tables.iter().enumerate() {
+        for (index, (path, content)) in job.tables.iter().zip(contents).enumerate() {
             match self.table(index, path, *content)? {
-                Ok(rows) => tables.push((path, rows)),
-                Err(reason) => return self.reply(&Reply::Failed(reason)),
+                Ok(table) => tables.push((path, table)),
+                Err(reason) => return Ok(Err(TemplateError::Failed(Role::Table.blame(path, reason)))),
             }
         }
-        let path = &job.template;
-        let Ok(template) = str::from_utf8(&template) else {
-            return self.reply(&Reply::Failed(format!("the template {path} is not UTF-8")));
-        };
         let variables = Variables {
-            client: job.client,
+            request: &job.request,
             groups: &job.groups,
             tables,
         };
-        match render_template(template, &variables) {
-            Ok(file) => self.reply(&Reply::Rendered).and_then(|()| self.send(&file)),
-            Err(error) => self.reply(&Reply::Failed(format!("the template {path}: {error}"))),
-        }
+        let member = self.member.clone();
+        let loader: Loader = Arc::new(move |name| member.include(name).map_err(|error| error.to_string())?);
+        let path = &job.template;
+        Ok(
+            render_template(path, template, &variables, loader).map_err(|error| match error {
+                TemplateError::Declined(reason) => TemplateError::Declined(format!(
+                    "the template {path} has nothing for this request: {reason}"
+                )),
+                TemplateError::Failed(reason) => TemplateError::Failed(Role::Template.blame(path, reason)),
+            }),
+        )
     }
 
     /// Returns the parsed table, requesting it from the member unless it is cached. The inner error is a parse error.
@@ -136,40 +211,52 @@ impl Renderer {
         index: usize,
         path: &FilePath,
         content: ContentHash,
-    ) -> io::Result<Result<Value, String>> {
+    ) -> io::Result<Result<Table, String>> {
         let position = self.tables.iter().position(|(known, ..)| known == path);
         let cached = position.and_then(|position| self.tables.remove(position));
         if self.tables.len() == TABLES_MAX {
             self.tables.pop_front();
         }
-        let rows = match cached.filter(|(_, known, _)| *known == content) {
-            Some((.., rows)) => rows,
+        let table = match cached.filter(|(_, known, _)| *known == content) {
+            Some((.., table)) => table,
             None => {
-                self.reply(&Reply::SendTable(index))?;
-                match table(&self.receive()?) {
-                    Ok(rows) => rows,
-                    Err(error) => return Ok(Err(format!("the table {path}: {error}"))),
+                self.member.reply(&Reply::SendTable(index))?;
+                match Table::parse(path, self.member.receive()?) {
+                    Ok(table) => table,
+                    Err(reason) => return Ok(Err(reason)),
                 }
             }
         };
-        self.tables.push_back((path.clone(), content, rows.clone()));
-        Ok(Ok(rows))
+        self.tables.push_back((path.clone(), content, table.clone()));
+        Ok(Ok(table))
+    }
+}
+
+impl Member {
+    fn include(&self, name: &str) -> io::Result<Result<Option<Vec<u8>>, String>> {
+        self.reply(&Reply::Include(name.to_owned()))?;
+        let found: Found = postcard::from_bytes(&self.receive()?).map_err(io::Error::other)?;
+        Ok(match found {
+            Ok(true) => Ok(Some(self.receive()?)),
+            Ok(false) => Ok(None),
+            Err(reason) => Err(reason),
+        })
     }
 
-    fn receive(&mut self) -> io::Result<Vec<u8>> {
+    fn receive(&self) -> io::Result<Vec<u8>> {
         let mut length = [0; 8];
-        self.socket.read_exact(&mut length)?;
+        (&self.0).read_exact(&mut length)?;
         let mut bytes = vec![0; usize::try_from(u64::from_be_bytes(length)).map_err(io::Error::other)?];
-        self.socket.read_exact(&mut bytes)?;
+        (&self.0).read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
-    fn reply(&mut self, reply: &Reply) -> io::Result<()> {
+    fn reply(&self, reply: &Reply) -> io::Result<()> {
         self.send(&postcard::to_stdvec(reply).map_err(io::Error::other)?)
     }
 
-    fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.socket.write_all(&(bytes.len() as u64).to_be_bytes())?;
-        self.socket.write_all(bytes)
+    fn send(&self, bytes: &[u8]) -> io::Result<()> {
+        (&self.0).write_all(&(bytes.len() as u64).to_be_bytes())?;
+        (&self.0).write_all(bytes)
     }
 }

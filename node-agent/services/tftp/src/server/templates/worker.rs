@@ -5,18 +5,22 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::error_chain;
 use rustix::process::Signal;
+use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufStream};
 use tokio::net::UnixStream;
 use tokio::process::Child;
 use tokio::time::timeout;
 
-use super::render::{self, CPU_SECONDS_MAX, HEAP_BYTES_MAX, Job, Reply};
+use super::inputs::Inputs;
+use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Job, Reply, Role, Task};
 use crate::files::OpenFile;
-use crate::template::OUTPUT_BYTES_MAX;
+use crate::path::FilePath;
+use crate::template::{Finding, OUTPUT_BYTES_MAX, TemplateError};
 
 /// Wall-clock timeout of a job, for a worker that is paused or starved of CPU time.
 const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -33,6 +37,8 @@ pub(super) struct Worker {
 /// Why a worker did not finish its job. Each message follows the template's name, and a TFTP ERROR packet truncates it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WorkerFailure {
+    #[error("could not start a worker: {0}")]
+    Start(io::Error),
     #[error("it takes more than {CPU_SECONDS_MAX} s of CPU time")]
     Cpu,
     #[error("its worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
@@ -79,25 +85,53 @@ impl Worker {
         &mut self,
         job: &Job,
         template: &OpenFile,
-        tables: &[OpenFile],
-    ) -> io::Result<Result<Vec<u8>, String>> {
+        tables: &[Arc<OpenFile>],
+        inputs: &mut Inputs<'_>,
+    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
         let rendering = async {
-            let job = postcard::to_stdvec(job).map_err(io::Error::other)?;
-            self.socket.write_u64(job.len() as u64).await?;
-            self.socket.write_all(&job).await?;
+            let contents = tables.iter().map(|table| table.version.content).collect();
+            self.write(&Task::Render(Box::new(job.clone()), contents)).await?;
             self.send(template).await?;
             loop {
-                match postcard::from_bytes(&self.receive().await?).map_err(io::Error::other)? {
+                match self.reply().await? {
                     Reply::SendTable(index) => {
                         let table = tables.get(index).ok_or(io::ErrorKind::InvalidData)?;
                         self.send(table).await?;
                     }
+                    Reply::Include(name) => {
+                        let file = inputs.include(&job.template, &name).await;
+                        let found: Found = file.clone().map(|file| file.is_some());
+                        self.write(&found).await?;
+                        match file {
+                            Ok(Some(file)) => self.send(&file).await?,
+                            Ok(None) | Err(_) => self.socket.flush().await?,
+                        }
+                    }
                     Reply::Rendered => return self.receive().await.map(Ok),
-                    Reply::Failed(reason) => return Ok(Err(reason)),
+                    Reply::Failed(error) => return Ok(Err(error)),
+                    Reply::Checked(_) => return Err(io::ErrorKind::InvalidData.into()),
                 }
             }
         };
         timeout(JOB_WAIT_MAX, rendering).await?
+    }
+
+    /// Checks `file` as the template or table `path`. After an I/O error, call [`Worker::failure`].
+    pub(super) async fn check(
+        &mut self,
+        role: Role,
+        path: &FilePath,
+        file: &OpenFile,
+    ) -> io::Result<Finding> {
+        let checking = async {
+            self.write(&Task::Check(role, path.clone())).await?;
+            self.send(file).await?;
+            match self.reply().await? {
+                Reply::Checked(finding) => Ok(finding),
+                _ => Err(io::ErrorKind::InvalidData.into()),
+            }
+        };
+        timeout(JOB_WAIT_MAX, checking).await?
     }
 
     /// Stops the worker, and determines the cause of `error` from its exit status.
@@ -117,6 +151,17 @@ impl Worker {
             },
             _ => WorkerFailure::Io(error),
         }
+    }
+
+    /// Buffers a message without flushing it.
+    async fn write(&mut self, message: &(impl Serialize + Sync)) -> io::Result<()> {
+        let bytes = postcard::to_stdvec(message).map_err(io::Error::other)?;
+        self.socket.write_u64(bytes.len() as u64).await?;
+        self.socket.write_all(&bytes).await
+    }
+
+    async fn reply(&mut self) -> io::Result<Reply> {
+        postcard::from_bytes(&self.receive().await?).map_err(io::Error::other)
     }
 
     async fn send(&mut self, file: &OpenFile) -> io::Result<()> {

@@ -1,0 +1,375 @@
+//! An owner polices and configures a running hub from the chat, at any member, and moves in from uhub.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use std::fs;
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use e2e::adc::tls::{client_config, key_print};
+use e2e::adc_user::AdcIdentity;
+use e2e::clock::{DEADLINE, eventually};
+use e2e::program::stock;
+use e2e::{AdcUser, Group, GroupOptions};
+use operator_api::admin::hub::HubEvents;
+use operator_api::config::ServiceKind;
+use serde_json::{Value, json};
+
+fn start(options: Value) -> Group {
+    Group::start_with(GroupOptions {
+        service: ServiceKind::Adc,
+        adc_options: Some(options),
+        ..GroupOptions::default()
+    })
+    .unwrap()
+}
+
+fn token(group: &Group) -> String {
+    fs::read_to_string(group.dir().join("token"))
+        .unwrap()
+        .trim()
+        .to_owned()
+}
+
+fn order(group: &Group, order: &Value) {
+    eventually("the leader takes the order", DEADLINE, || {
+        let (leader, body) = (group.leader()?.admin_address, order.to_string());
+        let reply = group
+            .admin()
+            .change(&leader, "/v1/adc/orders", &token(group), &body)?;
+        ensure!(reply.status == 200, "{reply:?}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+fn log_in(port: u16, who: &AdcIdentity) -> AdcUser {
+    eventually("a login", DEADLINE, || AdcUser::log_in(port, who)).unwrap()
+}
+
+fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
+    order(
+        group,
+        &json!({"order": "putAccount", "nick": nick, "class": class, "password": "secret"}),
+    );
+    log_in(port, &AdcIdentity::new(nick).with_password("secret"))
+}
+
+fn refusal(port: u16, who: &AdcIdentity) -> String {
+    format!("{:#}", AdcUser::log_in(port, who).unwrap_err())
+}
+
+/// Waits for a line that contains the text, and returns it with plain spaces.
+fn hears(user: &mut AdcUser, text: &str) -> String {
+    let plain = |line: &str| line.replace("\\s", " ");
+    plain(&user.expect(text, |line| plain(line).contains(text)).unwrap())
+}
+
+fn ask(user: &mut AdcUser, command: &str, response: &str) -> String {
+    user.say(command).unwrap();
+    hears(user, response)
+}
+
+fn has_seen(user: &AdcUser, text: &str) -> bool {
+    user.seen.iter().any(|line| line.contains(text))
+}
+
+/// The keyprint of the certificate that a member presents.
+fn keyprint_at(port: u16) -> String {
+    let shake = || {
+        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+        stream.set_read_timeout(Some(DEADLINE))?;
+        let mut tls = rustls::ClientConnection::new(client_config(None)?, "hub.test".try_into()?)?;
+        tls.complete_io(&mut stream)?;
+        let chain = tls.peer_certificates().context("no certificate")?;
+        Ok(key_print(&chain[0]))
+    };
+    eventually("a TLS handshake", DEADLINE, shake).unwrap()
+}
+
+#[test]
+fn operators_find_and_hold_users_and_talk_among_themselves() {
+    let group = start(json!({}));
+    let ports = group.adc_member_ports();
+    let mut op = registered(&group, ports[0], "op", "operator");
+    let mut other = registered(&group, ports[1], "other", "operator");
+    let mut ann = log_in(ports[1], &AdcIdentity::new("ann"));
+    let first = AdcIdentity::new("pest").at(7);
+    let mut pest = log_in(ports[2], &first);
+    ask(&mut pest, "spam", "spam");
+    ask(&mut pest, &"x\\n".repeat(30), "at most 30 lines");
+    drop(pest);
+    hears(&mut op, "IQUI");
+    let seen = ask(&mut op, "+seen 127.0.0.7", "pest:");
+    assert!(seen.contains(&first.cid) && seen.ends_with("left"), "{seen}");
+    ask(&mut ann, "+seen pest", "You may not do this");
+    assert!(group.succeed(&["adc", "logins"]).unwrap().contains(&first.cid));
+    let log = fs::read_to_string(group.member_dir("adc-2").join("log")).unwrap();
+    assert!(log.contains(&first.cid), "{log}");
+
+    ask(&mut op, "+mute pest 1h", "muted pest");
+    ask(&mut op, "+mutes", "pest, until");
+    ask(&mut op, "+clearhistory", "cleared the chat history");
+    let again = AdcIdentity {
+        nick: "pest2".to_owned(),
+        ..first
+    };
+    let mut pest = log_in(ports[2], &again);
+    ask(&mut pest, "loud", "You are muted");
+    assert!(!has_seen(&pest, "spam"), "{:?}", pest.seen);
+    pest.send(&format!("DMSG {} {} loud", pest.sid, ann.sid)).unwrap();
+    hears(&mut pest, "You are muted");
+    op.say("+op between us").unwrap();
+    hears(&mut other, "[operators] <op> between us");
+    op.say("+announce all is well").unwrap();
+    hears(&mut ann, "Announcement: all is well");
+    assert!(
+        !has_seen(&ann, "between") && !has_seen(&ann, "loud"),
+        "{:?}",
+        ann.seen
+    );
+
+    for host in 0..=100 {
+        op.say(&format!("+ban 192.0.2.{host} 1h")).unwrap();
+    }
+    hears(&mut op, "banned address 192.0.2.100/32");
+    ask(&mut op, "+bans", "101: address 192.0.2.100/32");
+    hears(&mut op, "There are 1 more bans");
+    assert!(refusal(ports[0], &AdcIdentity::new(&format!("sid:{}", ann.sid))).contains("ISTA 221"));
+}
+
+#[test]
+fn an_owner_changes_options_and_rights_from_the_chat_of_a_follower() {
+    let group = start(json!({"natNetworks": ["127.0.0.9/32"], "natAddress": "203.0.113.1"}));
+    let leader = group.leader().unwrap().name;
+    let is_follower = |status: &Option<operator_api::MemberStatus>| status.as_ref().unwrap().name != leader;
+    let port = group.adc_member_ports()[group.statuses().iter().position(is_follower).unwrap()];
+    let mut boss = registered(&group, port, "boss", "owner");
+    let mut member = registered(&group, port, "member", "registered");
+    let mut guest = log_in(port, &AdcIdentity::new("guest").at(9));
+    assert!(
+        guest.users[&guest.sid].contains("I4203.0.113.1") && guest.users[&boss.sid].contains("I4127.0.0.1")
+    );
+    ask(&mut member, "+set motd mine", "You may not do this");
+    ask(&mut boss, "+set usersMax 0", "at least 1");
+    ask(&mut boss, "+set usersMux 5", "usersMux");
+    ask(&mut boss, "+set usersFile x", "cannot be shown or changed");
+    for right in ["chat", "private", "search", "download"] {
+        ask(&mut boss, &format!("+set {right}ClassMin registered"), "Changed");
+    }
+    ask(&mut boss, r#"+set forbiddenWords ["casino"]"#, "Changed");
+    ask(&mut boss, r#"+set forbiddenNicks ["admin*"]"#, "Changed");
+    ask(&mut boss, "+set tlsClassMin operator", "Changed");
+    ask(&mut boss, "+set motd 42", "Changed");
+    ask(&mut boss, "+set motd", "motd: \"42\"");
+    eventually("the last change is in force", DEADLINE, || {
+        ensure!(ask(&mut boss, "+motd", "IMSG") == "IMSG 42");
+        Ok(())
+    })
+    .unwrap();
+    assert!(
+        group
+            .succeed(&["config", "history"])
+            .unwrap()
+            .contains("+set by boss")
+    );
+
+    let (from, to) = (guest.sid.clone(), member.sid.clone());
+    for (line, refused) in [
+        (format!("BMSG {from} denied"), "to write in the main chat"),
+        (
+            format!("DMSG {from} {to} denied PM{from}"),
+            "to send private messages",
+        ),
+        (format!("BSCH {from} ANdenied"), "to search"),
+        (format!("DCTM {from} {to} ADC/1.0 1412 denied"), "to download"),
+    ] {
+        guest.send(&line).unwrap();
+        hears(&mut guest, refused);
+    }
+    guest
+        .send(&format!("DMSG {from} {} please PM{from}", boss.sid))
+        .unwrap();
+    hears(&mut boss, "please");
+    // A passive user can still download from the guest.
+    member.send(&format!("DRCM {to} {from} ADC/1.0 upload")).unwrap();
+    hears(&mut guest, "DRCM");
+    guest
+        .send(&format!("DCTM {from} {to} ADC/1.0 1412 upload"))
+        .unwrap();
+    hears(&mut member, "1412 upload");
+    assert!(!has_seen(&member, "denied"), "{:?}", member.seen);
+    ask(&mut member, "my CASINO", "a word that this hub forbids");
+    assert!(refusal(port, &AdcIdentity::new("Admin2")).contains("ISTA 221"));
+    redirects_the_owner_to_tls(&group, port);
+}
+
+/// Checks that `boss` is sent to `adcs://` before any password, with the keyprint that all members and `status` have.
+fn redirects_the_owner_to_tls(group: &Group, port: u16) {
+    let mut plain = AdcUser::connect(port, [127, 0, 0, 1].into()).unwrap();
+    plain.greet().unwrap();
+    plain.identify(&AdcIdentity::new("boss")).unwrap();
+    let keyprint = keyprint_at(port);
+    hears(&mut plain, &format!(" RDadcs://127.0.0.1:{port}/?kp={keyprint} "));
+    assert!(!has_seen(&plain, "IGPA"));
+    assert!(
+        group
+            .adc_member_ports()
+            .into_iter()
+            .all(|port| keyprint_at(port) == keyprint)
+    );
+    assert!(group.succeed(&["status"]).unwrap().contains(&keyprint));
+}
+
+#[test]
+fn the_users_file_undoes_neither_a_new_password_nor_a_dismissal() {
+    let place = tempfile::tempdir().unwrap();
+    let file = place.path().join("users.json");
+    let write = |users: &[(&str, &str, &str)]| {
+        let many = (0..1500)
+            .map(|number| json!({"nick": format!("u{number}"), "password": "x", "class": "registered"}));
+        let users = users
+            .iter()
+            .map(|(nick, password, class)| json!({"nick": nick, "password": password, "class": class}));
+        fs::write(
+            place.path().join("new"),
+            Value::from_iter(users.chain(many)).to_string(),
+        )
+        .unwrap();
+        fs::rename(place.path().join("new"), &file).unwrap();
+    };
+    write(&[
+        ("ann", "leaked", "operator"),
+        ("bob", "b", "operator"),
+        ("cy", "c", "operator"),
+    ]);
+    let group = start(json!({ "usersFile": file }));
+    let port = group.adc_port();
+    for (nick, password) in [("ann", "leaked"), ("cy", "c")] {
+        let mut user = log_in(port, &AdcIdentity::new(nick).with_password(password));
+        ask(&mut user, "+passwd fresh", "you are registered");
+    }
+    group.succeed(&["adc", "account", "rm", "bob"]).unwrap();
+    write(&[
+        ("ann", "leaked", "registered"),
+        ("bob", "b", "operator"),
+        ("dee", "d", "owner"),
+    ]);
+    // A new leader reads the file at once.
+    group.transfer().unwrap();
+    let accounts = eventually("the file is followed", DEADLINE, || {
+        let accounts = group.succeed(&["adc", "account", "ls"])?;
+        ensure!(accounts.contains("dee"));
+        Ok(accounts)
+    })
+    .unwrap();
+    assert!(!accounts.contains("operator"), "{accounts}");
+    log_in(port, &AdcIdentity::new("ann").with_password("fresh"));
+    assert!(group.succeed(&["adc", "audit"]).unwrap().lines().count() < 10);
+}
+
+#[test]
+fn a_bot_continues_its_events_at_the_next_leader() {
+    let group = start(json!({}));
+    let events = |query: &str| {
+        let read = || {
+            let path = format!("/v1/adc/events?{query}");
+            let reply = group
+                .admin()
+                .get_as(&group.leader()?.admin_address, &path, &token(&group))?;
+            serde_json::from_str::<HubEvents>(&reply.body).context(reply.body)
+        };
+        eventually("the leader responds", DEADLINE, read).unwrap()
+    };
+    let anonymous = group.admin().get(group.admin_port(0), "/v1/adc/events", "*/*");
+    assert_eq!(anonymous.unwrap().status, 401);
+    // An order that needs the newest format, so that the events begin.
+    order(&group, &json!({"order": "clearHistory"}));
+    let from = events("waitSeconds=0").next;
+    let mut ann = log_in(group.adc_member_ports()[0], &AdcIdentity::new("ann"));
+    let login = events(&format!("from={from}"));
+    assert_eq!((login.events[0].kind.as_str(), login.events.len()), ("login", 1));
+    ask(&mut ann, "hello bot", "hello bot");
+    group.transfer().unwrap();
+    let chat = events(&format!("from={}", login.next));
+    assert_eq!((chat.events[0].text.as_str(), chat.missed), ("hello bot", false));
+    let nick = format!("cid:{}", chat.events[0].cid.as_ref().unwrap());
+    order(
+        &group,
+        &json!({"order": "tell", "nick": nick, "text": "hello ann"}),
+    );
+    hears(&mut ann, "IMSG hello ann");
+    let foreign = events("from=1000000");
+    assert_eq!((foreign.missed, foreign.next), (true, chat.next));
+}
+
+fn run(directory: &Path, package: &str, line: &str) -> Vec<u8> {
+    let (program, arguments) = line.split_once(' ').unwrap();
+    let mut command = Command::new(stock(program, package).unwrap());
+    let output = command
+        .args(arguments.split(' '))
+        .current_dir(directory)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    output.stdout
+}
+
+#[test]
+fn a_hub_moves_in_with_its_users_bans_and_old_certificate() {
+    let place = tempfile::tempdir().unwrap();
+    let (place, path) = (place.path(), |name: &str| {
+        place.path().join(name).display().to_string()
+    });
+    let openssl = |line: &str| run(place, "openssl", &format!("openssl {line}"));
+    openssl("ecparam -name prime256v1 -genkey -out key.pem");
+    openssl("req -new -key key.pem -subj /CN=hub -out request.pem");
+    openssl("x509 -req -in request.pem -days 30 -signkey key.pem -out cert.pem");
+    let group = start(json!({"tls": {"certFile": path("cert.pem"), "keyFile": path("key.pem")}}));
+    let keyprint = key_print(&openssl("x509 -in cert.pem -outform DER"));
+    assert!(group.succeed(&["status"]).unwrap().contains(&keyprint));
+
+    for line in [
+        "create",
+        "add boss p|w admin",
+        "add ann one user",
+        "add Ann two op",
+        "add taken x op",
+    ] {
+        run(place, "uhub", &format!("uhub-passwd users.db {line}"));
+    }
+    let mut list = fs::File::create(path("users.conf")).unwrap();
+    writeln!(
+        list,
+        "# bans\nban_nick pest\ndeny_ip 127.0.0.7-127.0.0.9\ndeny_ip nonsense\nuser_op old:timer"
+    )
+    .unwrap();
+    let port = group.adc_port();
+    registered(&group, port, "taken", "registered");
+    let import = |flags: &[&str]| {
+        let output =
+            group.command(&[&["adc", "import", &path("users.db"), &path("users.conf")], flags].concat());
+        let output = output.unwrap();
+        assert!(!output.status.success());
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(import(&["--dry-run"]).contains("would add 3 accounts and 2 bans"));
+    let report = import(&[]);
+    for part in [
+        "added 3 accounts and 2 bans",
+        "line 4: nonsense",
+        "account Ann: ",
+        "account taken: ",
+    ] {
+        assert!(report.contains(part), "{report}");
+    }
+    assert!(import(&[]).contains("added 0 accounts and 0 bans; the hub already had 5"));
+    let boss = log_in(port, &AdcIdentity::new("boss").with_password("p|w"));
+    assert!(boss.users[&boss.sid].contains(" CT16"));
+    log_in(port, &AdcIdentity::new("taken").with_password("secret"));
+    for banned in [AdcIdentity::new("Pest"), AdcIdentity::new("neighbour").at(8)] {
+        assert!(refusal(port, &banned).contains("ISTA 231"));
+    }
+}

@@ -1,0 +1,1 @@
+end of {{ site.mac }}

@@ -1,0 +1,7 @@
+{% macro option(name, value="on") -%}
+{{ name }}={{ value }}
+{%- endmacro %}
+{% macro section(name) %}
+[{{ name }}]
+{{ caller() }}
+{% endmacro %}

@@ -1,0 +1,71 @@
+//! Clients see a change of a directory source as a whole.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use anyhow::ensure;
+use e2e::clock::DEADLINE;
+use e2e::{Group, GroupOptions, eventually};
+use serde_json::json;
+
+/// The group's files as `NAME=SIZE`, read at one moment.
+fn files(group: &Group) -> anyhow::Result<String> {
+    let files = group.ls()?.into_iter();
+    Ok(Vec::from_iter(files.map(|file| format!("{}={}", file.path, file.size))).join(" "))
+}
+
+/// Waits until the group has the files `after`. Until then it must have the files `before`.
+fn await_change(group: &Group, before: &str, after: &str) -> anyhow::Result<()> {
+    let seen = eventually("the files have changed", DEADLINE, || {
+        let seen = files(group)?;
+        ensure!(seen != before, "{seen}");
+        Ok(seen)
+    })?;
+    ensure!(seen == after, "{seen}, expected {after}");
+    Ok(())
+}
+
+/// Switches the link `boot` to a new directory with a menu of `size` bytes and a kernel of 100 times that size.
+fn release(root: &Path, size: usize) -> std::io::Result<()> {
+    let directory = root.join(size.to_string());
+    fs::create_dir(&directory)?;
+    fs::write(directory.join("menu"), "m".repeat(size))?;
+    fs::write(directory.join(format!("vmlinuz-{size}")), "k".repeat(100 * size))?;
+    symlink(directory, root.join("next"))?;
+    fs::rename(root.join("next"), root.join("boot"))
+}
+
+#[test]
+fn release_replaces_the_previous_one_at_once_or_not_at_all() {
+    let root = tempfile::tempdir().unwrap();
+    release(root.path(), 1).unwrap();
+    let source = json!({"type": "directory", "name": "boot", "directory": root.path().join("boot")});
+    let group = Group::start_with(GroupOptions {
+        tftp_options: Some(json!({"sources": [source], "contentBytesMax": 1000})),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let (first, second) = ("menu=1 vmlinuz-1=100", "menu=2 vmlinuz-2=200");
+    eventually("the directory is imported", DEADLINE, || {
+        ensure!(files(&group)? == first);
+        Ok(())
+    })
+    .unwrap();
+    release(root.path(), 2).unwrap();
+    await_change(&group, first, second).unwrap();
+
+    release(root.path(), 20).unwrap();
+    eventually("an alarm names the kernel that does not fit", DEADLINE, || {
+        let alarm = e2e::group::detail(&group.leader()?)?
+            .alarm
+            .clone()
+            .unwrap_or_default();
+        ensure!(alarm.contains("vmlinuz-20"), "{alarm}");
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(files(&group).unwrap(), second);
+    release(root.path(), 3).unwrap();
+    await_change(&group, second, "menu=3 vmlinuz-3=300").unwrap();
+}

@@ -1,0 +1,119 @@
+//! The files of a boot profile, which come from the local disk or from URLs.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use futures::TryStreamExt as _;
+use sha2::{Digest as _, Sha256};
+use tempfile::{NamedTempFile, TempPath};
+use tftp::boot::script::is_name_character;
+
+/// Size limit for a download. The largest initrds, which hold a whole live system, have about 2 GiB.
+const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;
+/// Maximum characters of a file's own name that its stored name keeps.
+const NAME_CHARS_MAX: usize = 40;
+/// Hex digits of the SHA-256 in a stored name.
+const DIGEST_CHARS: usize = 12;
+
+/// A file that is not empty.
+#[derive(Debug)]
+pub(super) struct Input {
+    /// The last part of the path or URL.
+    name: String,
+    place: Place,
+    sha256: String,
+}
+
+#[derive(Debug)]
+enum Place {
+    Given(PathBuf),
+    /// The file is removed on drop.
+    Temporary(TempPath),
+}
+
+impl Input {
+    /// Reads a file, or downloads a URL.
+    pub(super) async fn open(given: &str) -> anyhow::Result<Self> {
+        if !given.starts_with("http://") && !given.starts_with("https://") {
+            let name = given.rsplit('/').next().unwrap_or_default();
+            return Self::hashed(name, Place::Given(given.into()))
+                .with_context(|| format!("reading {given}"));
+        }
+        // Messages name only the last part, because the rest of a URL may hold a password.
+        let name = given
+            .split(['?', '#'])
+            .next()
+            .and_then(|path| path.rsplit(['/', '@']).next());
+        let name = name.unwrap_or_default();
+        writeln!(std::io::stderr(), "downloading {name}")?;
+        let mut chunks = Box::pin(tftp::sources::download(given, DOWNLOAD_BYTES_MAX).await?);
+        let mut file = NamedTempFile::new().context("creating a temporary file")?;
+        while let Some(chunk) = chunks.try_next().await? {
+            file.write_all(&chunk)
+                .context("writing a temporary file; TMPDIR names another directory")?;
+        }
+        Self::hashed(name, Place::Temporary(file.into_temp_path()))
+            .with_context(|| format!("downloading {name}"))
+    }
+
+    /// Converts an iPXE script to UTF-8 without a byte-order mark, which iPXE would not recognise.
+    pub(super) fn into_script(self) -> anyhow::Result<Self> {
+        let text = base::read_text(self.path())?;
+        ensure!(
+            text.starts_with(b"#!ipxe") || text.starts_with(b"#!gpxe"),
+            "{} is no iPXE script: its first line must be `#!ipxe`",
+            self.name
+        );
+        let mut file = NamedTempFile::new().context("creating a temporary file")?;
+        file.write_all(&text).context("writing a temporary file")?;
+        Self::hashed(&self.name, Place::Temporary(file.into_temp_path()))
+    }
+
+    fn hashed(name: &str, place: Place) -> anyhow::Result<Self> {
+        let (mut file, mut hash, mut buffer) = (File::open(place.path())?, Sha256::new(), vec![0; 256 << 10]);
+        let metadata = file.metadata()?;
+        ensure!(metadata.is_file(), "it is not a regular file");
+        ensure!(metadata.len() > 0, "the file is empty");
+        while let read @ 1.. = file.read(&mut buffer)? {
+            hash.update(&buffer[..read]);
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            place,
+            sha256: hex::encode(hash.finalize()),
+        })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.place.path()
+    }
+
+    pub(super) fn sha256(&self) -> &str {
+        &self.sha256
+    }
+
+    /// The name in the profile's directory. It changes with the content, so that a new version replaces no file that a
+    /// booting machine still needs.
+    pub(super) fn stored_name(&self) -> String {
+        let name = self
+            .name
+            .chars()
+            .filter(|character| is_name_character(*character));
+        format!(
+            "{}-{}",
+            &self.sha256[..DIGEST_CHARS],
+            String::from_iter(name.take(NAME_CHARS_MAX))
+        )
+    }
+}
+
+impl Place {
+    fn path(&self) -> &Path {
+        match self {
+            Self::Given(path) => path,
+            Self::Temporary(path) => path,
+        }
+    }
+}

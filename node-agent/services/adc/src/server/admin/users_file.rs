@@ -1,0 +1,116 @@
+//! Makes the hub's accounts follow the file of registered users.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::super::is_upgraded;
+use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
+use crate::state::{FileChange, Order, OrderError, folded};
+
+/// With more changes than this, the leader waits for the members to report that they read bulk orders. Single orders take
+/// one commit and one line of the audit log each.
+const SINGLE_ORDERS_MAX: usize = 100;
+/// How long the leader waits for that. A new member reports its format as soon as it has started; an old one never does.
+const FORMATS_WAIT: Duration = Duration::from_secs(10);
+const FORMATS_CHECK_EVERY: Duration = Duration::from_millis(20);
+
+impl HubAdmin {
+    /// Registers the file's users, and removes the accounts that came from the file but are no longer in it. An account
+    /// that a command has changed or removed stays so until its entry has a new password. Returns the nicks that the hub
+    /// refused, each with the reason. Only works on the leader.
+    ///
+    /// # Errors
+    /// When this member does not lead, or the outcome is unknown.
+    pub async fn follow_file(&self, by: &str, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
+        let mut changes = self.removals(users);
+        let is_freed = |change: &&FileChange| matches!(change, FileChange::Remove(nick) if self.read(|state| state.is_listed(&folded(nick, &self.limits))));
+        let mut room = self.room_for_accounts() + changes.iter().filter(is_freed).count();
+        let mut refused = Vec::new();
+        for user in users {
+            let Some(change) = self.change_for(user)? else {
+                continue;
+            };
+            let is_new = self.read(|state| state.account(&folded(&user.nick, &self.limits)).is_none());
+            if is_new && matches!(change, FileChange::Put(_)) {
+                let Some(left) = room.checked_sub(1) else {
+                    refused.push(format!("{}: {}", user.nick, OrderError::TooMany("accounts")));
+                    continue;
+                };
+                room = left;
+            }
+            changes.push(change);
+        }
+        if changes.len() > SINGLE_ORDERS_MAX {
+            self.await_formats().await;
+        }
+        for order in self.orders_of(changes) {
+            self.order_one(by, order).await?;
+        }
+        Ok(refused)
+    }
+
+    async fn await_formats(&self) {
+        let upgraded = async {
+            while !is_upgraded(&self.replica) {
+                tokio::time::sleep(FORMATS_CHECK_EVERY).await;
+            }
+        };
+        tokio::time::timeout(FORMATS_WAIT, upgraded).await.ok();
+    }
+
+    fn removals(&self, users: &[Registration]) -> Vec<FileChange> {
+        let kept: BTreeSet<String> = users
+            .iter()
+            .map(|user| folded(&user.nick, &self.limits))
+            .collect();
+        self.read(|state| {
+            let known: BTreeSet<&str> = state.listed().chain(state.overridden_nicks()).collect();
+            let gone = known.into_iter().filter(|key| !kept.contains(*key));
+            let nick = |key: &str| state.account(key).map_or(key, |account| &account.nick).to_owned();
+            gone.map(|key| FileChange::Remove(nick(key))).collect()
+        })
+    }
+
+    fn change_for(&self, user: &Registration) -> Result<Option<FileChange>, HubAdminError> {
+        let key = folded(&user.nick, &self.limits);
+        // Read both at once: a command may override the entry at any moment.
+        let (overridden, listed) = self.read(|state| {
+            let listed = state.account(&key).filter(|_| state.is_listed(&key));
+            (state.overridden(&key).cloned(), listed.cloned())
+        });
+        let is_overridden = overridden.is_some();
+        Ok(
+            match overridden
+                .or(listed)
+                .filter(|entry| self.has_password(entry, user))
+            {
+                Some(entry) if entry.class == user.class => None,
+                Some(_) if is_overridden => Some(FileChange::Class {
+                    nick: user.nick.clone(),
+                    class: user.class,
+                }),
+                _ => Some(FileChange::Put(self.account(user)?)),
+            },
+        )
+    }
+
+    fn orders_of(&self, changes: Vec<FileChange>) -> Vec<Order> {
+        if is_upgraded(&self.replica) {
+            let bulk = |changes: &[FileChange]| Order::FollowFile {
+                changes: changes.to_vec(),
+            };
+            return changes.chunks(BULK_ACCOUNTS_MAX).map(bulk).collect();
+        }
+        let single = |change| match change {
+            FileChange::Put(account) => Some(Order::ListAccount {
+                nick: account.nick,
+                class: account.class,
+                password: account.password,
+            }),
+            FileChange::Remove(nick) => Some(Order::UnlistAccount { nick }),
+            // No entry is overridden before the upgrade.
+            FileChange::Class { .. } => None,
+        };
+        changes.into_iter().filter_map(single).collect()
+    }
+}

@@ -1,0 +1,98 @@
+//! Splits CSV (RFC 4180) into records, with any separator and line ending. Pure.
+//!
+//! The `csv` crate accepts every input: after a quote that is never closed, it reads all further rows as one cell. Here
+//! that is an error.
+
+/// One row of a file.
+#[derive(Debug)]
+pub(super) struct Record {
+    /// The line in which the row starts, counted from 1.
+    pub(super) line: usize,
+    /// Without quotes, and without whitespace outside them.
+    pub(super) cells: Vec<String>,
+}
+
+/// Yields the records that have any text, and ends after an error.
+pub(super) struct Records<'a> {
+    rest: &'a str,
+    separator: char,
+    line: usize,
+}
+
+impl<'a> Records<'a> {
+    /// Reads `text`, which starts in `line` of its file.
+    pub(super) const fn new(text: &'a str, separator: char, line: usize) -> Self {
+        Self {
+            rest: text,
+            separator,
+            line,
+        }
+    }
+
+    fn record(&mut self) -> Result<Record, String> {
+        let (line, mut cells) = (self.line, vec![self.cell()?]);
+        while let Some(rest) = self.rest.strip_prefix(self.separator) {
+            self.rest = rest;
+            cells.push(self.cell()?);
+        }
+        let rest = self.rest.strip_prefix('\r').unwrap_or(self.rest);
+        self.rest = rest.strip_prefix('\n').unwrap_or(rest);
+        self.line += 1;
+        Ok(Record { line, cells })
+    }
+
+    fn cell(&mut self) -> Result<String, String> {
+        let (start, line) = (self.rest, self.line);
+        let plain = self.until_cell_end().trim();
+        if !plain.starts_with('"') {
+            return Ok(plain.to_owned());
+        }
+        let mut rest = &start.trim_start()[1..];
+        let mut cell = String::new();
+        loop {
+            let Some((text, after)) = rest.split_once('"') else {
+                return Err(format!("line {line}: a quote is not closed"));
+            };
+            cell.push_str(text);
+            self.rest = after;
+            let Some(after_second) = after.strip_prefix('"') else {
+                break;
+            };
+            cell.push('"');
+            rest = after_second;
+        }
+        if !self.until_cell_end().trim().is_empty() {
+            return Err(format!(
+                "line {line}: a quote is not closed, or text follows it: write a quote inside a cell as two"
+            ));
+        }
+        let cell = cell.replace("\r\n", "\n").replace('\r', "\n");
+        self.line += cell.matches('\n').count();
+        Ok(cell)
+    }
+
+    fn until_cell_end(&mut self) -> &'a str {
+        let end = self.rest.find([self.separator, '\r', '\n']);
+        let (text, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+        self.rest = rest;
+        text
+    }
+}
+
+impl Iterator for Records<'_> {
+    type Item = Result<Record, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while !self.rest.is_empty() {
+            match self.record() {
+                Ok(record) if record.cells.iter().all(|cell| cell.trim().is_empty()) => {}
+                Ok(record) => return Some(Ok(record)),
+                Err(reason) => {
+                    self.rest = "";
+                    return Some(Err(reason));
+                }
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,91 @@
+//! Reads a JSON table in its own order, and notices duplicate keys. Pure.
+
+use std::cell::OnceCell;
+use std::fmt;
+
+use minijinja::Value;
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::map::{MapBuilder, Misses};
+use crate::template::error::shorten;
+
+/// Returns the document, and a message about its first duplicate key. The last of equal keys counts.
+pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String>), String> {
+    let duplicate = OnceCell::new();
+    let reader = Reader {
+        misses,
+        duplicate: &duplicate,
+    };
+    let mut json = serde_json::Deserializer::from_str(text);
+    let value = reader.deserialize(&mut json);
+    let value = value.and_then(|value| json.end().map(|()| value));
+    let value = value.map_err(|error| format!("invalid JSON: {error}"))?;
+    let flaw = duplicate
+        .get()
+        .map(|key| format!("the key `{}` is there twice", shorten(key)));
+    Ok((value, flaw))
+}
+
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    misses: &'a Misses,
+    duplicate: &'a OnceCell<String>,
+}
+
+impl<'de> DeserializeSeed<'de> for Reader<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Reader<'_> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(().into())
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(item) = items.next_element_seed(self)? {
+            list.push(item);
+        }
+        Ok(list.into())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut map = MapBuilder::new();
+        while let Some(key) = entries.next_key::<String>()? {
+            if let (_, Some(_)) = map.insert(&key, entries.next_value_seed(self)?) {
+                self.duplicate.get_or_init(|| key);
+            }
+        }
+        Ok(map.finish(self.misses))
+    }
+}

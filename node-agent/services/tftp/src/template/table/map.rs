@@ -1,0 +1,160 @@
+//! The mappings of a table. They keep the file's order, and find a key in other spellings too. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use minijinja::Value;
+use minijinja::value::{Enumerator, Object};
+
+use super::parse_mac;
+use crate::template::lock;
+
+/// Maximum number of different keys that [`Misses`] holds, and the length in bytes to which it cuts each.
+const MISSES_MAX: usize = 1024;
+const MISS_BYTES_MAX: usize = 512;
+
+/// The keys that a template has looked up in vain in any mapping of one table. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(in crate::template) struct Misses(Arc<Mutex<BTreeSet<String>>>);
+
+/// The keys of a mapping. All rows of a CSV file share one.
+#[derive(Debug)]
+pub(super) struct Keys {
+    /// In the file's order and spelling.
+    names: Vec<Value>,
+    /// The position in `names` for each key.
+    exact: BTreeMap<Value, usize>,
+    /// The position in `names` for each result of `fold`.
+    folded: BTreeMap<String, usize>,
+    /// Returns the text that all spellings of a key have in common; `None` if it has only one.
+    fold: fn(&str) -> Option<String>,
+}
+
+/// A mapping that is being read.
+pub(super) struct MapBuilder {
+    keys: Keys,
+    values: Vec<Value>,
+}
+
+#[derive(Debug)]
+struct Map {
+    keys: Arc<Keys>,
+    values: Vec<Value>,
+    misses: Misses,
+}
+
+impl Misses {
+    pub(in crate::template) fn is_empty(&self) -> bool {
+        lock(&self.0).is_empty()
+    }
+
+    pub(super) fn take(&self) -> BTreeSet<String> {
+        std::mem::take(&mut lock(&self.0))
+    }
+
+    fn add(&self, key: &Value) {
+        if key.as_object().is_some() {
+            return;
+        }
+        let mut key = key.to_string();
+        key.truncate(key.floor_char_boundary(MISS_BYTES_MAX));
+        let mut misses = lock(&self.0);
+        if misses.len() < MISSES_MAX {
+            misses.insert(key);
+        }
+    }
+}
+
+impl Keys {
+    pub(super) const fn new(fold: fn(&str) -> Option<String>) -> Self {
+        Self {
+            names: Vec::new(),
+            exact: BTreeMap::new(),
+            folded: BTreeMap::new(),
+            fold,
+        }
+    }
+
+    /// The position of `key`. Its exact spelling wins over others.
+    pub(super) fn find(&self, key: &Value) -> Option<usize> {
+        let folded = || self.folded.get(&(self.fold)(key.as_str()?)?);
+        self.exact.get(key).or_else(folded).copied()
+    }
+
+    /// Adds `name` unless it is there in this spelling, and returns its position.
+    pub(super) fn insert(&mut self, name: &str) -> usize {
+        let key = Value::from(name);
+        let position = *self.exact.entry(key.clone()).or_insert(self.names.len());
+        if position == self.names.len() {
+            self.names.push(key);
+        }
+        if let Some(folded) = (self.fold)(name) {
+            self.folded.insert(folded, position);
+        }
+        position
+    }
+
+    /// A mapping with these keys. `values` has one item for each.
+    pub(super) fn with_values(self: &Arc<Self>, values: Vec<Value>, misses: &Misses) -> Value {
+        Value::from_object(Map {
+            keys: self.clone(),
+            values,
+            misses: misses.clone(),
+        })
+    }
+}
+
+impl MapBuilder {
+    /// Starts a mapping in which any spelling of a MAC address finds its entry.
+    pub(super) fn new() -> Self {
+        Self {
+            keys: Keys::new(|key| parse_mac(key).map(|mac| mac.to_string())),
+            values: Vec::new(),
+        }
+    }
+
+    /// Sets the value of `name`. Returns its position, and that of an earlier entry with this key in any spelling.
+    pub(super) fn insert(&mut self, name: &str, value: Value) -> (usize, Option<usize>) {
+        let earlier = self.keys.find(&name.into());
+        let position = self.keys.insert(name);
+        match self.values.get_mut(position) {
+            Some(old) => *old = value,
+            None => self.values.push(value),
+        }
+        (position, earlier)
+    }
+
+    /// Lets `name` find the entry at `position` too, unless it is a key.
+    pub(super) fn alias(&mut self, name: &str, position: usize) {
+        self.keys.exact.entry(name.into()).or_insert(position);
+    }
+
+    pub(super) fn finish(self, misses: &Misses) -> Value {
+        Arc::new(self.keys).with_values(self.values, misses)
+    }
+}
+
+/// A mapping of texts that records its misses. The last of equal keys wins.
+pub(in crate::template) fn mapping(pairs: &[(String, String)], misses: &Misses) -> Value {
+    let mut map = MapBuilder::new();
+    for (name, text) in pairs {
+        map.insert(name, text.as_str().into());
+    }
+    map.finish(misses)
+}
+
+impl Object for Map {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let position = self.keys.find(key);
+        if position.is_none() {
+            self.misses.add(key);
+        }
+        self.values.get(position?).cloned()
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        let keys = self.keys.clone();
+        let names = (0..keys.names.len()).map(move |position| keys.names[position].clone());
+        Enumerator::RevIter(Box::new(names))
+    }
+}

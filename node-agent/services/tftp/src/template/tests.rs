@@ -1,0 +1,264 @@
+//! Templates with their tables. `e2e/tests/members/tftp_jinja.rs` compares the output with that of Python's Jinja2.
+
+use super::*;
+
+const PHONES: &str = r#"{"00:04:F2:AA:BB:CC": {"line": "117", "<name>": "Desk & door"}}"#;
+
+fn path(name: &str) -> FilePath {
+    FilePath::try_new(name).unwrap()
+}
+
+/// Renders `template` for the device `mac`, with one table.
+fn render(template: &[u8], mac: &str, (name, table): (&str, &[u8])) -> Result<Vec<u8>, TemplateError> {
+    let name = path(name);
+    let table = Table::parse(&name, table.to_vec()).map_err(TemplateError::Failed)?;
+    let variables = Variables {
+        request: &TemplateRequest::new(&format!("{mac}.cfg"), [192, 0, 2, 7].into(), None),
+        groups: &[("mac".to_owned(), mac.to_owned())],
+        tables: vec![(&name, table)],
+    };
+    render_template(&path("t"), template.to_vec(), &variables, Arc::new(|_| Ok(None)))
+}
+
+/// The output for a known device, or the fault.
+fn filled(template: &str) -> Result<String, String> {
+    match render(
+        template.as_bytes(),
+        "0004f2aabbcc",
+        ("lab/desk-phones.json", PHONES.as_bytes()),
+    ) {
+        Ok(bytes) => Ok(String::from_utf8(bytes).unwrap()),
+        Err(TemplateError::Failed(reason)) => Err(reason),
+        Err(declined) => panic!("{template}: {declined:?}"),
+    }
+}
+
+fn fault(name: &str, table: &[u8]) -> Option<(Severity, String)> {
+    Finding::of_table(&path(name), table.to_vec()).fault
+}
+
+fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(unit).collect()
+}
+
+#[test]
+fn variables_come_from_the_request_and_the_tables() {
+    let template = "reg={{ desk_phones[mac].line }} name={{ desk_phones[mac]['<name>'] }}\nfrom={{ address }} {{ mac|upper }}\n";
+    assert_eq!(
+        filled(template).unwrap(),
+        "reg=117 name=Desk & door\nfrom=192.0.2.7 0004F2AABBCC\n"
+    );
+}
+
+#[test]
+fn line_break_behind_a_tag_stays_only_if_asked_for() {
+    assert_eq!(filled("a{% if mac %}b{% endif %}\nc").unwrap(), "abc");
+    assert_eq!(filled("a{% if mac %}b{% endif +%}\nc").unwrap(), "ab\nc");
+}
+
+#[test]
+fn what_is_missing_is_named() {
+    for (template, part) in [
+        ("a\n{{ serial }}", "line 2: undefined value"),
+        ("{{ desk_phones['x'].line }}", "undefined value"),
+        ("{% include 'gone' %}", "gone"),
+        ("{% if %}", "line 1: syntax error"),
+    ] {
+        let error = filled(template).unwrap_err();
+        assert!(error.contains(part), "{error}, expected {part}");
+    }
+}
+
+#[test]
+fn limits_are_named_with_their_line() {
+    for (template, part) in [
+        ("{{ 'x' * 10**10 }}", "more than 5000000 steps"),
+        ("{{ range(10**10)|list }}", "range has too many elements"),
+        ("{{ 'x'|indent(10**10, true) }}", "more than 5000000 steps"),
+        (
+            "{% for a in range(20) %}{{ 'x' * 2**20 }}{% endfor %}",
+            "larger than 16 MiB",
+        ),
+        (
+            "{% for a in [1] recursive %}{{ loop([1]) }}{% endfor %}",
+            "recursion limit exceeded",
+        ),
+    ] {
+        let error = filled(&format!("\n{template}")).unwrap_err();
+        assert!(
+            error.starts_with("line 2: ") && error.contains(part),
+            "{error}, expected {part}"
+        );
+    }
+}
+
+#[test]
+fn fuel_suffices_for_ten_thousand_rows_of_eight_lines() {
+    let line = "{{ row }} {{ desk_phones[mac].line }} {{ desk_phones[mac]['<name>']|upper }}\n";
+    let template = format!("{{% for row in range(10000) %}}{}{{% endfor %}}", line.repeat(8));
+    assert_eq!(filled(&template).unwrap().lines().count(), 80_000);
+}
+
+#[test]
+fn only_a_missing_row_of_the_device_declines() {
+    let unknown = |template: &str| render(template.as_bytes(), "0004f2000000", ("p.json", PHONES.as_bytes()));
+    for template in [
+        "{{ p[mac].line }}",
+        "{{ p[mac|upper]['line'] }}",
+        "{% set phone = p[mac] %}{{ phone.line }}",
+        "{% set phone = p[mac] %}{% if phone.vlan %}tagged{% endif %}",
+        "{% include mac ~ '.inc' %}",
+        "{{ p[request.query.mac].line }}",
+        "{% if mac not in p %}{{ not_found() }}{% endif %}",
+    ] {
+        let result = unknown(template);
+        assert!(
+            matches!(result, Err(TemplateError::Declined(_))),
+            "{template}: {result:?}"
+        );
+    }
+    assert!(
+        filled("{{ desk_phones[mac].lien }}")
+            .unwrap_err()
+            .contains("lien")
+    );
+    let result = unknown("{% if mac in p %}known{% endif %}{{ typo }}");
+    assert!(matches!(result, Err(TemplateError::Failed(_))), "{result:?}");
+}
+
+#[test]
+fn latin1_template_keeps_its_encoding() {
+    let output = render(
+        b"B\xfcro {{ p.name }}",
+        "",
+        ("p.json", r#"{"name": "Zoë"}"#.as_bytes()),
+    );
+    assert_eq!(output.unwrap(), b"B\xfcro Zo\xeb");
+}
+
+#[test]
+fn every_way_of_saving_a_table_gives_the_same_file() {
+    let clean = "mac,line,display name\n0004f2aabbcc,0117,Zoë\n0004f2aabbcd,118,Al\n";
+    let texts = [
+        clean.to_owned(),
+        format!("\u{feff}{clean}"),
+        clean.replace('\n', "\r\n"),
+        clean.replace('\n', "\r"),
+        clean.trim_end().to_owned(),
+        clean.replace(',', ";"),
+        clean.replace(',', "\t"),
+        clean.replace(',', " , "),
+        clean.replace('\n', ",,\n,,,,\n\n"),
+        format!("sep=;\r\n{}", clean.replace(',', ";")),
+        format!("Phones of the lab,,\n,,\n{clean}"),
+        format!(
+            "\"{}\"",
+            clean.trim_end().replace(',', "\",\"").replace('\n', "\"\n\"")
+        ),
+        clean.replace("mac,line,display name", "MAC Address,Line,Display_Name"),
+        "Line,Device,Display Name\n0117,0004f2aabbcc,Zoë\n118,0004f2aabbcd,Al\n".to_owned(),
+    ];
+    let spellings = [
+        "00:04:F2:AA:BB:CC",
+        "00-04-f2-aa-bb-cc",
+        "0004.f2aa.bbcc",
+        "0:4:f2:aa:bb:cc",
+        "SEP0004F2AABBCC",
+    ];
+    let texts = texts
+        .into_iter()
+        .chain(spellings.map(|mac| clean.replace("0004f2aabbcc", mac)));
+    let mut tables = Vec::from_iter(texts.map(|text| ("p.csv", text.into_bytes())));
+    let json = r#"{"0004F2AABBCC": {"line": "0117", "display_name": "Zoë"}, "0004f2aabbcd": {}}"#;
+    for (name, text) in [("p.csv", clean), ("p.txt", clean), ("p.json", json)] {
+        let marked = format!("\u{feff}{text}");
+        let units = [u16::to_le_bytes, u16::to_be_bytes];
+        tables.extend(
+            units
+                .into_iter()
+                .flat_map(|unit| [(name, utf16(text, unit)), (name, utf16(&marked, unit))]),
+        );
+        tables.push((name, marked.into_bytes()));
+    }
+    for (name, table) in tables {
+        let shown = table.escape_ascii();
+        let template = b"{{ p[mac].line }} {{ p[mac].display_name }} of {{ p|length }}";
+        let output = render(template, "0004f2aabbcc", (name, &table));
+        assert_eq!(output, Ok("0117 Zoë of 2".into()), "{shown}");
+        assert_eq!(fault(name, &table), None, "{shown}");
+    }
+}
+
+#[test]
+fn faulty_table_names_its_cause() {
+    use Severity::{Broken, Flawed};
+    let cases: [(&str, &[u8], Severity, &str); 13] = [
+        ("p.csv", b"", Broken, "empty"),
+        ("p.csv", b"PK\x03\x04", Broken, "save it as \"CSV UTF-8\""),
+        (
+            "p.csv",
+            b"mac,name\n0004f2aabbcc,Zo\xeb\n",
+            Broken,
+            "line 2 is not UTF-8",
+        ),
+        (
+            "p.csv",
+            b"mac,name\n0004f2aabbcc,\"Al\n0004f2aabbcd,Bo\n",
+            Broken,
+            "line 2: a quote is not closed",
+        ),
+        (
+            "p.csv",
+            b"mac,name\n0004f2aabbcc,Doe, Al\n",
+            Broken,
+            "line 2 has a value in column 3",
+        ),
+        (
+            "p.csv",
+            b"0004f2aabbcc,117\n",
+            Broken,
+            "the first row must name the columns",
+        ),
+        (
+            "p.csv",
+            b"mac,line,Line\n",
+            Broken,
+            "two columns are named `Line`",
+        ),
+        (
+            "p.csv",
+            b"mac\n0004f2aabbcc\n00:04:F2:AA:BB:CC\n",
+            Flawed,
+            "lines 2 and 3 have the same key",
+        ),
+        (
+            "p.csv",
+            b"mac,line\n4.13123E+11,117\n",
+            Flawed,
+            "format its column as text",
+        ),
+        (
+            "p.csv",
+            b"mac,line\n0004f2aabbcc,#N/A\n",
+            Flawed,
+            "the column `line` has a formula's error",
+        ),
+        ("p.csv", b"mac,line\n,117\n,118\n", Flawed, "`mac` is empty"),
+        ("p.json", b"{\"a\": 1,\n}", Broken, "line 2"),
+        (
+            "p.json",
+            br#"{"0004f2aabbcc": 1, "0004F2AABBCC": 2}"#,
+            Flawed,
+            "`0004F2AABBCC` is there twice",
+        ),
+    ];
+    for (name, table, severity, part) in cases {
+        let fault = fault(name, table);
+        let is_named = |(found, reason): &(Severity, String)| *found == severity && reason.contains(part);
+        assert!(
+            fault.as_ref().is_some_and(is_named),
+            "{}: {fault:?}",
+            table.escape_ascii()
+        );
+    }
+}

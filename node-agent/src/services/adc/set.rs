@@ -1,0 +1,106 @@
+//! Carries out the chat command `+set`, which shows and changes the hub's options in the group's configuration.
+
+use std::sync::Arc;
+
+use adc::peer::Setting;
+use adc::server::Configure;
+use anyhow::{Context as _, ensure};
+use base::blocking;
+use operator_api::ServiceKind;
+use operator_api::admin::config::{ApplyConfig, ConfigShown};
+use operator_api::config::group::Scope;
+use replication::{ConfigError, ProposeError};
+use serde_json::Value;
+
+use crate::group_config::{ChangeError, LiveConfig};
+
+/// The options whose values are typed without quotes, even if they look like numbers.
+const TEXTS: [&str; 6] = ["name", "description", "motd", "rules", "owner", "network"];
+/// The options that only the machines' administrator may see and change: they name files, or decide whose addresses the
+/// hub trusts.
+const RESERVED: [&str; 4] = ["usersFile", "tls", "proxyNetworks", "natNetworks"];
+
+pub(super) fn configure(config: LiveConfig) -> Configure {
+    Arc::new(move |nick, setting| {
+        let config = config.clone();
+        Box::pin(async move {
+            match set(config, &nick, setting).await {
+                Ok(response) => Some(response),
+                Err(error) => match error.downcast_ref() {
+                    Some(
+                        ChangeError::NotLeader
+                        | ChangeError::Log(ConfigError::Propose(ProposeError::NotLeader { .. })),
+                    ) => None,
+                    _ => Some(format!("+set failed: {error:#}")),
+                },
+            }
+        })
+    })
+}
+
+fn is_settable(option: &str) -> bool {
+    option.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && !RESERVED.contains(&option)
+        && Scope::of(ServiceKind::Adc, &format!("service.{option}"), false) == Scope::Live
+}
+
+async fn set(live: LiveConfig, nick: &str, Setting { option, value }: Setting) -> anyhow::Result<String> {
+    ensure!(
+        is_settable(&option),
+        "{option} cannot be shown or changed in the chat: use `quorate-agent config`"
+    );
+    let reader = live.clone();
+    let shown = blocking(move || reader.shown(None))
+        .await
+        .context("reading the configuration")??;
+    let Some(value) = value else {
+        return Ok(show(&shown, &option));
+    };
+    let (mut config, name) = (shown.config, format!("service.{option}"));
+    // The operator's configuration must not be edited here. Without this flag, `change` refuses and says so.
+    config.is_managed = false;
+    if value == "-" {
+        config.options.remove(&name);
+    } else {
+        let parsed = serde_json::from_str(&value)
+            .ok()
+            .filter(|_| !TEXTS.contains(&option.as_str()));
+        config
+            .options
+            .insert(name, parsed.unwrap_or(Value::String(value)));
+    }
+    let request = ApplyConfig {
+        config: Some(config),
+        if_version: Some(shown.version),
+        comment: format!("+set by {nick}"),
+    };
+    let applied = live.change(request).await?;
+    let mut response = if applied.changed.is_empty() {
+        format!("{option} is unchanged.")
+    } else {
+        format!(
+            "Changed {option} in version {} of the configuration.",
+            applied.version
+        )
+    };
+    if shown.is_from_files && applied.is_new {
+        response += "\nThe group now keeps all options, the users file and the certificate. After editing those files, \
+                     run `quorate-agent config apply`.";
+    }
+    Ok(response)
+}
+
+/// Lists one option, or all that differ from their defaults.
+fn show(shown: &ConfigShown, wanted: &str) -> String {
+    let lines = shown.config.options.iter().filter_map(|(name, value)| {
+        let option = name
+            .strip_prefix("service.")
+            .filter(|option| is_settable(option))?;
+        (wanted.is_empty() || wanted == option).then(|| format!("{option}: {value}"))
+    });
+    match Vec::from_iter(lines).join("\n") {
+        text if !text.is_empty() => text,
+        _ if wanted.is_empty() => "All options have their defaults.".to_owned(),
+        _ => format!("{wanted} is not set."),
+    }
+}

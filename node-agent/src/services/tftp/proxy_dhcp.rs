@@ -1,0 +1,63 @@
+//! Runs ProxyDHCP beside the TFTP service, with the options of the configuration in force.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use operator_api::AgentConfig;
+use operator_api::config::ServiceConfig;
+use replication::Replica;
+use tftp::server::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
+use tftp::state::TftpState;
+use tftp::{Controls, Metrics};
+use tokio::sync::watch;
+
+use super::devices;
+use crate::group_config::Effective;
+use crate::services::Started;
+
+/// Adds ProxyDHCP and the history of devices to a service that is ready to run.
+pub(super) fn beside(
+    started: Started,
+    (replica, controls, metrics): (Replica<TftpState>, Controls, Metrics),
+) -> Started {
+    let (updates, current) = watch::channel(options(&started.config.effective().config));
+    let server = ProxyDhcp::new(replica, controls, metrics.clone()).serve(current.clone());
+    let (served, reconfigure) = (started.serving, started.reconfigure);
+    Started {
+        devices: Some(devices::history(metrics, current)),
+        reconfigure: Arc::new(move |effective: &Effective| {
+            reconfigure(effective)?;
+            let options = options(&effective.config);
+            updates.send_if_modified(|current| std::mem::replace(current, options) != options);
+            Ok(())
+        }),
+        serving: Box::pin(async move {
+            tokio::select! {
+                ended = served => ended,
+                never = server => match never {},
+            }
+        }),
+        ..started
+    }
+}
+
+/// An edge cache takes the group's options but runs no ProxyDHCP, because it could not record a one-time boot.
+fn options(config: &AgentConfig) -> Option<ProxyDhcpOptions> {
+    let ServiceConfig::Tftp(tftp) = &config.service else {
+        return None;
+    };
+    let configured = tftp.proxy_dhcp.filter(|_| config.cache.is_none())?;
+    let mut addresses = config.addresses.iter();
+    let virtual_ip = addresses.find_map(|address| address.split('/').next()?.parse().ok());
+    let own = match tftp.listen.ip().to_canonical() {
+        IpAddr::V4(address) => address,
+        IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
+    };
+    let plain_http = tftp.http.as_ref().filter(|http| http.tls.is_none());
+    Some(ProxyDhcpOptions {
+        answers_all: configured.answer_all,
+        address: virtual_ip.map_or(ServerAddress::Own(own), ServerAddress::Virtual),
+        tftp_port: tftp.listen.port(),
+        http_port: plain_http.map(|http| http.listen.port()),
+    })
+}
