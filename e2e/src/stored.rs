@@ -29,7 +29,7 @@ pub use tftp::{check_tftp, store_tftp};
 const FIRST_PORT: u16 = 19_400;
 
 /// The releases whose data is kept, by the commit that wrote it.
-pub const RELEASES: [&str; 3] = ["4bd572f", "4d3834e", "69880b9"];
+pub const RELEASES: [&str; 4] = ["4bd572f", "4d3834e", "69880b9", "74e3b7c"];
 
 /// The key of the encrypted archives. It protects nothing.
 pub const ARCHIVE_KEY: &str = "the-key-of-the-archives-in-e2e-stored";

@@ -12,7 +12,16 @@ use operator_api::config::ServiceKind;
 fn check(group: &Group, service: ServiceKind, release: &str, is_restored: bool) -> anyhow::Result<()> {
     match service {
         ServiceKind::Tftp => check_tftp(group),
-        ServiceKind::Adc => check_adc(group),
+        ServiceKind::Adc => {
+            check_adc(group)?;
+            if release == "74e3b7c" {
+                // The certificate that the hub of this release made itself.
+                let keyprint = "SHA256/CAVRXK3L5NGH26QQ777352HXORHZM6MYMWOWNFIB6JV7JIPHEX6A";
+                let status = group.succeed(&["status"])?;
+                anyhow::ensure!(status.contains(keyprint), "{status}");
+            }
+            Ok(())
+        }
         ServiceKind::Kv => {
             if is_restored {
                 check_restored_kv(group)
