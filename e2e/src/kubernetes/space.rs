@@ -61,7 +61,8 @@ impl<'a> Namespace<'a> {
         self.cluster.kubectl(&self.here(arguments))
     }
 
-    /// Applies manifests that name no namespace.
+    /// Applies manifests that name no namespace. If one write's outcome is unknown, all are applied again, so none may
+    /// start something that invalidates another.
     pub fn apply(&self, manifests: &str) -> anyhow::Result<()> {
         let arguments = self.here(&["apply", "--server-side", "--force-conflicts", "-f", "-"]);
         apply(|| self.cluster.command(&arguments), manifests)

@@ -102,9 +102,14 @@ fn orphaned_and_restored_objects_are_adopted() {
         },
         "spec": {"of": {"kind": "KvCluster", "name": "good"}},
     });
-    let items: Vec<_> = saved.iter().cloned().map(restored).chain([record]).collect();
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-    space.apply(&list.to_string()).unwrap();
+    // The StatefulSets come last. Their leader raises the EndpointSlice's epoch, after which the API server refuses the
+    // saved slice, also when `apply` only retries it.
+    let items = saved.iter().cloned().map(restored).chain([record]);
+    let (sets, others): (Vec<_>, Vec<_>) = items.partition(|object| object["kind"] == "StatefulSet");
+    for items in [others, sets] {
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+        space.apply(&list.to_string()).unwrap();
+    }
     let good = KvCluster::apply(&space, "good", GOOD).unwrap();
     await_adopted(&good, saved.len());
     assert_eq!(good.token().unwrap(), token);

@@ -125,7 +125,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
         if refused.is_err() {
             let mut slice = scene.space.get("endpointslice", SLICE)?;
             publish(&mut slice, "10.3", "boot-0");
-            scene.space.apply(&without_managed_fields(slice).to_string())?;
+            scene.space.apply(&for_apply(slice).to_string())?;
         }
         refused
     })
@@ -153,7 +153,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
     let repaired = |epoch: &str, pod: &str| {
         let mut slice = scene.space.get("endpointslice", SLICE)?;
         publish(&mut slice, epoch, pod);
-        scene.space.apply(&without_managed_fields(slice).to_string())
+        scene.space.apply(&for_apply(slice).to_string())
     };
     repaired("100.4", "boot-0").unwrap();
     let error = repaired("99.9", "boot-0").unwrap_err();
@@ -205,10 +205,12 @@ fn bad_writes_are_refused(scene: &SliceFixture<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// Removes the managed fields, which server-side apply does not accept.
-fn without_managed_fields(mut object: Value) -> Value {
+/// Removes the managed fields, which server-side apply does not accept, and the resource version, with which a retry
+/// would conflict with its own first attempt.
+fn for_apply(mut object: Value) -> Value {
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.remove("managedFields");
+        metadata.remove("resourceVersion");
     }
     object
 }
