@@ -9,6 +9,7 @@ use operator_api::membership::recovery::Quorum;
 
 use crate::gather::{self, FoundResource, Selection};
 use crate::port_forward::{self, Member};
+use crate::retry;
 use crate::view::{Group, Kind, Leader};
 
 /// Finds the one resource that is selected. Fails if there are several, or none.
@@ -145,24 +146,33 @@ fn node_id(group: &Group, leader: Leader<'_>, name: &str) -> anyhow::Result<u64>
 
 /// Sets or removes the annotation that pauses the operator for this resource.
 pub(crate) async fn pause(client: &Client, selection: &Selection, is_paused: bool) -> anyhow::Result<String> {
-    let (kind, resource) = one_resource(client, selection).await?;
-    let namespace = resource.namespace().unwrap_or_default();
-    let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
-    let value = is_paused.then_some("true");
-    let patch = serde_json::json!({"metadata": {"annotations": {"quorate.dev/pause": value}}});
-    api.patch(
-        &resource.name_any(),
-        &PatchParams::default(),
-        &Patch::Merge(patch),
-    )
-    .await
-    .with_context(|| format!("changing {}/{}", kind.kind, resource.name_any()))?;
+    let found = one_resource(client, selection).await?;
+    let (kind, resource) = &found;
+    annotate(client, &found, "quorate.dev/pause", is_paused.then_some("true"))
+        .await
+        .with_context(|| format!("changing {}/{}", kind.kind, resource.name_any()))?;
     let what = if is_paused {
         "is paused: the operator changes nothing; failover still works"
     } else {
         "is resumed: the operator reconciles it again"
     };
     Ok(format!("{}/{} {what}\n", kind.kind, resource.name_any()))
+}
+
+/// Sets an annotation of a resource, or removes it if `value` is `None`.
+pub(crate) async fn annotate(
+    client: &Client,
+    (kind, resource): &FoundResource,
+    key: &str,
+    value: Option<&str>,
+) -> kube::Result<()> {
+    let (namespace, name) = (resource.namespace().unwrap_or_default(), resource.name_any());
+    let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
+    let patch = Patch::Merge(serde_json::json!({"metadata": {"annotations": {key: value}}}));
+    let params = PatchParams::default();
+    retry::write(|_| api.patch(&name, &params, &patch))
+        .await
+        .map(drop)
 }
 
 /// Interval between polls while waiting for a leader.

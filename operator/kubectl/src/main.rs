@@ -11,6 +11,7 @@ mod logs;
 mod port_forward;
 mod recover;
 mod restore;
+mod retry;
 mod tree;
 mod view;
 

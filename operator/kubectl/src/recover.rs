@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use crate::commands;
 use crate::gather::Selection;
 use crate::port_forward::{self, Member};
+use crate::retry;
 use crate::view::Group;
 
 /// Arguments of `kubectl quorate recover`.
@@ -169,10 +170,8 @@ where
         uid: meta.uid.clone(),
         resource_version: None,
     });
-    match api
-        .delete(meta.name.as_deref().unwrap_or_default(), &params)
-        .await
-    {
+    let name = meta.name.as_deref().unwrap_or_default();
+    match retry::write(|_| api.delete(name, &params)).await {
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
         deleted => deleted.map(drop),
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
+use kube::api::{DynamicObject, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
@@ -13,6 +13,7 @@ use crate::backup::{self, Header};
 use crate::commands;
 use crate::gather::{self, FoundResource, Selection};
 use crate::port_forward::{self, Member};
+use crate::retry;
 use crate::view::KINDS;
 
 /// Arguments of `kubectl quorate restore`.
@@ -117,7 +118,11 @@ async fn create_like(client: &Client, (kind, other): FoundResource, name: &str) 
     }
     new.data = json!({ "spec": spec });
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
-    api.create(&PostParams::default(), &new)
+    let create = async |is_retry| match api.create(&PostParams::default(), &new).await {
+        Err(kube::Error::Api(status)) if is_retry && status.is_already_exists() => Ok(()),
+        created => created.map(drop),
+    };
+    retry::write(create)
         .await
         .with_context(|| format!("creating {}/{name}", kind.kind))?;
     Ok(())
@@ -162,28 +167,18 @@ async fn send(client: &Client, (kind, resource): &FoundResource, bytes: &Bytes) 
 
 /// Changes an annotation of the resource to trigger a reconcile. Otherwise the operator retries the bootstrap only
 /// after a growing backoff.
-async fn wake_operator(
-    client: &Client,
-    (kind, resource): &FoundResource,
-    header: &Header,
-) -> anyhow::Result<()> {
-    let namespace = resource.namespace().unwrap_or_default();
-    let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
+async fn wake_operator(client: &Client, found: &FoundResource, header: &Header) -> anyhow::Result<()> {
+    let (kind, resource) = found;
     let sent = format!("{} at {}", header.member, header.index);
-    let patch = json!({"metadata": {"annotations": {"quorate.dev/backup-sent": sent}}});
-    api.patch(
-        &resource.name_any(),
-        &PatchParams::default(),
-        &Patch::Merge(patch),
-    )
-    .await
-    .with_context(|| {
-        format!(
-            "annotating {}/{} to trigger a reconcile",
-            kind.kind,
-            resource.name_any()
-        )
-    })?;
+    commands::annotate(client, found, "quorate.dev/backup-sent", Some(&sent))
+        .await
+        .with_context(|| {
+            format!(
+                "annotating {}/{} to trigger a reconcile",
+                kind.kind,
+                resource.name_any()
+            )
+        })?;
     Ok(())
 }
 
