@@ -12,7 +12,7 @@ use etcd_api::etcdserverpb::{
     StatusResponse,
 };
 use futures::StreamExt as _;
-use futures::stream::{self, BoxStream};
+use futures::stream::BoxStream;
 use kv_requests::access::{Grant, Level};
 use kv_requests::reads::{Fetched, StoreHash};
 use kv_store::KvState;
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use crate::errors::{declined, refused, status};
 use crate::service::{EtcdCaller, EtcdService, reported};
-use crate::snapshot::SnapshotContents;
+use crate::snapshot::{self, SnapshotContents};
 use crate::{COMMON_VERSION, VERSION, messages, requests};
 
 /// The store counts as full when less than `1 / FULL_PART` of its quota is free. A margin is needed because writes that
@@ -154,7 +154,7 @@ impl Maintenance for EtcdService {
         let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let (header, left) = (self.header(revision), file.bytes());
         let hold = reserved.map(|reserved| self.eviction.hold(reserved));
-        let chunks = stream::iter(file).scan(left, move |left, chunk| {
+        let chunks = snapshot::chunks(file).scan(left, move |left, chunk| {
             let answer = chunk.map(|blob| {
                 hold.iter().for_each(|hold| hold.moved(blob.len()));
                 *left = left.saturating_sub(blob.len() as u64);

@@ -1,11 +1,13 @@
 //! Converts the store into an etcd snapshot file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_snapshot::{KeyValue, Lease, SnapshotFile, WriteError};
+use futures::{Stream, TryStreamExt as _, stream};
 use kv_store::auth::Auth;
 use kv_store::etcd::Pair;
 use kv_store::{KvState, View};
@@ -64,6 +66,25 @@ impl SnapshotContents {
         let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
         SnapshotFile::try_with_users(self.view.revision(), self.leases, keys, &users(&self.auth))
     }
+}
+
+/// Chunks, usually of 64 KiB, that are encoded in one task. A slow client keeps this many in memory.
+const CHUNKS_AT_ONCE: usize = 4;
+
+/// Streams a file whose chunks are encoded and hashed on the blocking thread pool. On the service's only thread, that
+/// work would delay every other request for as long as the client keeps reading.
+pub(crate) fn chunks(
+    file: impl Iterator<Item = Result<Bytes, WriteError>> + Send + 'static,
+) -> impl Stream<Item = io::Result<Bytes>> {
+    let batches = stream::try_unfold(file, |mut file| {
+        base::blocking(move || {
+            let batch = Vec::from_iter(file.by_ref().take(CHUNKS_AT_ONCE));
+            (!batch.is_empty()).then_some((batch, file))
+        })
+    });
+    batches
+        .map_ok(|batch| stream::iter(batch).map_err(io::Error::other))
+        .try_flatten()
 }
 
 fn lease(id: u64, ttl_ms: u64) -> Lease {
@@ -133,6 +154,17 @@ mod tests {
     use super::*;
     use kv_store::{Change, Command, Lifetime};
 
+    #[tokio::test]
+    async fn chunks_are_encoded_on_another_thread_and_keep_their_order() {
+        let service = std::thread::current().id();
+        let file = (0..10).map(move |number| {
+            assert_ne!(std::thread::current().id(), service);
+            Ok(Bytes::from(vec![number]))
+        });
+        let sent: Vec<_> = chunks(file).try_collect().await.unwrap();
+        assert_eq!(sent.concat(), Vec::from_iter(0..10));
+    }
+
     #[test]
     fn keys_with_a_ttl_share_leases() {
         let set = |seconds: u64| kv_store::Request {
@@ -150,7 +182,7 @@ mod tests {
         state.apply(now, Command::Batch((1..=70_000).map(set).collect()));
         let file = SnapshotContents::of(&state).into_file(0).unwrap();
         let file = file.collect::<Result<Vec<_>, _>>().unwrap().concat();
-        let read = etcd_snapshot::Snapshot::read(std::io::Cursor::new(file)).unwrap();
+        let read = etcd_snapshot::Snapshot::read(io::Cursor::new(file)).unwrap();
         assert_eq!(read.keys.len(), 70_000);
         assert!(
             (1000..10_000).contains(&read.leases.len()),
