@@ -69,7 +69,8 @@ pub const SIDS_LENT_MAX: u32 = 4096;
 pub struct AdcState {
     fronts: BTreeMap<NodeId, Front>,
     next_sid: u64,
-    users: BTreeMap<Sid, User>,
+    /// Boxed, because SIDs ascend, which leaves the tree's nodes half empty.
+    users: BTreeMap<Sid, Box<User>>,
     accounts: BTreeMap<String, Account>,
     /// Normalized nicks of the accounts that come from the file of registered users.
     listed: BTreeSet<String>,
@@ -116,24 +117,24 @@ impl AdcState {
     /// The user with that SID.
     #[must_use]
     pub fn user(&self, sid: Sid) -> Option<&User> {
-        self.users.get(&sid)
+        self.users.get(&sid).map(Box::as_ref)
     }
 
     /// The user with that nick, as [`folded`] returns it.
     #[must_use]
     pub fn user_by_nick(&self, folded: &str) -> Option<&User> {
-        self.users.get(self.by_nick.get(folded)?)
+        self.user(*self.by_nick.get(folded)?)
     }
 
     /// The user with that CID.
     #[must_use]
     pub fn user_by_cid(&self, cid: &Cid) -> Option<&User> {
-        self.users.get(self.by_cid.get(cid)?)
+        self.user(*self.by_cid.get(cid)?)
     }
 
     /// All users, orphans included, by SID.
     pub fn users(&self) -> impl ExactSizeIterator<Item = &User> {
-        self.users.values()
+        self.users.values().map(Box::as_ref)
     }
 
     /// Number of orphans: disconnected users whose sessions are kept for a reconnect.
@@ -428,11 +429,11 @@ impl AdcState {
         self.by_nick.insert(user.folded_nick.clone(), user.sid);
         self.by_cid.insert(user.cid, user.sid);
         self.orphans += u32::from(user.orphan_until().is_some());
-        self.users.insert(user.sid, user);
+        self.users.insert(user.sid, Box::new(user));
     }
 
     fn remove(&mut self, sid: Sid) -> Option<User> {
-        let user = self.users.remove(&sid)?;
+        let user = *self.users.remove(&sid)?;
         self.by_nick.remove(&user.folded_nick);
         self.by_cid.remove(&user.cid);
         self.orphans -= u32::from(user.orphan_until().is_some());
@@ -486,7 +487,7 @@ impl State for AdcState {
         let snapshot = Snapshot {
             fronts: self.fronts.clone(),
             next_sid: self.next_sid,
-            users: self.users.values().cloned().collect(),
+            users: self.users().cloned().collect(),
             accounts: self.accounts.clone(),
             bans: self.bans.clone(),
             last_ban: self.last_ban,

@@ -439,8 +439,7 @@ impl AdcState {
             target.hits(&user.folded_nick, &user.cid, &addresses)
         };
         let hit: Vec<_> = self
-            .users
-            .values()
+            .users()
             .filter(is_hit)
             .map(|user| (user.sid, user.class))
             .collect();
