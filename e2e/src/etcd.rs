@@ -48,16 +48,19 @@ impl Store {
     }
 }
 
-/// Environment for `etcdctl` on a busy machine. By default it gives a login, which hashes a password and commits an entry,
-/// only 2 s. `etcdctl` refuses a flag that repeats one of these variables.
-pub const ETCDCTL_TIMEOUTS: [(&str, &str); 2] = [
-    ("ETCDCTL_DIAL_TIMEOUT", "20s"),
-    ("ETCDCTL_COMMAND_TIMEOUT", "20s"),
-];
-
-/// The folder of etcd, its tools and the API server's tests, which `e2e/etcd.d/build` builds if they are missing.
+/// The folder of `etcd`, `etcdctl` and `etcdutl`, which `e2e/etcd.d/build` builds if they are missing.
 pub fn programs() -> anyhow::Result<PathBuf> {
+    build(&[])
+}
+
+/// Like [`programs`], but the folder also has `benchmark` and `apiserver-storage`, which take minutes more to build.
+pub fn all_programs() -> anyhow::Result<PathBuf> {
+    build(&["all"])
+}
+
+fn build(arguments: &[&str]) -> anyhow::Result<PathBuf> {
     let output = Command::new(source_root().join("e2e/etcd.d/build"))
+        .args(arguments)
         .stderr(Stdio::inherit())
         .output()
         .context("running e2e/etcd.d/build")?;

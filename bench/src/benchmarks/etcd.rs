@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::etcd::{RunningStore, Store, programs};
+use e2e::etcd::{RunningStore, Store, all_programs};
 use e2e::process::cpu_time;
 use serde::Deserialize;
 
@@ -65,7 +65,7 @@ const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     allow_many_files()?;
-    let tools = Tools(programs()?);
+    let tools = Tools(all_programs()?);
     let large = one_by_one(|kind| scale::large_store(&tools, kind, arguments.large))?;
     let list_seconds = one_by_one(|kind| scale::paged_list(&tools, kind, arguments.listed))?;
     let bench = Bench::start()?;
@@ -166,7 +166,7 @@ impl Bench {
         Ok(Self {
             quorate: Store::Quorate.start(3)?,
             etcd: Store::Etcd.start(3)?,
-            tools: Tools(programs()?),
+            tools: Tools(all_programs()?),
         })
     }
 

@@ -35,8 +35,8 @@ func RunEtcd(t testing.TB, _ *embed.Config) *kubernetes.Client {
 	}
 	t.Cleanup(func() { client.Close() })
 	// The tests count requests by these.
-	client.KV = storagetesting.NewKVRecorder(client.KV)
-	client.Kubernetes = storagetesting.NewKubernetesRecorder(client.Kubernetes)
+	lists := storagetesting.NewKubernetesRecorder(client.Kubernetes)
+	client.KV, client.Kubernetes = storagetesting.NewKVRecorder(client.KV, lists), lists
 	return client
 }
 

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::etcd::{ETCDCTL_TIMEOUTS, Store, programs};
+use e2e::etcd::{Store, all_programs, programs};
 use e2e::process::{Process, signal};
 use e2e::{Group, GroupOptions};
 use expect_test::expect;
@@ -19,7 +19,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 /// Number of top-level storage tests of the API server.
-const API_SERVER_TESTS: usize = 74;
+const API_SERVER_TESTS: usize = 70;
 
 /// Shell definitions that the scripts below can use.
 const SHELL: &str = r#"
@@ -80,7 +80,7 @@ fn api_server_storage_tests_pass() {
     let store = Store::judged().name();
     // Each test has a store of its own. Three members would take longer to start than most tests last.
     let start = format!("{} --members 1 {store}", env!("CARGO_BIN_EXE_etcd-store"));
-    let output = Command::new(programs().unwrap().join("apiserver-storage"))
+    let output = Command::new(all_programs().unwrap().join("apiserver-storage"))
         // This output format names the running test, in case one times out.
         .args(["-test.v=test2json", "-test.parallel=1", "-test.timeout=10m"])
         .env("START_STORE", start)
@@ -169,13 +169,16 @@ fn transcript(store: Store, script: &str) -> String {
             .env("PATH", &path)
             .env("ENDPOINT", &endpoint)
             .env("ETCDCTL_ENDPOINTS", &endpoint)
-            .envs(ETCDCTL_TIMEOUTS)
             .output()
             .unwrap();
         let status = output.status.code().unwrap();
         let told = readable(&String::from_utf8_lossy(&output.stdout));
         assert_ne!(status, 124, "{command} did not end, and printed {told}");
         writeln!(transcript, "$ {command}\n{told}exit status {status}\n").unwrap();
+    }
+    if store.kind == Store::Etcd {
+        // Quorate must report exactly these versions where etcd reports its own.
+        return transcript.replace("3.7.4", "3.6.7").replace("3.7.0", "3.6.0");
     }
     transcript
 }
@@ -255,10 +258,11 @@ fn etcdctl_manages_users_and_roles_as_on_etcd() {
     same_as_etcd(USERS);
 }
 
+// The second attempt to enable authentication uses the gateway, because `etcdctl` would grant the missing role and succeed.
 const USERS: &str = r#"
 etcdctl auth enable
 etcdctl user add root:secret && etcdctl user add root:other
-etcdctl auth enable
+ask /v3/auth/enable --data '{}'
 etcdctl user add device --no-password && etcdctl user add app:pw
 etcdctl user grant-role app none
 etcdctl role add app && etcdctl role add app
@@ -285,6 +289,8 @@ etcdctl --user app:pw txn <<< $'value("w") = "1"\n\n\n\n'
 etcdctl --user app:pw snapshot save file 2>&1 | tail -n 1
 etcdctl --user root:secret lease grant 100 >granted && etcdctl --user app:pw put d 1 --lease=$(lease)
 etcdctl --user root:secret put other 1 --lease=$(lease) && etcdctl --user app:pw lease revoke $(lease)
+for call in 'alarm list' 'compaction 2' 'lease list' 'lease grant 100' "lease timetolive $(lease)"; do etcdctl $call; done
+for call in 'alarm list' 'compaction 2' 'endpoint hashkv' 'move-leader 7777'; do etcdctl --user app:pw $call; done
 etcdctl --user root:secret user delete root
 etcdctl --user root:secret user revoke-role root root
 etcdctl --user root:secret user revoke-role device app

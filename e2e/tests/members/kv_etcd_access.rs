@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 use e2e::clock::{DEADLINE, eventually};
-use e2e::etcd::{ETCDCTL_TIMEOUTS, programs};
+use e2e::etcd::programs;
 use e2e::process::Process;
 use e2e::program::unpacked;
 use e2e::{Group, GroupOptions};
@@ -91,7 +91,7 @@ fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
         let mut command = Command::new(programs().unwrap().join("etcdctl"));
         command.args(["--cacert=ca.crt", &format!("--endpoints=https://{host}")]);
         command.args([format!("--cert={name}.crt"), format!("--key={name}.key")]);
-        command.args(words.split(' ')).envs(ETCDCTL_TIMEOUTS);
+        command.args(words.split(' '));
         printed(command)
     };
     eventually("the name in a certificate is a user", DEADLINE, || {

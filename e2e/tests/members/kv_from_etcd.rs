@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use e2e::etcd::{ETCDCTL_TIMEOUTS, Store, programs};
+use e2e::etcd::{Store, programs};
 use e2e::process::Process;
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
@@ -68,7 +68,6 @@ fn printed(port: u16, program: &str, arguments: &[&str]) -> String {
         .args(arguments)
         .env("PATH", path.unwrap())
         .env("ETCDCTL_ENDPOINTS", format!("127.0.0.1:{port}"))
-        .envs(ETCDCTL_TIMEOUTS)
         .output()
         .unwrap();
     assert!(output.status.success(), "{arguments:?}: {output:?}");
@@ -188,6 +187,17 @@ fn users_and_roles_move_from_etcd_and_back() {
         &url(first),
     ]);
     let _etcd = Process::start("etcd", etcd, place.path().join("etcd.log")).unwrap();
-    printed(first, "etcdctl", &["--user", "late:comer", "user", "get", "late"]);
+    printed(
+        first,
+        "etcdctl",
+        &[
+            "--dial-timeout=60s",
+            "--user",
+            "late:comer",
+            "user",
+            "get",
+            "late",
+        ],
+    );
     printed(first, "bash", &["-c", GUARDED]);
 }

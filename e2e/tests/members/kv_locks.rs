@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 use e2e::clock::{DEADLINE, eventually};
-use e2e::etcd::{ETCDCTL_TIMEOUTS, programs};
+use e2e::etcd::programs;
 use e2e::group::pid;
 use e2e::process::{Process, signal};
 use e2e::program::agent;
@@ -37,7 +37,6 @@ fn start_etcdctl(group: &Group, name: &str, arguments: &[&str]) -> Process {
     let mut command = Command::new(programs().unwrap().join("etcdctl"));
     command
         .args(arguments)
-        .envs(ETCDCTL_TIMEOUTS)
         .env("ETCDCTL_ENDPOINTS", format!("127.0.0.1:{}", group.kv_port()));
     Process::start(name, command, group.scratch().join(name)).unwrap()
 }
