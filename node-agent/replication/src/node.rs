@@ -58,6 +58,8 @@ pub struct Node {
     _runtime: Arc<RaftRuntime>,
 }
 
+// The futures that start Raft or change its membership are boxed. openraft nests them so deeply that a caller's crate
+// would exceed the compiler's recursion limit.
 impl Node {
     /// Opens the data directory, serves peers, and resumes as the member that the directory belongs to. With
     /// an empty directory it waits for [`Node::initialize`] or [`Node::join`]; the replica can be used
@@ -69,7 +71,7 @@ impl Node {
     pub async fn start<S: State>(options: NodeOptions) -> Result<(Self, Replica<S>), StartError> {
         let alarm = take_pending_step::<S>(&options).await?;
         let state = Applied::<S>::new();
-        let (member, runtime) = start(options, S::SERVICE, state.clone()).await?;
+        let (member, runtime) = Box::pin(start(options, S::SERVICE, state.clone())).await?;
         if let Some(alarm) = alarm {
             member.set_alarm(alarm);
         }
@@ -143,7 +145,7 @@ impl Node {
     /// # Errors
     /// When this member is already in a group, or the backup cannot be used.
     pub async fn initialize(&self, group_id: Uuid) -> Result<Identity, MembershipError> {
-        initialize(&self.member, group_id).await
+        Box::pin(initialize(&self.member, group_id)).await
     }
 
     /// Sets how to fetch the backup that the options name for a restore. Call it before the group is bootstrapped. Only
@@ -168,7 +170,7 @@ impl Node {
             peer_address,
             admin_address,
         };
-        add_learner(&self.member, node).await
+        Box::pin(add_learner(&self.member, node)).await
     }
 
     /// Joins a group under the identity that its leader returned from [`Node::add_learner`]. Idempotent.
@@ -180,7 +182,7 @@ impl Node {
             identity,
             is_bootstrapping: false,
         };
-        become_member(&self.member, stored, None).await
+        Box::pin(become_member(&self.member, stored, None)).await
     }
 
     /// Bootstraps a group with the other members that have the same seeds, or joins theirs. Resolves once this member
@@ -259,7 +261,7 @@ impl Node {
     /// # Errors
     /// When this member does not lead, the learner is unknown, or it does not catch up in time.
     pub async fn promote(&self, id: NodeId) -> Result<(), MembershipError> {
-        promote(&self.member, id).await
+        Box::pin(promote(&self.member, id)).await
     }
 
     /// Updates a member's name and addresses in the membership. Does nothing if they are unchanged.
@@ -278,7 +280,7 @@ impl Node {
             peer_address,
             admin_address,
         };
-        record(&self.member, id, node).await
+        Box::pin(record(&self.member, id, node)).await
     }
 
     /// Removes a member for good: its node id is never used again.
@@ -286,7 +288,7 @@ impl Node {
     /// # Errors
     /// When this member does not lead, or is the one to be removed.
     pub async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
-        remove(&self.member, id).await
+        Box::pin(remove(&self.member, id)).await
     }
 
     /// Transfers leadership to `to`, or to the most eligible voter that is up to date. Stops serving clients

@@ -7,7 +7,7 @@ pub(crate) mod elections;
 pub(crate) mod freshness;
 pub(crate) mod leadership;
 pub(crate) mod network;
-mod pipeline;
+pub(crate) mod pipeline;
 pub(crate) mod promise;
 pub(crate) mod running;
 pub(crate) mod state_machine;

@@ -1,5 +1,6 @@
 //! Tests of our storage with openraft's own suite, and of groups of three members in one process.
 
+mod append_stream;
 mod group;
 mod storage;
 

@@ -21,6 +21,7 @@ use crate::raft::capabilities::Capabilities;
 use crate::raft::elections::{self, FailureDetector};
 use crate::raft::leadership;
 use crate::raft::network::Network;
+use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
 use crate::raft::running::Running;
 use crate::raft::state_machine::StateMachine;
@@ -46,11 +47,12 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
     let eligibility = member.eligibility.clone();
     let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));
     let (node_id, observer) = (identity.node_id, member.observer.clone());
+    let first_kept = FirstKept::default();
     let network = Network::new(
         peers.clone(),
         capabilities.clone(),
         node_id,
-        wal.clone(),
+        first_kept.clone(),
         observer.clone(),
     );
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
@@ -81,6 +83,7 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         peers,
         capabilities,
         wal,
+        first_kept,
         committed_at_start,
         catch_up: member.catch_up.clone(),
         freshness: Arc::default(),

@@ -76,8 +76,8 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
         }
         warn!(to = candidate, "the leadership transfer timed out");
     }
-    // openraft cannot cancel a transfer, and `elect` does nothing on a leader. But this member has stopped sending
-    // heartbeats, so the others will hold an election.
+    // openraft cannot cancel a transfer. But this member has stopped sending heartbeats, so the others will hold an
+    // election.
     if is_over_within(STEP_TIMEOUT, running, &mut metrics, term).await? {
         return Ok(());
     }

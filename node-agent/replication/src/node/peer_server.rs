@@ -5,13 +5,8 @@ use std::sync::Arc;
 use base::blocking;
 use bytes::Bytes;
 use futures::StreamExt as _;
-use openraft::Instant as _;
-use openraft::alias::InstantOf;
-use openraft::error::RaftError;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteRequest,
-};
-use tokio::sync::oneshot;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -27,7 +22,7 @@ use crate::membership::changes::promote;
 use crate::raft::elections::caught_up;
 use crate::raft::running::Running;
 use crate::storage::snapshot::{IncomingSnapshot, Snapshot, SnapshotFile};
-use crate::storage::types::TypeConfig;
+use crate::storage::types::Vote;
 use crate::transport::address_book::AddressSource;
 use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::{self, Appended, peer_server};
@@ -96,35 +91,8 @@ fn disk_full() -> Status {
     Status::resource_exhausted("the disk of this member is full")
 }
 
-/// Passes entries or a heartbeat to Raft. A heartbeat is acknowledged as soon as Raft has accepted its sender as the
-/// leader. Raft itself would also wait for earlier writes to reach the disk, so a stalled disk would end the leader's
-/// lease.
-///
-/// The acknowledgement promises not to elect another leader for a while. Keeping that promise needs no disk write: see
-/// [`Promise`](crate::raft::promise::Promise).
-async fn append(
-    running: &Running,
-    request: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
-    let (vote, last, came) = (request.vote, request.prev_log_id, InstantOf::<TypeConfig>::now());
-    let is_heartbeat = request.entries.is_empty();
-    let answer = running.raft.append_entries(request);
-    let follows = async {
-        let (say, follows) = oneshot::channel();
-        // Raft runs this callback after it has processed the heartbeat.
-        let look = running.raft.external_request(move |state| {
-            let heard = state.vote_last_modified().is_some_and(|heard| heard >= came);
-            let follows = heard && *state.vote_ref() == vote && state.log_ids.last() >= last.as_ref();
-            // The receiver is gone if Raft's own response came first.
-            say.send(follows).ok();
-        });
-        look.await.is_ok() && follows.await.is_ok_and(|follows| follows)
-    };
-    tokio::select! {
-        biased;
-        answer = answer => answer,
-        true = follows, if is_heartbeat => Ok(AppendEntriesResponse::Success),
-    }
+fn own_vote(running: &Running) -> Vote {
+    running.raft.server_metrics().borrow_watched().vote
 }
 
 fn with_capabilities<T>(running: &Running, reply: T) -> Response<T> {
@@ -162,13 +130,12 @@ impl peer_server::Peer for PeerServer {
             .reserve_entries(&request.entries)
             .ok_or_else(disk_full)?;
         let (acknowledged, leader) = (request.prev_log_id, request.vote.leader_id.node_id);
-        let appended: Appended = match append(running, request).await.map_err(stopped)? {
-            AppendEntriesResponse::Success => Ok(None),
-            AppendEntriesResponse::PartialSuccess(id) => Ok(id),
-            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+        let appended: Appended = match running.raft.append_entries(request).await.map_err(stopped)? {
+            Ok(_) => Ok(None),
+            Err(higher @ AppendError::HigherVote(_)) => Err(higher),
             // A heartbeat names the last entry that this member has acknowledged to this leader. If the log lacks that
             // entry, the disk was rolled back.
-            AppendEntriesResponse::Conflict => {
+            Err(AppendError::Conflict { .. }) => {
                 let index = acknowledged.map_or(0, |id| id.index);
                 let evidence = format!("its leader, node {leader}, expects it to have log entry {index}");
                 let reason = self
@@ -217,7 +184,7 @@ impl peer_server::Peer for PeerServer {
             async move {
                 // Delay reporting a log conflict until a heartbeat has confirmed that the disk was not rolled back. A
                 // leader must never see a conflict at an entry that this member had acknowledged.
-                if matches!(reply, Ok(Err(StreamAppendError::Conflict { .. }))) {
+                if matches!(reply, Ok(Err(AppendError::Conflict { .. }))) {
                     confirmed
                         .wait_for(|is_confirmed| *is_confirmed)
                         .await
@@ -231,10 +198,11 @@ impl peer_server::Peer for PeerServer {
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
-        let request = VoteRequest::try_from(request.into_inner())?;
+        let own = own_vote(running);
+        let request = request.into_inner().for_voter(own)?;
         // A voter normally refuses to vote while its leader's lease may be valid. In a leadership transfer it may vote,
-        // because the leader itself has requested the election.
-        if !request.leadership_transfer {
+        // if that leader itself has requested the election.
+        if request.leadership_transfer_from != Some(own) {
             running.promise.is_over().await;
             caught_up().await;
         }
@@ -246,7 +214,7 @@ impl peer_server::Peer for PeerServer {
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
-        let request = VoteRequest::try_from(request.into_inner())?;
+        let request = request.into_inner().for_voter(own_vote(running))?;
         running.promise.is_over().await;
         caught_up().await;
         let response = running.raft.pre_vote(request).await.map_err(stopped)?;

@@ -172,3 +172,9 @@ pub(crate) fn remembered(promise: Duration) -> Duration {
         promise
     }
 }
+
+/// The vote that openraft starts with. It renews the promise only for a committed vote, which `promise-forgotten` hides.
+pub(crate) fn remembered_vote(mut vote: wal::Vote) -> wal::Vote {
+    vote.committed &= !is_planted("promise-forgotten");
+    vote
+}

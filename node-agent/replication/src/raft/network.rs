@@ -1,6 +1,6 @@
 //! openraft's calls to other members, over gRPC. Every call has a deadline.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,18 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tracing::warn;
-use wal::Wal;
 
 use crate::contract::group::NodeId;
 use crate::contract::observer::{Observation, ObserverSlot};
 use crate::raft::capabilities::Capabilities;
-use crate::raft::pipeline::{APPEND_STALL, NoResponse, Requests};
+use crate::raft::pipeline::{APPEND_STALL, FirstKept, InFlight, NoResponse};
 use crate::storage::snapshot::{Snapshot, SnapshotData};
 use crate::storage::types::{MemberNode, TypeConfig, Vote};
 use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
@@ -43,24 +41,23 @@ pub(crate) struct Network {
     peers: Arc<Peers>,
     capabilities: Arc<Capabilities>,
     from: NodeId,
-    wal: Wal,
+    first_kept: FirstKept,
     observer: ObserverSlot,
 }
 
 impl Network {
-    /// `wal` is this member's log.
     pub(crate) fn new(
         peers: Arc<Peers>,
         capabilities: Arc<Capabilities>,
         from: NodeId,
-        wal: Wal,
+        first_kept: FirstKept,
         observer: ObserverSlot,
     ) -> Self {
         Self {
             peers,
             capabilities,
             from,
-            wal,
+            first_kept,
             observer,
         }
     }
@@ -70,7 +67,7 @@ impl Network {
             peers: self.peers.clone(),
             capabilities: self.capabilities.clone(),
             from: self.from,
-            wal: self.wal.clone(),
+            first_kept: self.first_kept.clone(),
             observer: self.observer.clone(),
             target,
             address: node.peer_address.clone(),
@@ -100,7 +97,7 @@ pub(crate) struct RaftConnection {
     peers: Arc<Peers>,
     capabilities: Arc<Capabilities>,
     from: NodeId,
-    wal: Wal,
+    first_kept: FirstKept,
     observer: ObserverSlot,
     target: NodeId,
     address: String,
@@ -251,8 +248,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<Appended, RpcError> {
         let mut client = self.client()?;
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let mut request = tonic::Request::new(proto::AppendRequest::from(rpc));
         self.capabilities.write_heartbeat(request.metadata_mut());
         let sent = Instant::now();
@@ -261,14 +259,15 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             .await?;
         self.observer
             .record(Observation::RoundTrip(self.target, sent.elapsed()));
-        Ok(converted(Appended::try_from(reply))?.into())
+        // A success without a log id acknowledges the whole request.
+        Ok(converted(Appended::try_from(reply))?.map(|stored| stored.or(last)))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<Appended, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -277,30 +276,26 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            let wal = self.wal.clone();
-            let mut requests = Requests::new(input, move || wal.purged());
-            let answers = requests.answers();
-            // openraft applies its backoff while it produces the first request. Starting the RPC before that would
-            // retry an unreachable peer in a tight loop.
-            let first = requests.next().await;
-            if first.is_none() && !answers.are_lacking() {
-                let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
-                return Ok(nothing);
-            }
             let mut client = self.client()?;
-            let (requests, count) = (stream::iter(first).chain(requests), self.count_sent());
-            let call = client
-                .append_stream(requests.inspect(move |request| count(prost::Message::encoded_len(request))));
+            let in_flight = Arc::new(InFlight::default());
+            let (sent, kept, count) = (in_flight.clone(), self.first_kept.clone(), self.count_sent());
+            let requests = input
+                .map(proto::AppendRequest::from)
+                .take_while(move |request| ready(sent.admit(request, &kept)))
+                .inspect(move |request| count(prost::Message::encoded_len(request)));
+            let call = client.append_stream(requests);
             let replies = self.call_append(APPEND_STALL, call).await?;
             let stalled = self.timed_out(RPCTypes::AppendEntries, APPEND_STALL);
-            let replies = stream::unfold(Some((answers, replies)), move |under_way| {
+            let replies = stream::unfold(Some((in_flight, replies)), move |under_way| {
                 let stalled = stalled.clone();
                 async move {
-                    let (mut answers, mut replies) = under_way?;
-                    let error = match answers.next(&mut replies).await {
-                        Ok(answer) => return Some((Ok(answer), Some((answers, replies)))),
+                    let (in_flight, mut replies) = under_way?;
+                    let error = match in_flight.next_response(&mut replies).await {
+                        Ok(answer) => return Some((Ok(answer), Some((in_flight, replies)))),
                         Err(NoResponse::Closed) => return None,
-                        Err(why @ NoResponse::Purged) => NetworkError::from_string(why).into(),
+                        Err(NoResponse::Behind) => {
+                            NetworkError::from_string("the follower needs a snapshot").into()
+                        }
                         Err(NoResponse::Failed(status)) => sort(&status),
                         Err(NoResponse::Stalled) => stalled.into(),
                     };
@@ -430,7 +425,7 @@ mod tests {
         };
         assert_eq!(while_it_moves(call, moved, patience).await, Some("done"));
         let (_moves, moved) = watch::channel(());
-        let stalled = while_it_moves(std::future::pending::<()>(), moved, |_| std::future::ready(()));
+        let stalled = while_it_moves(std::future::pending::<()>(), moved, |_| ready(()));
         assert_eq!(stalled.await, None);
     }
 }

@@ -1,11 +1,9 @@
 //! Keeps a restarted voter from breaking its leader's lease.
 //!
 //! With each response, a voter promises not to elect another leader for a while. The leader serves clients as long as a
-//! quorum is bound by that promise ([`Lease`](super::leadership::Lease)). openraft forgets the promise at a restart:
-//! the member would vote or campaign at once, and two leaders could serve at the same time.
-//!
-//! The time of the last response is unknown, but it was before this start. So a restarted member first waits for the
-//! longest possible promise, because its previous run may have used another `timing`.
+//! quorum is bound by that promise ([`Lease`](super::leadership::Lease)). After a restart, openraft renews the
+//! promise only for the time that the *current* `timing` gives. The previous run may have promised more, and two leaders
+//! could then serve at the same time. So a restarted member first waits for the longest possible promise.
 
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;

@@ -16,6 +16,7 @@ use crate::raft::capabilities::Capabilities;
 use crate::raft::catch_up::CatchUp;
 use crate::raft::elections::FailureDetector;
 use crate::raft::freshness::Freshness;
+use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
 use crate::storage::compaction::{CompactionStep, LogProgress};
@@ -31,6 +32,7 @@ pub(crate) struct Running {
     pub(crate) peers: Arc<Peers>,
     pub(crate) capabilities: Arc<Capabilities>,
     pub(crate) wal: Wal,
+    pub(crate) first_kept: FirstKept,
     /// The last index that was known to be committed when the log was opened.
     pub(crate) committed_at_start: u64,
     pub(crate) catch_up: CatchUp,
@@ -158,7 +160,10 @@ impl Running {
             CompactionStep::Snapshot => trigger.snapshot().await,
             CompactionStep::Purge { upto, keep } => {
                 let upto = self.wal.before_youngest(upto, keep);
-                trigger.purge_log(upto).await
+                trigger
+                    .purge_log(upto)
+                    .await
+                    .inspect(|()| self.first_kept.purge(upto))
             }
         };
         if let Err(error) = asked {

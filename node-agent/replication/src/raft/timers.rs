@@ -168,7 +168,7 @@ pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError>
         max_payload_entries: APPEND_ENTRIES_MAX,
         state_machine_channel_size: Some(UNAPPLIED_COMMITS_MAX),
         // The first retries are quick, so that a restarted member is reached again soon.
-        backoff: "20ms 40ms 80ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ...500ms".to_owned()),
         ..Config::default()
     };
     config

@@ -27,7 +27,7 @@ const KIND_CONFIG: u8 = 3;
 /// Length of the kind and the time stamp.
 const COMMAND_HEADER_BYTES: usize = 9;
 
-pub(crate) type Payload = EntryPayload<Proposal, NodeId, MemberNode>;
+pub(crate) type Payload = EntryPayload<Proposal, Membership>;
 
 /// An entry payload that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -88,15 +88,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let entries = self.read(start..end, READ_BYTES_MAX).await?;
-        // Check that the first requested entry was not purged meanwhile. openraft would send the remaining entries
-        // anyway, and leave a gap in the follower's log.
-        let is_whole = entries.first().is_none_or(|first| first.log_id.index == start);
-        Ok(if is_whole { entries } else { Vec::new() })
+        self.read(start..end, READ_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.wal.vote().map(codec::vote))
+        let vote = self.wal.vote();
+        #[cfg(simulation)]
+        let vote = vote.map(crate::platform::simulated::remembered_vote);
+        Ok(vote.map(codec::vote))
     }
 }
 

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry as _;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest as RaftVoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest as RaftVoteRequest, VoteResponse};
 use tonic::Status;
 
 use crate::storage::codec;
@@ -31,7 +31,7 @@ mod generated {
 pub(crate) use generated::*;
 
 /// The result of an append: all entries were stored, a prefix of them was stored, or the reason why none was.
-pub(crate) type Appended = openraft::raft::StreamAppendResult<TypeConfig>;
+pub(crate) type Appended = openraft::raft::AppendResult<TypeConfig>;
 
 fn missing(field: &str) -> Status {
     Status::invalid_argument(format!("the message lacks its field {field}"))
@@ -119,8 +119,8 @@ impl From<Appended> for AppendReply {
         let result = match &appended {
             Ok(None) => append_reply::Result::Success(Empty {}),
             Ok(Some(id)) => append_reply::Result::Partial(id.into()),
-            Err(StreamAppendError::Conflict(id)) => append_reply::Result::Conflict(id.into()),
-            Err(StreamAppendError::HigherVote(vote)) => append_reply::Result::HigherVote(vote.into()),
+            Err(AppendError::Conflict { log_id, hint: _ }) => append_reply::Result::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => append_reply::Result::HigherVote(vote.into()),
         };
         Self { result: Some(result) }
     }
@@ -133,8 +133,11 @@ impl TryFrom<AppendReply> for Appended {
         Ok(match reply.result.ok_or_else(|| missing("result"))? {
             append_reply::Result::Success(Empty {}) => Ok(None),
             append_reply::Result::Partial(id) => Ok(Some(id.into())),
-            append_reply::Result::Conflict(id) => Err(StreamAppendError::Conflict(id.into())),
-            append_reply::Result::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            append_reply::Result::Conflict(id) => Err(AppendError::Conflict {
+                log_id: id.into(),
+                hint: None,
+            }),
+            append_reply::Result::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         })
     }
 }
@@ -144,19 +147,24 @@ impl From<RaftVoteRequest<TypeConfig>> for VoteRequest {
         Self {
             vote: Some((&request.vote).into()),
             last: request.last_log_id.as_ref().map(Into::into),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
+            transfer_from: request.leadership_transfer_from.as_ref().map(Into::into),
         }
     }
 }
 
-impl TryFrom<VoteRequest> for RaftVoteRequest<TypeConfig> {
-    type Error = Status;
-
-    fn try_from(request: VoteRequest) -> Result<Self, Status> {
-        let vote = request.vote.ok_or_else(|| missing("vote"))?.into();
-        let mut converted = Self::new(vote, request.last.map(Into::into));
-        converted.leadership_transfer = request.leadership_transfer;
-        Ok(converted)
+impl VoteRequest {
+    /// Converts the request for a voter whose current vote is `own`.
+    pub(crate) fn for_voter(self, own: types::Vote) -> Result<RaftVoteRequest<TypeConfig>, Status> {
+        let vote: types::Vote = self.vote.ok_or_else(|| missing("vote"))?.into();
+        // An older member does not name the leader that requested the transfer, but campaigns in that leader's next term.
+        let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+        let implied = (self.leadership_transfer && is_next_term).then_some(own);
+        Ok(RaftVoteRequest {
+            vote,
+            last_log_id: self.last.map(Into::into),
+            leadership_transfer_from: self.transfer_from.map(Into::into).or(implied),
+        })
     }
 }
 
@@ -176,5 +184,42 @@ impl TryFrom<VoteReply> for VoteResponse<TypeConfig> {
     fn try_from(reply: VoteReply) -> Result<Self, Status> {
         let vote: types::Vote = reply.vote.ok_or_else(|| missing("vote"))?.into();
         Ok(Self::new(vote, reply.last.map(Into::into), reply.granted))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::storage::types::Vote;
+
+    /// Node 2 campaigns for term 8 in a leadership transfer, as commit 693aa96 encodes it.
+    const OLDER_REQUEST: [u8; 8] = [0x0a, 4, 0x08, 8, 0x10, 2, 0x18, 1];
+
+    fn transfer_from(request: &[u8], own: Vote) -> Option<Vote> {
+        let request = VoteRequest::decode(request).unwrap();
+        request.for_voter(own).unwrap().leadership_transfer_from
+    }
+
+    #[test]
+    fn transfer_vote_names_its_leader_after_the_fields_of_older_members() {
+        let leader = Vote::new_committed(7, 1);
+        let mut request = RaftVoteRequest::new(Vote::new(8, 2), None);
+        request.leadership_transfer_from = Some(leader);
+        let bytes = VoteRequest::from(request).encode_to_vec();
+        assert_eq!(
+            bytes,
+            [OLDER_REQUEST, [0x22, 6, 0x08, 7, 0x10, 1, 0x18, 1]].concat()
+        );
+        assert_eq!(transfer_from(&bytes, Vote::new_committed(7, 3)), Some(leader));
+    }
+
+    #[test]
+    fn transfer_vote_of_an_older_member_overrides_only_the_lease_of_the_previous_term() {
+        let (previous, current) = (Vote::new_committed(7, 1), Vote::new_committed(8, 1));
+        assert_eq!(transfer_from(&OLDER_REQUEST, previous), Some(previous));
+        assert_eq!(transfer_from(&OLDER_REQUEST, current), None);
+        assert_eq!(transfer_from(&OLDER_REQUEST[..6], previous), None);
     }
 }
