@@ -20,7 +20,6 @@ use operator_api::config::ArchiveConfig;
 use outbound::{Environment, Timing};
 use percent_encoding::percent_decode_str;
 use rusty_s3::Method;
-use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
 
 use super::chunks::{ChunkStream, cut};
 use requests::{S3Client, S3ErrorResponse, S3Request};
@@ -79,8 +78,8 @@ impl Bucket {
                 call = call.query("continuation-token", token);
             }
             let response = self.server.call(&call).await?;
-            let page =
-                ListObjectsV2::parse_response(response.body()).context("reading the list of the bucket")?;
+            let page: xml::ListPage =
+                xml::parse(response.body()).context("reading the list of the bucket")?;
             names.extend(
                 page.contents
                     .iter()
@@ -92,6 +91,11 @@ impl Bucket {
             );
             next = page.next_continuation_token.filter(|token| !token.is_empty());
             if next.is_none() {
+                // Retention would remove the file contents of the backups that a partial list omits.
+                ensure!(
+                    !page.is_truncated,
+                    "the bucket listing is truncated, but has no continuation token"
+                );
                 return Ok(names);
             }
         }
@@ -133,13 +137,12 @@ impl Bucket {
             .query("uploads", "")
             .expecting("InitiateMultipartUploadResult");
         let begun = self.server.call(&begin).await?;
-        let begun =
-            CreateMultipartUpload::parse_response(begun.body()).context("starting a multipart upload")?;
+        let begun: xml::MultipartUpload = xml::parse(begun.body()).context("starting a multipart upload")?;
         let parts = stream::iter([Ok((first, false))]).chain(parts);
-        let sent = self.put_parts(&key, begun.upload_id(), parts).await;
+        let sent = self.put_parts(&key, &begun.upload_id, parts).await;
         if sent.is_err() {
             // Abort the multipart upload: orphaned parts cost storage fees.
-            let abort = S3Request::new(Method::Delete, &key).query("uploadId", begun.upload_id());
+            let abort = S3Request::new(Method::Delete, &key).query("uploadId", &begun.upload_id);
             tokio::time::timeout(ABORT_TIMEOUT, self.server.call(&abort))
                 .await
                 .ok();
@@ -175,13 +178,9 @@ impl Bucket {
 
     /// Completes the multipart upload of the parts with these ETags.
     async fn complete(&self, key: &str, upload: &str, tags: &[String]) -> anyhow::Result<()> {
-        let action =
-            self.server
-                .bucket
-                .complete_multipart_upload(None, key, upload, tags.iter().map(String::as_str));
         let call = S3Request::new(Method::Post, key)
             .query("uploadId", upload)
-            .body(action.body().into())
+            .body(xml::part_list(tags).into())
             .working_for(COMPLETE_TIME)
             .expecting("CompleteMultipartUploadResult");
         let Err(error) = self.server.call(&call).await else {

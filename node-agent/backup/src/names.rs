@@ -65,12 +65,9 @@ impl FromStr for BackupName {
             None => (text, None),
         };
         let taken = jiff::fmt::strtime::parse(TIME, time).and_then(|time| time.to_datetime());
-        let taken = taken.and_then(|time| time.to_zoned(jiff::tz::TimeZone::UTC));
+        let taken = taken.and_then(|time| jiff::tz::Offset::UTC.to_timestamp(time));
         let taken = taken.with_context(|| format!("`{}` is not a valid backup name", text.escape_debug()))?;
-        let name = Self {
-            taken: taken.timestamp(),
-            given,
-        };
+        let name = Self { taken, given };
         // Only the canonical spelling is valid, because the file is looked up by the formatted name.
         ensure!(
             name.to_string() == text,

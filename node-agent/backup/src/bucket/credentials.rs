@@ -14,7 +14,6 @@ use hyper::{Request, header};
 use jiff::Timestamp;
 use outbound::{Client, Environment, Failure, Proxies, Timing, Trust, userinfo};
 use rusty_s3::Credentials;
-use rusty_s3::credentials::Ec2SecurityCredentialsMetadataResponse;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use url::{Url, form_urlencoded};
@@ -192,12 +191,7 @@ impl RoleCredentials {
         // No error quotes the response, which holds secrets.
         let issued = match self.auth {
             RoleAuth::WebIdentity { .. } => assumed_role(&text),
-            RoleAuth::Container { .. } => Ec2SecurityCredentialsMetadataResponse::deserialize(&text)
-                .ok()
-                .map(|issued| {
-                    let expires = issued.expiration();
-                    (issued.into_credentials(), expires)
-                }),
+            RoleAuth::Container { .. } => container_role(&text),
         };
         Ok(issued.context("the response holds no credentials")?)
     }
@@ -261,6 +255,14 @@ fn assumed_role(document: &str) -> Option<(Credentials, Timestamp)> {
         field("SecretAccessKey")?,
         field("SessionToken"),
     );
+    Some((credentials, field("Expiration")?.parse().ok()?))
+}
+
+/// Reads the response of a container's credentials endpoint.
+fn container_role(document: &str) -> Option<(Credentials, Timestamp)> {
+    let document: serde_json::Value = serde_json::from_str(document).ok()?;
+    let field = |name: &str| document[name].as_str().map(str::to_owned);
+    let credentials = keys(field("AccessKeyId")?, field("SecretAccessKey")?, field("Token"));
     Some((credentials, field("Expiration")?.parse().ok()?))
 }
 

@@ -35,6 +35,9 @@ pub(super) fn locate(
         !url.as_str().contains('@'),
         "the endpoint: the URL is malformed: percent-encode `/`, `?` and `#` in its secret key"
     );
+    // A path counts only up to its last slash. Existing archives are there, and some providers show their endpoint with the
+    // bucket's name appended.
+    let url = url.join(".").context("the endpoint")?;
     let bucket = Bucket::new(url, style, name.to_owned(), region)
         .map_err(|error| anyhow!("the endpoint and the bucket name do not form a valid URL: {error}"))?;
     Ok((bucket, keys))

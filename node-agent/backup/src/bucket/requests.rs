@@ -169,7 +169,7 @@ impl S3Client {
 
     /// Sends a request once, and follows temporary redirects. The response has a status of 2xx.
     pub(super) async fn attempt(&self, call: &S3Request) -> Result<Response<Body>, Failure> {
-        let mut url = self.bucket.object_url(&call.key).context("building a URL")?;
+        let mut url = self.bucket.object_url(&call.key);
         for _ in 0..=REDIRECTS_MAX {
             let credentials = self.credentials.current().await?;
             let response = self.client.send(self.signed(call, &url, &credentials)?).await?;

@@ -204,6 +204,30 @@ async fn list_finds_keys_however_the_server_writes_a_space() {
 }
 
 #[tokio::test]
+async fn list_accepts_any_namespace_and_refuses_a_truncated_last_page() {
+    let page = |is_truncated: bool| {
+        let root = r#"<ListBucketResult xmlns="http://doc.s3.amazonaws.com/2006-03-01">"#;
+        let rest = "<Contents><Key>Site 1/a</Key></Contents></ListBucketResult>";
+        response(
+            "200",
+            &format!("{root}<IsTruncated>{is_truncated}</IsTruncated>{rest}"),
+        )
+    };
+    let (_server, bucket) = scripted([page(false), page(true)]).await;
+    assert_eq!(bucket.list("").await.unwrap(), ["a"]);
+    let error = bucket.list("").await.unwrap_err().to_string();
+    assert!(error.contains("no continuation token"), "{error}");
+}
+
+#[test]
+fn endpoint_path_counts_up_to_its_last_slash() {
+    for (path, object) in [("", "/b/k"), ("/b", "/b/k"), ("/s3/", "/s3/b/k")] {
+        let (bucket, _) = endpoint::locate("b", &at(&format!("http://127.0.0.1{path}")), &|_| None).unwrap();
+        assert_eq!(bucket.object_url("k").path(), object);
+    }
+}
+
+#[tokio::test]
 async fn keys_come_from_the_directory_the_endpoint_or_the_environment() {
     let server = Scripted::start(vec![response("204", ""); 4]).await;
     let dir = tempfile::tempdir().unwrap();

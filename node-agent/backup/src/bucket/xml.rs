@@ -1,4 +1,48 @@
-//! Reads single elements of the small XML documents that S3 and STS respond with.
+//! The XML documents of S3 and STS. Namespaces are ignored, because servers differ in them.
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// The response to `ListObjectsV2`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListPage {
+    #[serde(default)]
+    pub(super) contents: Vec<ListedObject>,
+    #[serde(default)]
+    pub(super) is_truncated: bool,
+    pub(super) next_continuation_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListedObject {
+    /// As the server wrote it, which may be URL-encoded.
+    pub(super) key: String,
+}
+
+/// The response to `CreateMultipartUpload`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct MultipartUpload {
+    pub(super) upload_id: String,
+}
+
+pub(super) fn parse<T: DeserializeOwned>(document: impl AsRef<[u8]>) -> Result<T, quick_xml::DeError> {
+    quick_xml::de::from_reader(document.as_ref())
+}
+
+/// The request body of `CompleteMultipartUpload`, for the parts with these ETags.
+pub(super) fn part_list(tags: &[String]) -> String {
+    let parts = tags.iter().zip(1..).map(|(tag, number)| {
+        let tag = quick_xml::escape::partial_escape(tag);
+        format!("<Part><ETag>{tag}</ETag><PartNumber>{number}</PartNumber></Part>")
+    });
+    format!(
+        "<CompleteMultipartUpload>{}</CompleteMultipartUpload>",
+        String::from_iter(parts)
+    )
+}
 
 /// The text of the first element of this name, with XML's predefined entities resolved.
 pub(super) fn text(document: &str, name: &str) -> Option<String> {
