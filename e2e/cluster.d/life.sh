@@ -196,7 +196,7 @@ on_node() {
 
 program_stop() {
     [[ -e $state/pids/$1 ]] || fail "no component is named $1: see e2e/cluster status"
-    inside kill -KILL "$(<"$state/pids/$1")"
+    inside kill "-${2:-KILL}" "$(<"$state/pids/$1")"
 }
 
 lose_leader() {

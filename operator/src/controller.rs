@@ -64,7 +64,7 @@ struct Context {
     is_filled: watch::Receiver<bool>,
 }
 
-/// Reconciles all resources of a kind, in one namespace or in all, until the process exits.
+/// Reconciles all resources of a kind, in one namespace or in all, until the future is dropped.
 pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
     let api: Api<K> = match &namespace {
         Some(namespace) => Api::namespaced(shared.watching.clone(), namespace),

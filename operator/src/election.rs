@@ -33,18 +33,23 @@ impl Candidate {
         }
     }
 
-    /// Waits until this process holds the Lease.
-    pub(crate) async fn acquire(&mut self) {
+    /// Waits until this process holds the Lease. Returns the time at which it began the successful attempt.
+    pub(crate) async fn acquire(&mut self) -> Instant {
         let mut said = false;
         loop {
+            let began = Instant::now();
             match self.try_acquire_or_renew().await {
+                Ok(true) if began.elapsed() + RETRY_INTERVAL >= RENEW_DEADLINE => tracing::warn!(
+                    lease = self.name,
+                    "the API server granted the leader election lease too late to rely on it; retrying"
+                ),
                 Ok(true) => {
                     tracing::info!(
                         lease = self.name,
                         identity = self.identity,
                         "acquired the lease; this operator is active"
                     );
-                    return;
+                    return began;
                 }
                 Ok(false) if !said => {
                     said = true;
@@ -70,15 +75,15 @@ impl Candidate {
     }
 
     /// Keeps renewing the Lease, and returns only when the Lease is lost. Another replica may then be active, so this
-    /// process must exit.
-    pub(crate) async fn keep(&mut self) {
-        let mut renewed = Instant::now();
+    /// process must stop its controllers. `renewed` is the result of [`Self::acquire`].
+    pub(crate) async fn keep(&mut self, mut renewed: Instant) {
+        let mut began = renewed;
         loop {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            let deadline = renewed + RENEW_DEADLINE;
+            tokio::time::sleep_until(deadline.min(began + RETRY_INTERVAL)).await;
             // Count the renewal from before the request is sent. Other replicas count from when they see the write,
             // which is later, so this replica gives up first.
-            let began = Instant::now();
-            let deadline = renewed + RENEW_DEADLINE;
+            began = Instant::now();
             // One hanging request must not use up the whole renewal deadline.
             let until = deadline.min(began + REQUEST_TIMEOUT);
             match tokio::time::timeout_at(until, self.try_acquire_or_renew()).await {
@@ -86,7 +91,7 @@ impl Candidate {
                 Ok(Ok(false)) => {
                     tracing::error!(
                         lease = self.name,
-                        "another operator took the leader election lease; this operator exits"
+                        "another operator took the leader election lease; this operator stands by"
                     );
                     return;
                 }
@@ -106,7 +111,7 @@ impl Candidate {
                 Ok(Err(_)) | Err(_) => {
                     tracing::error!(
                         lease = self.name,
-                        "the leader election lease could not be renewed in time; this operator exits"
+                        "the leader election lease could not be renewed in time; this operator stands by"
                     );
                     return;
                 }
@@ -134,6 +139,9 @@ impl Candidate {
     }
 
     /// Takes or renews the Lease if that is allowed. Returns whether this process holds it now.
+    ///
+    /// A write conflict is an error, not a lost Lease: the other write may be this process's own, which timed out and
+    /// which a slow API server applied late. The next attempt reads who holds the Lease.
     async fn try_acquire_or_renew(&mut self) -> Result<bool, kube::Error> {
         let found = self.api.get_opt(&self.name).await?;
         let now = Instant::now();
@@ -145,7 +153,11 @@ impl Candidate {
                 },
                 spec: Some(self.record(None)),
             };
-            return is_done(self.api.create(&PostParams::default(), &lease).await);
+            return self
+                .api
+                .create(&PostParams::default(), &lease)
+                .await
+                .map(|_| true);
         };
         let record = lease.spec.clone().unwrap_or_default();
         if self.seen.as_ref().is_none_or(|(seen, _)| *seen != record) {
@@ -158,7 +170,10 @@ impl Candidate {
         lease.spec = Some(self.record(Some(&record)));
         // The Lease carries its resource version, so this write is a compare-and-swap: if two candidates race, one gets
         // a conflict.
-        is_done(self.api.replace(&self.name, &PostParams::default(), &lease).await)
+        self.api
+            .replace(&self.name, &PostParams::default(), &lease)
+            .await?;
+        Ok(true)
     }
 
     fn is_mine(&self, record: &LeaseSpec) -> bool {
@@ -195,15 +210,6 @@ fn is_free(record: &LeaseSpec, unchanged: Duration) -> bool {
         .and_then(|seconds| u64::try_from(seconds).ok())
         .unwrap_or(LEASE_SECONDS.unsigned_abs().into());
     is_released || unchanged >= Duration::from_secs(seconds)
-}
-
-/// Whether a write to the Lease succeeded. A conflict gives `false`: another candidate wrote first.
-fn is_done<T>(outcome: Result<T, kube::Error>) -> Result<bool, kube::Error> {
-    match outcome {
-        Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 /// Duration of the Lease. It is the default of client-go's leader election, which other controllers use.

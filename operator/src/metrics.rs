@@ -121,9 +121,16 @@ impl Metrics {
         self.requests.with_label_values(&[purpose, method]).inc();
     }
 
-    /// Sets whether this operator holds the lease.
-    pub(crate) fn set_leader(&self, leads: bool) {
-        self.leader.set(leads.into());
+    /// Records that this operator holds the lease.
+    pub(crate) fn set_active(&self) {
+        self.leader.set(1);
+    }
+
+    /// Records that this operator has lost the lease. It watches no resources now, so it exports nothing about them.
+    pub(crate) fn set_standby(&self) {
+        self.resources.reset();
+        self.conditions.clear();
+        self.leader.set(0);
     }
 
     /// Sets how many resources of a kind are watched.

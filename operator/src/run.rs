@@ -1,11 +1,11 @@
-//! `quorate-operator run`: waits for the leader election Lease, then runs the controllers until it gets a signal.
+//! `quorate-operator run`: runs the controllers while it holds the leader election Lease, and stands by otherwise.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use base::error_chain;
 use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams};
@@ -114,7 +114,7 @@ enum LogFormat {
     Text,
 }
 
-/// Runs until the process gets a signal or loses the Lease.
+/// Runs until the process gets a signal. A slow or unreachable API server does not end it.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     start_logging(&args)?;
     rustls::crypto::ring::default_provider().install_default().ok();
@@ -126,53 +126,144 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             _ = interrupt.recv() => "SIGINT",
         }
     };
-    tokio::pin!(asked);
     let metrics = Metrics::new()?;
     let mut port = JoinSet::new();
     port.spawn(metrics::serve(args.listen, metrics.clone()));
-    let (shared, mut candidate) = tokio::select! {
-        reason = &mut asked => {
-            tracing::info!(reason, "this standby operator is shutting down; it never held the leader election lease");
-            return Ok(ExitCode::SUCCESS);
-        }
-        ended = port.join_next() => return Err(port_ended(ended)),
-        ready = stand_by(&args, metrics) => ready?,
-    };
-    let mut controllers = Controllers {
-        running: JoinSet::new(),
-        shared,
-        scopes: scopes(&args.namespaces),
-    };
-    kinds::each(&mut controllers);
-    let Controllers {
-        running: mut controllers,
-        shared,
-        scopes,
-    } = controllers;
-    for scope in scopes {
-        controllers.spawn(backups::run(shared.clone(), scope));
-    }
+    let mut operator = Operator::connect(args, metrics).await?;
+    let mut controllers = JoinSet::new();
     tokio::select! {
-        reason = &mut asked => {
-            tracing::info!(reason, "shutting down");
-            Ok(end(controllers, candidate).await)
+        reason = asked => tracing::info!(reason, "shutting down"),
+        ended = port.join_next() => return Err(port_ended(ended)),
+        error = operator.run(&mut controllers) => return Err(error),
+    }
+    Ok(end(controllers, operator.candidate).await)
+}
+
+/// One replica of the operator.
+struct Operator {
+    candidate: Candidate,
+    setup: Setup,
+}
+
+/// What the controllers are started from, each time this replica acquires the Lease.
+struct Setup {
+    args: Args,
+    metrics: Metrics,
+    client: Client,
+    watching: Client,
+    namespace: String,
+    identity: String,
+}
+
+impl Operator {
+    /// Reads the credentials. Sends no request.
+    async fn connect(args: Args, metrics: Metrics) -> anyhow::Result<Self> {
+        let [work, lease] = metrics::PURPOSES;
+        let client = connect(&metrics, work).await?;
+        let watching = connect_for_watches(&metrics, work).await?;
+        let namespace = args
+            .namespace
+            .clone()
+            .unwrap_or_else(|| client.default_namespace().to_owned());
+        let identity = args
+            .pod_name
+            .clone()
+            .unwrap_or_else(|| format!("operator-{}", uuid::Uuid::new_v4()));
+        // The lease has connections of its own, so that a renewal never waits behind other requests.
+        let own = connect(&metrics, lease).await?;
+        Ok(Self {
+            candidate: Candidate::new(own, &namespace, args.lease.clone(), identity.clone()),
+            setup: Setup {
+                args,
+                metrics,
+                client,
+                watching,
+                namespace,
+                identity,
+            },
+        })
+    }
+
+    /// Alternates between standing by and running the controllers. Returns only if a controller exits.
+    async fn run(&mut self, controllers: &mut JoinSet<()>) -> anyhow::Error {
+        let Self { candidate, setup } = self;
+        for kind in &KINDS {
+            reach(&setup.client, &setup.args.namespaces, kind).await;
         }
-        // The Lease is lost and another replica may be active, so this one must stop at once.
-        () = candidate.keep() => Ok(ExitCode::FAILURE),
-        ended = port.join_next() => Err(port_ended(ended)),
-        _ = controllers.join_next() => bail!("a controller exited unexpectedly, so the operator stops"),
+        setup.metrics.set_ready();
+        loop {
+            let acquired = candidate.acquire().await;
+            setup.metrics.set_active();
+            tokio::select! {
+                () = candidate.keep(acquired) => {}
+                () = setup.run_controllers(controllers) => {
+                    return anyhow!("a controller exited unexpectedly, so the operator stops");
+                }
+            }
+            // Another replica may become active, so all that the controllers remember becomes outdated.
+            controllers.shutdown().await;
+            setup.metrics.set_standby();
+        }
+    }
+}
+
+impl Setup {
+    /// Starts all controllers in `running`, and waits until one exits.
+    async fn run_controllers(&self, running: &mut JoinSet<()>) {
+        let (shared, scopes) = (self.shared().await, scopes(&self.args.namespaces));
+        for scope in &scopes {
+            running.spawn(backups::run(shared.clone(), scope.clone()));
+        }
+        kinds::each(&mut Controllers {
+            running,
+            shared,
+            scopes,
+        });
+        running.join_next().await;
+    }
+
+    async fn shared(&self) -> Shared {
+        let Self { args, client, .. } = self;
+        let reporter = Reporter {
+            controller: "quorate.dev/operator".to_owned(),
+            instance: Some(self.identity.clone()),
+        };
+        Shared {
+            watching: self.watching.clone(),
+            recorders: Arc::new(Recorders::new(client.clone(), reporter)),
+            backups: Backups::default(),
+            fleet: Arc::new(Fleet::new(
+                args.max_concurrent_upgrades.into(),
+                KINDS.len() * scopes(&args.namespaces).len(),
+            )),
+            members: Members::new(),
+            watches_secrets: args.watch_secrets,
+            has_pod_monitors: has_pod_monitors(client).await,
+            settings: Settings {
+                agent_image: args.agent_image.clone(),
+                namespace: self.namespace.clone(),
+                cluster_domain: args.cluster_domain.clone(),
+                ip_family: IpFamily::of(args.service_host.as_deref()),
+                pod_monitor: PodMonitorSpec {
+                    labels: args.pod_monitor_labels.iter().cloned().collect(),
+                    interval_seconds: args.pod_monitor_interval_seconds,
+                },
+            },
+            metrics: self.metrics.clone(),
+            client: client.clone(),
+        }
     }
 }
 
 /// Starts the controllers of each kind.
-struct Controllers {
-    running: JoinSet<()>,
+struct Controllers<'a> {
+    running: &'a mut JoinSet<()>,
     shared: Shared,
     /// The scope of each controller: one namespace, or `None` for all.
     scopes: Vec<Option<String>>,
 }
 
-impl kinds::Visitor for Controllers {
+impl kinds::Visitor for Controllers<'_> {
     fn visit<K: Group>(&mut self) {
         for scope in &self.scopes {
             self.running
@@ -186,58 +277,6 @@ fn port_ended(ended: Option<Result<anyhow::Result<()>, JoinError>>) -> anyhow::E
         Some(Ok(Err(error))) => error,
         _ => anyhow!("the operator stops because the server for metrics and probes exited"),
     }
-}
-
-/// Connects to the API server, waits until resources can be listed, then waits for the lease.
-async fn stand_by(args: &Args, metrics: Metrics) -> anyhow::Result<(Shared, Candidate)> {
-    let [work, lease] = metrics::PURPOSES;
-    let client = connect(&metrics, work).await?;
-    let namespace = args
-        .namespace
-        .clone()
-        .unwrap_or_else(|| client.default_namespace().to_owned());
-    for kind in &KINDS {
-        reach(&client, &args.namespaces, kind).await;
-    }
-    metrics.set_ready();
-    let identity = args
-        .pod_name
-        .clone()
-        .unwrap_or_else(|| format!("operator-{}", uuid::Uuid::new_v4()));
-    let reporter = Reporter {
-        controller: "quorate.dev/operator".to_owned(),
-        instance: Some(identity.clone()),
-    };
-    // The lease has connections of its own, so that a renewal never waits behind other requests.
-    let own = connect(&metrics, lease).await?;
-    let mut candidate = Candidate::new(own, &namespace, args.lease.clone(), identity);
-    candidate.acquire().await;
-    metrics.set_leader(true);
-    let shared = Shared {
-        watching: connect_for_watches(&metrics, work).await?,
-        recorders: Arc::new(Recorders::new(client.clone(), reporter)),
-        backups: Backups::default(),
-        fleet: Arc::new(Fleet::new(
-            args.max_concurrent_upgrades.into(),
-            KINDS.len() * scopes(&args.namespaces).len(),
-        )),
-        members: Members::new(),
-        watches_secrets: args.watch_secrets,
-        has_pod_monitors: has_pod_monitors(&client).await,
-        settings: Settings {
-            agent_image: args.agent_image.clone(),
-            namespace,
-            cluster_domain: args.cluster_domain.clone(),
-            ip_family: IpFamily::of(args.service_host.as_deref()),
-            pod_monitor: PodMonitorSpec {
-                labels: args.pod_monitor_labels.iter().cloned().collect(),
-                interval_seconds: args.pod_monitor_interval_seconds,
-            },
-        },
-        metrics,
-        client,
-    };
-    Ok((shared, candidate))
 }
 
 /// Stops the controllers, then releases the Lease so that another replica can take over at once.
@@ -299,16 +338,20 @@ async fn reach(client: &Client, namespaces: &[String], kind: &Kind) {
     }
 }
 
-/// Whether the Prometheus operator's CRDs are installed. Checked only at startup: if they are installed later, the
-/// operator needs a restart.
+/// Whether the Prometheus operator's CRDs are installed. Retries until the API server says so. Checked only when the
+/// operator becomes active: if they are installed later, it needs a restart.
 async fn has_pod_monitors(client: &Client) -> bool {
     let resource = pod_monitor_resource();
-    match client
-        .list_api_group_resources(&format!("{}/{}", resource.group, resource.version))
-        .await
-    {
-        Ok(list) => list.resources.iter().any(|found| found.name == resource.plural),
-        Err(_) => false,
+    loop {
+        match client.list_api_group_resources(&resource.api_version).await {
+            Ok(list) => return list.resources.iter().any(|found| found.name == resource.plural),
+            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
+            Err(error) => tracing::warn!(
+                error = error_chain(&error),
+                "cannot look up the PodMonitor CRD; retrying"
+            ),
+        }
+        tokio::time::sleep(REACH_INTERVAL).await;
     }
 }
 

@@ -94,24 +94,40 @@ impl Drop for CutNode<'_> {
     }
 }
 
-/// A killed component of the control plane or of a node.
+/// A killed or paused component of the control plane or of a node.
 #[derive(Debug)]
 pub struct StoppedComponent<'a> {
     cluster: &'a Cluster,
     program: &'static str,
+    /// The command of `e2e/cluster` that ends the fault.
+    undo: &'static str,
 }
 
 impl<'a> StoppedComponent<'a> {
     /// Kills the component, which stays down until the guard is dropped.
     pub fn stop(cluster: &'a Cluster, program: &'static str) -> anyhow::Result<Self> {
         cluster.lab(&["stop", program])?;
-        Ok(Self { cluster, program })
+        Ok(Self {
+            cluster,
+            program,
+            undo: "start",
+        })
+    }
+
+    /// Pauses the component until the guard is dropped. Its connections stay open, and it handles their requests late.
+    pub fn pause(cluster: &'a Cluster, program: &'static str) -> anyhow::Result<Self> {
+        cluster.lab(&["pause", program])?;
+        Ok(Self {
+            cluster,
+            program,
+            undo: "resume",
+        })
     }
 }
 
 impl Drop for StoppedComponent<'_> {
     fn drop(&mut self) {
-        if let Err(error) = self.cluster.lab(&["start", self.program]) {
+        if let Err(error) = self.cluster.lab(&[self.undo, self.program]) {
             eprintln!("{} stays stopped: {error:#}", self.program);
         }
     }

@@ -16,6 +16,7 @@ mod kv_access;
 mod lab_adc;
 mod lab_alerts;
 mod lab_archive;
+mod lab_control_plane;
 mod lab_families;
 mod lab_firmware;
 mod lab_leader_loss;

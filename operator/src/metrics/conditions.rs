@@ -55,6 +55,11 @@ impl fmt::Debug for Conditions {
 }
 
 impl Conditions {
+    /// Forgets all registered resources.
+    pub(super) fn clear(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
     /// Registers the watched resources of one kind, so that their conditions are exported.
     pub(super) fn show<K: Group>(&self, resources: Store<K>) {
         let write_gauges = move |gauges: &Gauges| {
