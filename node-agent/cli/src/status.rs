@@ -103,12 +103,9 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     std::io::stdout().write_all(text.as_bytes())?;
     if is_running {
-        return Ok(ExitCode::from(match worst {
-            // With `--json` alone, the caller evaluates the verdicts itself.
-            Some(GroupHealth::Down) if args.check || !args.json => EXIT_DOWN,
-            Some(GroupHealth::Degraded) if args.check => EXIT_DEGRADED,
-            _ => 0,
-        }));
+        let (code, note) = exit_code(&args, worst);
+        std::io::stderr().write_all(note.as_bytes())?;
+        return Ok(ExitCode::from(code));
     }
     let dir = group::resolve_dir(args.dir.as_deref())?;
     // Only a member's own data directory has a lock file at its top.
@@ -126,6 +123,20 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
+/// The exit code if a member responds, and a note for standard error. `worst` is the worst health of any group.
+const fn exit_code(args: &Args, worst: Option<GroupHealth>) -> (u8, &'static str) {
+    match worst {
+        Some(GroupHealth::Down) if args.check => (EXIT_DOWN, ""),
+        // With `--json` alone, the caller evaluates the verdicts itself.
+        Some(GroupHealth::Down) if !args.json => (EXIT_DOWN, DOWN_NOTE),
+        Some(GroupHealth::Degraded) if args.check => (EXIT_DEGRADED, ""),
+        _ => (0, ""),
+    }
+}
+
+/// Earlier versions exited with 0 without a quorum. This tells the author of a script why it fails now.
+const DOWN_NOTE: &str = "quorate-agent: a group is down, so the exit code is 3; `status --json` exits with 0 if any \
+                         member responds\n";
 /// The exit code when a group is down. 2 is taken by usage errors.
 const EXIT_DOWN: u8 = 3;
 /// The exit code of `--check` when a group is degraded.
@@ -611,5 +622,22 @@ mod tests {
             tftp     tftp-2  -   -     down    -     -       -        127.0.0.1:6969  127.0.0.1:9403  -
         "#]]
         .assert_eq(&render(&members));
+    }
+
+    #[test]
+    fn plain_status_of_a_down_group_exits_with_3_and_names_the_form_that_exits_with_0() {
+        let exit = |json, check| {
+            exit_code(
+                &Args {
+                    json,
+                    check,
+                    dir: None,
+                },
+                Some(GroupHealth::Down),
+            )
+        };
+        assert_eq!(exit(false, false), (3, DOWN_NOTE));
+        assert_eq!(exit(true, false), (0, ""));
+        assert_eq!(exit(true, true), (3, ""));
     }
 }
