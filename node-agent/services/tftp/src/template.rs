@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::path::FilePath;
 pub(crate) use error::TemplateError;
-pub(crate) use output::OUTPUT_BYTES_MAX;
 use output::Output;
+pub(crate) use output::{OUTPUT_BYTES_MAX, Rendered};
 use request::Asked;
 pub use request::TemplateRequest;
 use source::{Options, Source};
@@ -125,7 +125,7 @@ pub(crate) fn render_template(
     template: Vec<u8>,
     variables: &Variables<'_>,
     loader: Loader,
-) -> Result<Vec<u8>, TemplateError> {
+) -> Result<Rendered, TemplateError> {
     let source = Source::parse(template).map_err(TemplateError::Failed)?;
     let rendering = Rendering {
         source: &source,
@@ -144,13 +144,19 @@ pub(crate) fn render_template(
     // The XML declaration can follow a tag, or come from the template that this one extends.
     if !is_xml
         && source.options.autoescape.is_none()
-        && starts_like_xml(&text)
+        && starts_like_xml(&text.bytes)
         && rendering.has_xml_declaration()
     {
         is_xml = true;
         text = rendering.run(is_xml)?;
     }
-    source.encode(text, is_xml).map_err(TemplateError::Failed)
+    Ok(Rendered {
+        bytes: source.encode(text.bytes, is_xml).map_err(TemplateError::Failed)?,
+        // An author who sets `autoescape` has decided, and a client's own text must not raise an alarm.
+        escapes_twice: text.escapes_twice
+            && source.options.autoescape.is_none()
+            && !rendering.asked.has_ampersand,
+    })
 }
 
 /// One template with everything that it needs for one client.
@@ -170,7 +176,7 @@ struct Included {
 
 impl Rendering<'_> {
     /// Returns the output in UTF-8.
-    fn run(&self, is_xml: bool) -> Result<Vec<u8>, TemplateError> {
+    fn run(&self, is_xml: bool) -> Result<Rendered, TemplateError> {
         let options = self.source.options;
         let mut environment = environment(options, self.asked.clone());
         environment.set_auto_escape_callback(move |name| {

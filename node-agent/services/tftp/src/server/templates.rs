@@ -24,15 +24,18 @@ use crate::names::map_file::NameRequest;
 use crate::names::{Login, Resolution, RuleSettings};
 use crate::path::FilePath;
 use crate::state::TftpState;
-use crate::template::TemplateRequest;
+use crate::template::{Rendered, TemplateRequest};
 use faults::Faults;
 use inputs::{Inputs, Opened};
 use pool::TemplatePool;
-use render::Job;
 pub use render::render_templates;
+use render::{Job, Role};
 
 /// Maximum number of templates whose last working files a member keeps on its disk.
 const WORKING_MAX: usize = 256;
+/// The alarm for [`Rendered::escapes_twice`]. It omits the value, which may be a password.
+const ESCAPES_TWICE: &str = "it escapes a value that looks escaped already, so `&amp;` is served as `&amp;amp;`: \
+                             print the value with `|safe` if it is escaped, or with `|e` if it is plain text";
 
 /// Why a template gives a client no file. The messages are meant for the template's author.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +71,7 @@ pub(super) struct Templates {
 
 /// The result of [`Naming::attempt`].
 struct Attempt {
-    result: Result<Bytes, RenderError>,
+    result: Result<Rendered<Bytes>, RenderError>,
     /// Why the current files failed, also if earlier ones then worked.
     fault: Option<String>,
     /// The current files.
@@ -99,7 +102,14 @@ impl Naming {
                 warn!(client = %request.client, %path, reason, "could not render a template");
                 self.templates.faults.report(path, reason, opened.versions());
             }
-            (None, Ok(_)) => {
+            (None, Ok(file)) => {
+                if file.escapes_twice {
+                    warn!(client = %request.client, %path, "a template escaped a value twice");
+                    let reason = Role::Template.blame(path, ESCAPES_TWICE);
+                    self.templates
+                        .faults
+                        .report_minor(path, reason, opened.versions());
+                }
                 self.templates
                     .faults
                     .learn(opened.paths().filter(|path| !job.tables.contains(path)));
@@ -113,7 +123,7 @@ impl Naming {
                 debug!(client = %request.client, %path, %reason, "a template gives no file")
             }
         }
-        result
+        result.map(|file| file.bytes)
     }
 
     /// Resolves a name and renders its template as for a client, but logs nothing and raises no alarm. The client counts
@@ -142,7 +152,10 @@ impl Naming {
             };
             let Attempt { result, fault, .. } = self.attempt(files, &Job::new(&path, &terms, request)).await;
             match result {
-                Ok(bytes) => {
+                Ok(Rendered { bytes, escapes_twice }) => {
+                    if escapes_twice {
+                        note(format_args!("{}", Role::Template.blame(&path, ESCAPES_TWICE)));
+                    }
                     if let Some(fault) = fault {
                         note(format_args!("{fault}; the version that worked before is used"));
                     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, escape_formatter};
 
@@ -12,23 +12,35 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Escaping as in Jinja2. The engine's own also escapes `/`, which makes URLs hard to read.
 pub(super) const XML: AutoEscape = AutoEscape::Custom(Cow::Borrowed("xml"));
 
+/// A rendered file.
+#[derive(Debug)]
+pub(crate) struct Rendered<B = Vec<u8>> {
+    pub(crate) bytes: B,
+    /// Whether a value that looked escaped already, such as `R&amp;D`, was escaped by default. Earlier versions escaped
+    /// nothing, so their tables hold such values. A password may also contain that very text, so only the author knows.
+    pub(crate) escapes_twice: bool,
+}
+
 /// Buffers the rendered file. Bytes beyond [`OUTPUT_BYTES_MAX`] are counted but not stored.
 #[derive(Default)]
 pub(super) struct Output {
     bytes: Vec<u8>,
     written: Arc<AtomicUsize>,
+    escapes_twice: Arc<AtomicBool>,
 }
 
 impl Output {
     /// Creates the buffer for one rendering in `environment`, and sets the formatter that goes with it.
     pub(super) fn attach(environment: &mut Environment<'_>) -> Self {
         let output = Self::default();
-        let written = output.written.clone();
+        let (written, escapes_twice) = (output.written.clone(), output.escapes_twice.clone());
         // Check the output size in the formatter, because the engine adds the template's line number to formatter
         // errors but not to writer errors.
         environment.set_formatter(move |out, state, value| {
             if *state.auto_escape() == XML && !value.is_safe() {
-                out.write_str(&escape(&value.to_string()))?;
+                let text = value.to_string();
+                escapes_twice.fetch_or(looks_escaped(&text), Ordering::Relaxed);
+                out.write_str(&escape(&text))?;
             } else {
                 escape_formatter(out, state, value)?;
             }
@@ -38,9 +50,12 @@ impl Output {
     }
 
     /// Returns the output of a rendering that has ended with `rendered`.
-    pub(super) fn finish(self, rendered: Result<(), Error>) -> Result<Vec<u8>, Error> {
+    pub(super) fn finish(self, rendered: Result<(), Error>) -> Result<Rendered, Error> {
         match (rendered, check_size(&self.written)) {
-            (Ok(()), Ok(())) => Ok(self.bytes),
+            (Ok(()), Ok(())) => Ok(Rendered {
+                bytes: self.bytes,
+                escapes_twice: self.escapes_twice.load(Ordering::Relaxed),
+            }),
             (Err(error), _) if error.line().is_some() => Err(error),
             (_, Err(error)) | (Err(error), _) => Err(error),
         }
@@ -78,6 +93,18 @@ fn escape(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// Whether `text` has a character reference or a predefined entity (XML 1.0 §4.1, §4.6).
+fn looks_escaped(text: &str) -> bool {
+    let mut names = text.split('&').skip(1).filter_map(|rest| rest.split_once(';'));
+    names.any(
+        |(name, _)| match (name.strip_prefix("#x"), name.strip_prefix('#')) {
+            (Some(digits), _) => u32::from_str_radix(digits, 16).is_ok(),
+            (None, Some(digits)) => digits.parse::<u32>().is_ok(),
+            (None, None) => ["amp", "lt", "gt", "quot", "apos"].contains(&name),
+        },
+    )
 }
 
 fn check_size(written: &AtomicUsize) -> Result<(), Error> {

@@ -19,7 +19,7 @@ use super::{RenderError, lock};
 use crate::files::OpenFile;
 use crate::path::FilePath;
 use crate::server::memory::ResponseMemory;
-use crate::template::{Finding, TemplateError};
+use crate::template::{Finding, Rendered, TemplateError};
 
 /// Maximum number of concurrent renderings; further requests wait. Each worker has its own copy of the parsed tables.
 const WORKERS_MAX: usize = 2;
@@ -55,7 +55,7 @@ impl TemplatePool {
         job: &Job,
         inputs: &mut Inputs<'_>,
         memory: &ResponseMemory,
-    ) -> Result<Bytes, RenderError> {
+    ) -> Result<Rendered<Bytes>, RenderError> {
         // Open the files before taking a worker, because opening may have to fetch content from another member.
         let template = inputs.require(&job.template).await.map_err(RenderError::Failed)?;
         let mut tables = Vec::new();
@@ -76,13 +76,14 @@ impl TemplatePool {
                 break result.map_err(failed)?;
             }
         };
-        let bytes = rendered.map_err(|error| match error {
+        let Rendered { bytes, escapes_twice } = rendered.map_err(|error| match error {
             TemplateError::Declined(reason) => RenderError::Declined(reason),
             TemplateError::Failed(reason) => RenderError::Failed(reason),
         })?;
         // Keep the worker's permit until the result is charged to the memory budget. That bounds the number of rendered
         // files that are in memory but not charged.
-        memory.hold(bytes).await.ok_or(RenderError::Busy)
+        let bytes = memory.hold(bytes).await.ok_or(RenderError::Busy)?;
+        Ok(Rendered { bytes, escapes_twice })
     }
 
     /// Checks `file` as the template or table `path`. The error says why that is not possible now.

@@ -23,7 +23,9 @@ use serde::{Deserialize, Serialize};
 use crate::names::RuleSettings;
 use crate::path::FilePath;
 use crate::state::ContentHash;
-use crate::template::{Finding, Loader, Table, TemplateError, TemplateRequest, Variables, render_template};
+use crate::template::{
+    Finding, Loader, Rendered, Table, TemplateError, TemplateRequest, Variables, render_template,
+};
 
 /// Heap limit of a worker process, in bytes. A 4 MiB table takes about 25 MiB once parsed.
 pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
@@ -68,7 +70,7 @@ pub(super) enum Reply {
     /// Requests the file that the template includes under this name.
     Include(String),
     /// The rendered file follows.
-    Rendered,
+    Rendered { escapes_twice: bool },
     /// There is no rendered file.
     Failed(TemplateError),
     /// The result of [`Task::Check`].
@@ -162,11 +164,11 @@ impl Renderer {
             Task::Check(Role::Template, _) => Reply::Checked(Finding::of_template(file)),
             Task::Check(Role::Table, path) => Reply::Checked(Finding::of_table(&path, file)),
             Task::Render(job, contents) => match self.render(&job, &contents, file)? {
-                Ok(file) => {
+                Ok(Rendered { bytes, escapes_twice }) => {
                     return self
                         .member
-                        .reply(&Reply::Rendered)
-                        .and_then(|()| self.member.send(&file));
+                        .reply(&Reply::Rendered { escapes_twice })
+                        .and_then(|()| self.member.send(&bytes));
                 }
                 Err(error) => Reply::Failed(error),
             },
@@ -179,7 +181,7 @@ impl Renderer {
         job: &Job,
         contents: &[ContentHash],
         template: Vec<u8>,
-    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
+    ) -> io::Result<Result<Rendered, TemplateError>> {
         let mut tables = Vec::new();
         for (index, (path, content)) in job.tables.iter().zip(contents).enumerate() {
             match self.table(index, path, *content)? {

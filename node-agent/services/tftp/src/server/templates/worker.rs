@@ -20,7 +20,7 @@ use super::inputs::Inputs;
 use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Job, Reply, Role, Task};
 use crate::files::OpenFile;
 use crate::path::FilePath;
-use crate::template::{Finding, OUTPUT_BYTES_MAX, TemplateError};
+use crate::template::{Finding, OUTPUT_BYTES_MAX, Rendered, TemplateError};
 
 /// Wall-clock timeout of a job, for a worker that is paused or starved of CPU time.
 const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -87,7 +87,7 @@ impl Worker {
         template: &OpenFile,
         tables: &[Arc<OpenFile>],
         inputs: &mut Inputs<'_>,
-    ) -> io::Result<Result<Vec<u8>, TemplateError>> {
+    ) -> io::Result<Result<Rendered, TemplateError>> {
         let rendering = async {
             let contents = tables.iter().map(|table| table.version.content).collect();
             self.write(&Task::Render(Box::new(job.clone()), contents)).await?;
@@ -107,7 +107,10 @@ impl Worker {
                             Ok(None) | Err(_) => self.socket.flush().await?,
                         }
                     }
-                    Reply::Rendered => return self.receive().await.map(Ok),
+                    Reply::Rendered { escapes_twice } => {
+                        let bytes = self.receive().await?;
+                        return Ok(Ok(Rendered { bytes, escapes_twice }));
+                    }
                     Reply::Failed(error) => return Ok(Err(error)),
                     Reply::Checked(_) => return Err(io::ErrorKind::InvalidData.into()),
                 }
