@@ -109,6 +109,17 @@ pub enum Protocol {
     Tcp,
 }
 
+impl ServiceConfig {
+    /// Like [`Self::validate`], but accepts the mistakes with which earlier versions ran. A member starts with them, and
+    /// raises an alarm.
+    pub fn validate_runnable(&self) -> Result<(), String> {
+        match self {
+            Self::Tftp(options) => options.validate_runnable(),
+            Self::Kv(_) | Self::Adc(_) => self.validate(),
+        }
+    }
+}
+
 impl ServiceKind {
     /// The error message of an agent binary that was built without this service.
     #[must_use]

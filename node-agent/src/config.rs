@@ -108,7 +108,7 @@ fn expand(text: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::R
     Ok(expanded)
 }
 
-/// Checks the constraints that the types cannot express.
+/// Checks the constraints that the types cannot express. Accepts the flaws with which a member still starts.
 pub(crate) fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     validate_name(&config.name)?;
     ensure!(
@@ -161,7 +161,7 @@ pub(crate) fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     );
     config
         .service
-        .validate()
+        .validate_runnable()
         .map_err(|reason| anyhow!("field service: {reason}"))
 }
 

@@ -81,9 +81,26 @@ async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
     }
 }
 
+/// What is doubtful in a configuration that the service can run.
+#[derive(Debug, Default)]
+#[must_use]
+pub(crate) struct Checked {
+    /// A mistake that earlier versions accepted. A member starts with it and raises an alarm, but a change is refused.
+    pub(crate) flaw: Option<String>,
+    /// Valid options that had another meaning in earlier versions.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Checked {
+    /// Turns a flaw into an error, and otherwise returns the warnings.
+    pub(crate) fn refuse_flaw(self) -> anyhow::Result<Vec<String>> {
+        self.flaw.map_or(Ok(self.warnings), |flaw| Err(anyhow!(flaw)))
+    }
+}
+
 /// Checks that the service could run a configuration: compiles its rules, and parses its files. Files that the group
 /// does not store are skipped unless `reads_files` is set. Blocks.
-pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<()> {
+pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<Checked> {
     let inputs = Inputs {
         effective,
         reads_files,
@@ -92,7 +109,7 @@ pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<
         #[cfg(feature = "tftp")]
         ServiceKind::Tftp => tftp::check(inputs),
         #[cfg(feature = "kv")]
-        ServiceKind::Kv => kv::check(inputs),
+        ServiceKind::Kv => kv::check(inputs).map(|()| Checked::default()),
         #[cfg(feature = "adc")]
         ServiceKind::Adc => adc::check(inputs),
         #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]

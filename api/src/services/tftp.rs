@@ -154,6 +154,19 @@ impl TftpConfig {
 
     /// Validates the options. The error names the field and its allowed values.
     pub fn validate(&self) -> Result<(), String> {
+        self.validate_runnable()?;
+        self.flaw().map_or(Ok(()), Err)
+    }
+
+    /// Describes the first mistake that earlier versions accepted. It is refused in a change, but a member starts with
+    /// it, so that an upgrade stops no group.
+    #[must_use]
+    pub fn flaw(&self) -> Option<String> {
+        names::flaw(&self.names)
+    }
+
+    /// Like [`Self::validate`], but accepts a [flaw](Self::flaw).
+    pub fn validate_runnable(&self) -> Result<(), String> {
         self.limits.validate(DESCRIPTION.name)?;
         uploads::validate(&self.uploads)?;
         names::validate(&self.names)?;

@@ -15,6 +15,7 @@ mod archive;
 mod boot;
 mod caches;
 mod disaster_recovery;
+mod earlier_inputs;
 mod eligibility;
 mod failed_disk;
 mod firmware;

@@ -183,7 +183,14 @@ impl LiveConfig {
         let own = self.0.own.borrow().clone();
         let wanted = Effective::of(&own, Some(&config), Part::Member)?;
         // A pod may lack the volumes that a new configuration needs, until it is replaced.
-        services::check(&wanted, !config.is_managed)?;
+        let checked = services::check(&wanted, !config.is_managed)?;
+        // The operator submits an unchanged resource again and again, also one with which the pods started.
+        let is_running = |flaw: &String| {
+            services::check(&self.effective(), true).is_ok_and(|running| running.flaw.as_ref() == Some(flaw))
+        };
+        if !(config.is_managed && checked.flaw.as_ref().is_some_and(is_running)) {
+            checked.refuse_flaw()?;
+        }
         let running = &self.effective().config;
         if (&wanted.config.addresses, wanted.config.virtual_mac) != (&running.addresses, running.virtual_mac)
         {

@@ -85,7 +85,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     let text = match &args.command {
         Command::Check { file } => {
-            document::check(file, args.service)?;
+            warn(&document::check(file, args.service)?.warnings)?;
             format!("{} is valid\n", file.display())
         }
         Command::Show { version, file } => {
@@ -134,8 +134,15 @@ impl Args {
             Some(service) => service,
             None => self.target.only_service().await?,
         };
-        Ok((self.target.leader(service)?, document::read(file, service)?))
+        let (group, document) = (self.target.leader(service)?, document::read(file, service)?);
+        warn(&document.warnings)?;
+        Ok((group, document.config))
     }
+}
+
+fn warn(warnings: &[String]) -> std::io::Result<()> {
+    let mut warnings = warnings.iter();
+    warnings.try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))
 }
 
 /// Asks all members, so that this works without a quorum, and returns the newest response.

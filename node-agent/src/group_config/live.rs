@@ -100,7 +100,7 @@ impl LiveConfig {
         let newest = node.config().borrow().newest().cloned();
         let wanted = live.wanted(newest.as_ref()).and_then(|(wanted, group)| {
             // The service checks the member's own file itself, and then refuses to start.
-            group.map_or(Ok(()), |_| services::check(&wanted, true))?;
+            group.map_or(Ok(()), |_| services::check(&wanted, true).map(drop))?;
             Ok(wanted)
         });
         let mut first = wanted.unwrap_or_else(|_| {

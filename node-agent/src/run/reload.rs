@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use base::blocking;
+use operator_api::AgentConfig;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Args;
@@ -30,7 +31,7 @@ pub(super) fn follow(
         while hangups.recv().await.is_some() {
             tracing::info!("SIGHUP: reading the configuration again");
             let args = args.clone();
-            match blocking(move || args.read()).await.context("reading").flatten() {
+            match blocking(move || read(&args)).await.context("reading").flatten() {
                 Ok((own, machine)) => {
                     node.health().well(HEALTH_PART);
                     node.health().well(crate::health::CLIENT_PORT_HEALTH_PART);
@@ -49,4 +50,13 @@ pub(super) fn follow(
             }
         }
     }
+}
+
+/// Reads the file. Unlike a start, this refuses flawed options, because the member can keep its previous ones.
+fn read(args: &Args) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
+    let (own, machine) = args.read()?;
+    own.service
+        .validate()
+        .map_err(|why| anyhow!("field service: {why}"))?;
+    Ok((own, machine))
 }

@@ -20,7 +20,7 @@ use operator_api::Bytes;
 use operator_api::config::{AdcClass, AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate, ServiceConfig};
 use tokio::sync::{oneshot, watch};
 
-use super::{Inputs, Member, Started, serve, start_node};
+use super::{Checked, Inputs, Member, Started, serve, start_node};
 use crate::group_config::Effective;
 
 /// The defaults of `loginHistoryHours` and `chatLinesMax`.
@@ -140,9 +140,14 @@ fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
     networks.map(address::IpNet::addr).collect()
 }
 
-pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
-    policy_of(of(inputs.effective)?)?;
-    live_settings(inputs).map(drop)
+pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
+    let adc = of(inputs.effective)?;
+    policy_of(adc)?;
+    let mut checked = Checked::default();
+    if let (_, Some(file)) = live_settings(inputs)? {
+        checked.flaw = admin::read_users(&file, adc.admission.exact_nicks)?.flaw;
+    }
+    Ok(checked)
 }
 
 fn of(effective: &Effective) -> anyhow::Result<&AdcConfig> {

@@ -24,7 +24,7 @@ use tftp::state::TftpState;
 use tftp::{Controls, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddress, Options, Tftp};
 use tokio::sync::watch;
 
-use super::{Inputs, Member, Started, serve, start_node};
+use super::{Checked, Inputs, Member, Started, serve, start_node};
 use crate::kubernetes::Route;
 use admin::Adapter;
 
@@ -78,7 +78,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let started = Started {
         node,
         config: live,
-        reconfigure: settings::reconfigure(updates, files.clone(), sources.updates()),
+        reconfigure: settings::reconfigure(updates, files.clone(), sources.updates(), replica.health()),
         upstream: None,
         serving: Box::pin(async {
             tokio::select! {
@@ -115,9 +115,13 @@ fn passed_socket(
     Ok((socket, passed.unwrap_or(listen)))
 }
 
-pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
-    settings::live(inputs)?;
-    settings::sources(inputs).map(drop)
+pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
+    let (tftp, live) = (settings::of(inputs.effective)?, settings::live(inputs)?);
+    settings::sources(inputs)?;
+    Ok(Checked {
+        flaw: tftp.flaw(),
+        warnings: naming::warnings(tftp, &live.naming.names),
+    })
 }
 
 /// Binds the client port for the life of the process if clients use a virtual IP. The virtual IP leaves this machine

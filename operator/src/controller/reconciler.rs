@@ -20,7 +20,7 @@ use super::Context;
 use super::fleet::Turn;
 use crate::apply::{self, ActionExecutor, Apply};
 use crate::build::{self, BuildInputs};
-use crate::kinds::Group;
+use crate::kinds::{Group, Invalid};
 use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret};
 use crate::plan::claims::ClaimInputs;
@@ -40,7 +40,8 @@ pub(super) async fn reconcile<K: Group>(
     let group = match validate(resource, &context.shared.settings) {
         Ok(group) => group,
         Err(why) => {
-            preflight::block(resource, context, memory, ("InvalidSpec", &why.to_string()), true).await?;
+            let why = why.to_string();
+            preflight::block(resource, context, memory, (Invalid::REASON, &why), true).await?;
             return Ok(None);
         }
     };

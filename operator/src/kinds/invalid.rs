@@ -27,3 +27,8 @@ pub(crate) enum Invalid {
     #[error("{0}")]
     Service(String),
 }
+
+impl Invalid {
+    /// The reason in the conditions of an invalid resource.
+    pub(crate) const REASON: &str = "InvalidSpec";
+}

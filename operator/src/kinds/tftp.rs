@@ -50,7 +50,10 @@ impl Group for TftpCluster {
             http: http(self, listen)?,
             proxy_dhcp: self.spec.proxy_dhcp,
         };
-        config.validate().map_err(Invalid::Service)?;
+        config.validate_runnable().map_err(Invalid::Service)?;
+        if let Some(flaw) = config.flaw().filter(|_| !was_accepted(self)) {
+            return Err(Invalid::Service(flaw));
+        }
         Ok(ServiceConfig::Tftp(config))
     }
 
@@ -122,6 +125,16 @@ impl Group for TftpCluster {
         });
         caches.collect()
     }
+}
+
+/// Whether an operator has found this generation of the spec valid. Its group runs, and a stricter operator must keep
+/// repairing and upgrading it.
+fn was_accepted(resource: &TftpCluster) -> bool {
+    resource.status.as_ref().is_some_and(|status| {
+        let mut conditions = status.conditions.iter();
+        status.observed_generation == resource.metadata.generation
+            && conditions.all(|condition| condition.reason != Invalid::REASON)
+    })
 }
 
 /// The HTTP port of a member.
@@ -246,3 +259,33 @@ const USERS_KEY: &str = "users";
 
 /// Where the sources' volumes are mounted.
 const SOURCES_DIR: &str = "/etc/quorate/sources";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn missing_capture_group_is_refused_unless_the_spec_was_accepted_before() {
+        let status = |generation: i64, reason: &str| {
+            json!({"observedGeneration": generation, "conditions": [{"type": "Degraded", "status": "True",
+                "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]})
+        };
+        for (status, is_valid) in [
+            (status(2, "MemberAlarm"), true),
+            (status(1, "MemberAlarm"), false),
+            (status(2, "InvalidSpec"), false),
+            (json!(null), false),
+        ] {
+            let resource = json!({
+                "apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster",
+                "metadata": {"name": "boot", "generation": 2}, "status": status,
+                "spec": {"names": [{"pattern": "(a)", "to": ["$1_x", "b"]}]},
+            });
+            let resource: TftpCluster = serde_json::from_value(resource).unwrap();
+            let config = resource.service_config([0, 0, 0, 0].into());
+            assert_eq!(config.is_ok(), is_valid, "{status}");
+        }
+    }
+}

@@ -95,8 +95,7 @@ pub struct Template {
 }
 
 impl NameRule {
-    fn validate(&self) -> Result<(), String> {
-        self.unknown.refuse("it")?;
+    fn compile(&self) -> Result<Regex, String> {
         if self.pattern.len() > TEXT_BYTES_MAX {
             return Err(format!("the pattern must have at most {TEXT_BYTES_MAX} bytes"));
         }
@@ -106,12 +105,18 @@ impl NameRule {
         let compiled = RegexBuilder::new(&self.pattern)
             .size_limit(COMPILED_BYTES_MAX / groups)
             .build();
-        let compiled = compiled.map_err(|error| format!("invalid regular expression: {error}"))?;
-        for to in self.to.iter().flatten() {
-            check_groups(&to.replace("${address}", "-"), &compiled)
-                .map_err(|wrong| format!("to: {wrong}"))?;
-        }
-        self.validate_users(&compiled)?;
+        compiled.map_err(|error| format!("invalid regular expression: {error}"))
+    }
+
+    /// Describes the first capture group that `to` refers to and the pattern lacks.
+    fn missing_group(&self) -> Option<String> {
+        let (mut names, pattern) = (self.to.as_ref()?.iter(), self.compile().ok()?);
+        names.find_map(|to| check_groups(&to.replace("${address}", "-"), &pattern).err())
+    }
+
+    fn validate(&self) -> Result<(), String> {
+        self.unknown.refuse("it")?;
+        self.validate_users(&self.compile()?)?;
         networks::validate(&self.from).map_err(|wrong| format!("from: {wrong}"))?;
         match &self.to {
             Some(_) if self.refuse => {
@@ -182,7 +187,14 @@ fn check_groups(text: &str, pattern: &Regex) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the rules; the error names the rule and what is wrong.
+/// Describes the first rule whose `to` refers to a capture group that its pattern lacks. The text omits the pattern,
+/// because it becomes an alarm, which needs no token to read.
+pub(super) fn flaw(rules: &[NameRule]) -> Option<String> {
+    let mut rules = (1..).zip(rules);
+    rules.find_map(|(number, rule)| Some(format!("names: rule {number}: to: {}", rule.missing_group()?)))
+}
+
+/// Checks the rules, except for a [`flaw`]; the error names the rule and what is wrong.
 pub(super) fn validate(rules: &[NameRule]) -> Result<(), String> {
     if rules.len() > RULES_MAX {
         return Err(format!(
@@ -217,7 +229,8 @@ mod tests {
 
     fn read(json: &str) -> Result<(), String> {
         let rules: Vec<NameRule> = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        validate(&rules)
+        validate(&rules)?;
+        flaw(&rules).map_or(Ok(()), Err)
     }
 
     #[test]

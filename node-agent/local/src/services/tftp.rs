@@ -134,7 +134,7 @@ fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
     let options: Map<String, Value> = serde_json::from_value(options)?;
     let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let config = with_options(&ServiceConfig::Tftp(TftpConfig::at(anywhere)), options.clone())?;
-    config.validate().map_err(|reason| anyhow!(reason))?;
+    config.validate_runnable().map_err(|reason| anyhow!(reason))?;
     Ok(options)
 }
 

@@ -11,6 +11,14 @@ use super::lines;
 use crate::group_config::effective::{Effective, Part, stored_text};
 use crate::{config, machine, services};
 
+/// A valid file.
+#[derive(Debug)]
+pub(super) struct Document {
+    pub(super) config: GroupConfig,
+    /// Its options that had another meaning in earlier versions.
+    pub(super) warnings: Vec<String>,
+}
+
 /// The service that a file names, if any.
 pub(super) fn service_of(file: &Path) -> anyhow::Result<Option<ServiceKind>> {
     Ok(serde_json::from_value(parse(file)?.1["service"]["kind"].take()).ok())
@@ -18,7 +26,7 @@ pub(super) fn service_of(file: &Path) -> anyhow::Result<Option<ServiceKind>> {
 
 /// Reads the group's options from a file, with the content of the files that they name. A relative path starts at the
 /// file's directory. An error names the line.
-pub(super) fn read(file: &Path, kind: ServiceKind) -> anyhow::Result<GroupConfig> {
+pub(super) fn read(file: &Path, kind: ServiceKind) -> anyhow::Result<Document> {
     cli::services::require(kind)?;
     let (text, fields) = parse(file)?;
     let directory = file.parent().unwrap_or(Path::new("."));
@@ -32,9 +40,9 @@ pub(super) fn read(file: &Path, kind: ServiceKind) -> anyhow::Result<GroupConfig
 }
 
 /// Validates a file as `read` does. If it is a member's whole file, also validates the machine's settings.
-pub(super) fn check(file: &Path, service: Option<ServiceKind>) -> anyhow::Result<()> {
+pub(super) fn check(file: &Path, service: Option<ServiceKind>) -> anyhow::Result<Document> {
     let kind = service.or(service_of(file)?);
-    read(
+    let document = read(
         file,
         kind.context("the file has no service.kind: name the service with --service")?,
     )?;
@@ -47,9 +55,11 @@ pub(super) fn check(file: &Path, service: Option<ServiceKind>) -> anyhow::Result
             Some(file),
             &machine::Options::default(),
         )?;
-        services::check(&Effective::own(own), true).with_context(|| format!("in {}", file.display()))?;
+        services::check(&Effective::own(own), true)
+            .and_then(services::Checked::refuse_flaw)
+            .with_context(|| format!("in {}", file.display()))?;
     }
-    Ok(())
+    Ok(document)
 }
 
 fn parse(file: &Path) -> anyhow::Result<(String, Value)> {
@@ -69,7 +79,7 @@ fn parse(file: &Path) -> anyhow::Result<(String, Value)> {
     Ok((text, fields))
 }
 
-fn group_config(fields: &Value, kind: ServiceKind, directory: &Path) -> anyhow::Result<GroupConfig> {
+fn group_config(fields: &Value, kind: ServiceKind, directory: &Path) -> anyhow::Result<Document> {
     let mut group = GroupConfig::of(&typed(fields, kind)?, false);
     let named = Vec::from_iter(
         group
@@ -81,8 +91,11 @@ fn group_config(fields: &Value, kind: ServiceKind, directory: &Path) -> anyhow::
         group.store(option, stored_text(option, &input)?);
     }
     let anywhere: AgentConfig = config::typed(placeholder(kind))?;
-    services::check(&Effective::of(&anywhere, Some(&group), Part::Member)?, false)?;
-    Ok(group)
+    let checked = services::check(&Effective::of(&anywhere, Some(&group), Part::Member)?, false)?;
+    Ok(Document {
+        config: group,
+        warnings: checked.refuse_flaw()?,
+    })
 }
 
 /// Parses the group's options in `fields`, with made-up settings in place of the machine's.
@@ -133,6 +146,11 @@ mod tests {
         let rules = "{\"service\": {\n\"ignoreCase\": true,\n\"names\": [\n{\"pattern\": \"a\"},\n{\"pattern\": \"(\"},\n{}]}}";
         for (text, line, part) in [
             (rules, 5, "rule 2"),
+            (
+                &rules.replace(r#""(""#, r#""(a)", "to": ["$1_x"]"#),
+                5,
+                "no group `1_x`",
+            ),
             ("{\n\"seeds\": [\"a\"],\n\"adresses\": []}", 3, "adresses"),
             (
                 "{\"service\": {\n\"filesMax\": 1,\n\"sessionMax\": 1}}",
@@ -155,5 +173,22 @@ mod tests {
                 "{text}{refusal}"
             );
         }
+    }
+
+    #[test]
+    fn refusal_that_admits_uploads_gets_a_warning_unless_they_are_write_only() {
+        let warnings = |pattern: &str, write_only: bool| {
+            let fields = serde_json::json!({"service": {
+                "uploads": [{"prefix": "crash/"}, {"prefix": "backup/", "writeOnly": write_only}],
+                "names": [{"pattern": "^keys/", "refuse": true}, {"pattern": pattern, "refuse": true}],
+            }});
+            group_config(&fields, ServiceKind::Tftp, Path::new("."))
+                .unwrap()
+                .warnings
+        };
+        let named = warnings("^backup/", false).concat();
+        assert!(named.contains("rule 2") && named.contains("`backup/`"), "{named}");
+        assert!(warnings("^backup/", true).is_empty());
+        assert!(warnings("^backup/.*$", false).is_empty());
     }
 }

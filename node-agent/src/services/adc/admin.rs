@@ -7,7 +7,7 @@ use adc::message::fold_nick;
 use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
 use adc::state::{Class, Order};
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow};
 use base::TextInput;
 use futures::future::BoxFuture;
 use operator_api::admin::hub::{
@@ -256,6 +256,14 @@ struct Listed {
     class: String,
 }
 
+/// The content of the file of registered users.
+pub(super) struct UsersFile {
+    /// The last entry of each nick.
+    users: Vec<Registration>,
+    /// Describes the first nick that has several entries.
+    pub(super) flaw: Option<String>,
+}
+
 /// Synchronizes the hub's accounts with `file` while this member leads. Never returns. Signals `may_open` once the
 /// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
@@ -289,6 +297,8 @@ pub(super) async fn follow_users_file(
                 // Let a follower open at once. Only the leader must register the users first, and no member opens its
                 // listener before the leader's service runs.
                 open();
+                // Only the leader reads the file, so a former leader would never see it corrected.
+                health.well(USERS_FILE);
             }
             // A member that becomes leader reads the file at once.
             read_at = None;
@@ -302,12 +312,10 @@ pub(super) async fn follow_users_file(
                     read_at = Some(Instant::now());
                 }
                 Ok(users) => {
-                    if let Ok(refused) = hub.follow_file(BY_FILE, &users).await {
-                        match &refused[..] {
-                            [] => health.well(USERS_FILE),
-                            _ => {
-                                health.trouble(USERS_FILE, format!("not registered: {}", refused.join("; ")))
-                            }
+                    if let Ok(alarm) = register(&hub, users).await {
+                        match alarm {
+                            None => health.well(USERS_FILE),
+                            Some(alarm) => health.trouble(USERS_FILE, alarm),
                         }
                         read_at = Some(Instant::now());
                         open();
@@ -319,11 +327,30 @@ pub(super) async fn follow_users_file(
     }
 }
 
+/// Applies the file to the hub's accounts, and returns the alarm, if any. A flawed file changes and removes no account.
+/// It still adds the missing ones, or guests could take those nicks.
+async fn register(hub: &HubAdmin, file: UsersFile) -> Result<Option<String>, HubAdminError> {
+    let mut problems = Vec::new();
+    let refused = match file.flaw {
+        None => hub.follow_file(BY_FILE, &file.users).await?,
+        Some(flaw) => {
+            problems.push(format!(
+                "{flaw}; until then, the file changes and removes no account"
+            ));
+            hub.add_from_file(BY_FILE, &file.users).await?
+        }
+    };
+    if !refused.is_empty() {
+        problems.push(format!("not registered: {}", refused.join("; ")));
+    }
+    Ok((!problems.is_empty()).then(|| problems.join("; ")))
+}
+
 /// Reads the file of registered users.
 ///
 /// # Errors
 /// When anything in the file is invalid. Users missing from it are removed, so a partial read would lose accounts.
-pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<Vec<Registration>> {
+pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<UsersFile> {
     let bytes = file
         .read(USERS_FILE_BYTES_MAX)
         .with_context(|| format!("usersFile {file}: reading it"))?;
@@ -332,12 +359,6 @@ pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<
         let line = error.line();
         anyhow!("usersFile {file}, line {line}: the file must be a JSON list of users such as {EXAMPLE}")
     })?;
-    let mut nicks = BTreeMap::new();
-    for Listed { nick, .. } in &listed {
-        if let Some(first) = nicks.insert(fold_nick(nick, exact_nicks), nick) {
-            bail!("usersFile {file}: the hub takes {first} and {nick} for the same nick: remove one of them");
-        }
-    }
     let registration = |listed: Listed| {
         let wrong = |reason: String| anyhow!("usersFile {file}: {}: {reason}", listed.nick);
         let class = class_of(&listed.class).ok_or_else(|| wrong(CLASSES.to_owned()))?;
@@ -347,9 +368,25 @@ pub(super) fn read_users(file: &TextInput, exact_nicks: bool) -> anyhow::Result<
             password: listed.password.clone(),
         };
         registration.check().map_err(|error| wrong(error.to_string()))?;
-        Ok(registration)
+        anyhow::Ok(registration)
     };
-    listed.into_iter().map(registration).collect()
+    let (mut users, mut positions, mut flaw) = (Vec::<Registration>::new(), BTreeMap::new(), None);
+    for listed in listed {
+        let user = registration(listed)?;
+        let position = *positions
+            .entry(fold_nick(&user.nick, exact_nicks))
+            .or_insert(users.len());
+        let Some(earlier) = users.get_mut(position) else {
+            users.push(user);
+            continue;
+        };
+        let (first, nick) = (&earlier.nick, &user.nick);
+        flaw.get_or_insert_with(|| {
+            format!("usersFile: the hub takes {first} and {nick} for the same nick: remove one of them")
+        });
+        *earlier = user;
+    }
+    Ok(UsersFile { users, flaw })
 }
 
 #[cfg(test)]
@@ -362,7 +399,7 @@ mod tests {
         let file = directory.path().join("users.json");
         let read = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            let users = read_users(&file.as_path().into(), false).map(|users| users.len());
+            let users = read_users(&file.as_path().into(), false).map(|file| file.users.len());
             users.map_err(|error| format!("{error:#}").replace(&file.display().to_string(), "FILE"))
         };
         let user = |nick: &str, class: &str| {
@@ -377,7 +414,9 @@ mod tests {
         let error = read(&format!("[{}]", user("ada", "king"))).unwrap_err();
         assert_eq!(error, format!("usersFile FILE: ada: {CLASSES}"));
         assert!(read(&format!("[{}]", user(" ada", "owner"))).is_err());
-        let error = read(&format!("[{},{}]", user("ann", "owner"), user("Ann", "owner"))).unwrap_err();
-        assert!(error.contains("ann and Ann"), "{error}");
+        assert_eq!(
+            read(&format!("[{},{}]", user("ann", "owner"), user("Ann", "owner"))),
+            Ok(1)
+        );
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use operator_api::config::{FileSource, ServiceConfig, TftpConfig};
 use outbound::Proxies;
+use replication::Health;
 use tftp::files::{FileLimits, Files};
 use tftp::sources::{HttpFile, Source, SourceUpdates};
 use tftp::transfer::Limits;
@@ -16,6 +17,9 @@ use tokio::sync::watch;
 use super::naming;
 use crate::group_config::{Effective, Reconfigure};
 use crate::services::Inputs;
+
+/// The key of the alarm about flawed options in the member's health.
+const HEALTH_PART: &str = "tftp options";
 
 pub(super) fn of(effective: &Effective) -> anyhow::Result<&TftpConfig> {
     match &effective.config.service {
@@ -29,10 +33,20 @@ pub(super) fn reconfigure(
     settings: watch::Sender<Arc<LiveSettings>>,
     files: Files,
     updates: SourceUpdates,
+    health: Health,
 ) -> Reconfigure {
     Arc::new(move |effective| {
         let (live, sources) = (live(Inputs::all(effective))?, sources(Inputs::all(effective))?);
-        files.set_limits(file_limits(of(effective)?));
+        let tftp = of(effective)?;
+        match tftp.flaw() {
+            Some(flaw) => health.trouble(HEALTH_PART, flaw),
+            None => health.well(HEALTH_PART),
+        }
+        // These options are valid, so an alarm would degrade a group that works as intended.
+        for warning in naming::warnings(tftp, &live.naming.names) {
+            tracing::warn!("{warning}");
+        }
+        files.set_limits(file_limits(tftp));
         live.naming.restrict_caches(&files);
         settings.send_replace(Arc::new(live));
         updates.set(sources);

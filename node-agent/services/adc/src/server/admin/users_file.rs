@@ -22,7 +22,34 @@ impl HubAdmin {
     /// # Errors
     /// When this member does not lead, or the outcome is unknown.
     pub async fn follow_file(&self, by: &str, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
-        let mut changes = self.removals(users);
+        self.apply_file(by, self.removals(users), users.iter().collect())
+            .await
+    }
+
+    /// Like [`HubAdmin::follow_file`], but only registers the nicks that have no account, unless a command removed it.
+    ///
+    /// # Errors
+    /// When this member does not lead, or the outcome is unknown.
+    pub async fn add_from_file(
+        &self,
+        by: &str,
+        users: &[Registration],
+    ) -> Result<Vec<String>, HubAdminError> {
+        let is_new = |user: &&Registration| {
+            let key = folded(&user.nick, &self.limits);
+            self.read(|state| state.account(&key).is_none() && state.overridden(&key).is_none())
+        };
+        let new = users.iter().filter(is_new).collect();
+        self.apply_file(by, Vec::new(), new).await
+    }
+
+    /// Commits `changes`, and those that `users` need.
+    async fn apply_file(
+        &self,
+        by: &str,
+        mut changes: Vec<FileChange>,
+        users: Vec<&Registration>,
+    ) -> Result<Vec<String>, HubAdminError> {
         let is_freed = |change: &&FileChange| matches!(change, FileChange::Remove(nick) if self.read(|state| state.is_listed(&folded(nick, &self.limits))));
         let mut room = self.room_for_accounts() + changes.iter().filter(is_freed).count();
         let mut refused = Vec::new();
