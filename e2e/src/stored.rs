@@ -7,6 +7,7 @@
 mod adc;
 mod etcd;
 mod kv;
+mod machine;
 mod tftp;
 
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use crate::{Group, GroupOptions};
 pub use adc::{check_adc, store_adc};
 pub use etcd::{check_etcd, store_etcd, use_lease};
 pub use kv::{check_kv, check_restored_kv, queue_offline_write, store_kv, store_kv_owned};
+pub use machine::{Origin, check_machine, store_machine};
 pub use tftp::{check_tftp, store_tftp};
 
 /// The first port of the archived groups. It is fixed, since a group stores its members' addresses, and lies below the
@@ -29,7 +31,7 @@ pub use tftp::{check_tftp, store_tftp};
 const FIRST_PORT: u16 = 19_400;
 
 /// The releases whose data is kept, by the commit that wrote it.
-pub const RELEASES: [&str; 4] = ["4bd572f", "4d3834e", "69880b9", "74e3b7c"];
+pub const RELEASES: [&str; 5] = ["4bd572f", "4d3834e", "69880b9", "74e3b7c", "693aa96"];
 
 /// The key of the encrypted archives. It protects nothing.
 pub const ARCHIVE_KEY: &str = "the-key-of-the-archives-in-e2e-stored";
@@ -38,6 +40,18 @@ pub const ARCHIVE_KEY: &str = "the-key-of-the-archives-in-e2e-stored";
 #[must_use]
 pub fn has_etcd_and_archives(release: &str) -> bool {
     release != RELEASES[0]
+}
+
+/// The releases that also have configuration files, and the data of [`store_machine`].
+#[must_use]
+pub fn releases_with_machines() -> &'static [&'static str] {
+    &RELEASES[4..]
+}
+
+/// The folder with everything that is kept of a release.
+#[must_use]
+pub fn folder(release: &str) -> PathBuf {
+    source_root().join("e2e/stored").join(release)
 }
 
 /// A group at the ports that archived groups have; not started yet.
@@ -54,10 +68,7 @@ pub fn prepare(service: ServiceKind) -> anyhow::Result<Group> {
 /// Path of one archive of a release. `name` says what it holds, for example `kv` or `backups`.
 #[must_use]
 pub fn archive(release: &str, name: &str) -> PathBuf {
-    source_root()
-        .join("e2e/stored")
-        .join(release)
-        .join(format!("{name}.tar.xz"))
+    folder(release).join(format!("{name}.tar.xz"))
 }
 
 /// Packs a directory, without the members' text logs.
@@ -78,6 +89,11 @@ pub fn unpack(archive: &Path, dir: &Path) -> anyhow::Result<()> {
     tar(&[], "--extract", archive, dir)
 }
 
+/// Packs the disk that [`store_machine`] left.
+pub fn pack_machine(disk: &Path, archive: &Path) -> anyhow::Result<()> {
+    tar(&[], "--create", archive, disk)
+}
+
 fn tar(options: &[&str], action: &str, archive: &Path, dir: &Path) -> anyhow::Result<()> {
     let mut command = Command::new(stock("tar", "tar")?);
     command.args(options).args([action, "--xz", "--sparse", "--file"]);
@@ -89,12 +105,16 @@ fn tar(options: &[&str], action: &str, archive: &Path, dir: &Path) -> anyhow::Re
 
 /// Runs curl against a path on a loopback port, and returns the body regardless of the status.
 fn curl(port: u16, path: &str, options: &[&str]) -> anyhow::Result<String> {
+    curl_url(&format!("http://127.0.0.1:{port}{path}"), options)
+}
+
+fn curl_url(url: &str, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new(stock("curl", "curl")?);
     command.args(["-sS", "--max-time", "30"]).args(options);
-    let output = command.arg(format!("http://127.0.0.1:{port}{path}")).output();
-    let output = output.with_context(|| format!("running curl on {path}"))?;
+    let output = command.args(["--noproxy", "*", url]).output();
+    let output = output.with_context(|| format!("running curl on {url}"))?;
     let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "curl {path}: {error}");
+    ensure!(output.status.success(), "curl {url}: {error}");
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 

@@ -1,13 +1,16 @@
 //! Stores something of every kind with the agent that `QUORATE_AGENT` names, and keeps it for the test
-//! `stored_data`: `cargo run -p e2e --bin stored -- COMMIT`.
+//! `stored_data`: `cargo run -p e2e --bin stored -- COMMIT`. Needs root.
 
 use std::path::Path;
 
 use anyhow::Context;
 use clap::Parser;
 use e2e::Group;
+use e2e::machines::Machines;
+use e2e::namespace::run_isolated;
 use e2e::stored::{
-    ARCHIVE_KEY, archive, pack, prepare, queue_offline_write, store_adc, store_kv, store_kv_owned, store_tftp,
+    ARCHIVE_KEY, archive, pack, pack_machine, prepare, queue_offline_write, store_adc, store_kv,
+    store_kv_owned, store_machine, store_tftp,
 };
 use operator_api::config::ServiceKind;
 
@@ -20,7 +23,26 @@ struct Arguments {
 
 fn main() -> anyhow::Result<()> {
     let commit = Arguments::parse().commit;
-    let place = archive(&commit, "backups");
+    run_isolated(&[commit.clone().into()], || {
+        store_local_groups(&commit)?;
+        store_machines(&commit)
+    })
+}
+
+fn store_machines(commit: &str) -> anyhow::Result<()> {
+    let place = tempfile::tempdir()?;
+    let mut machines = Machines::connect(1, place.path())?;
+    for service in ServiceKind::ALL {
+        machines = machines.running(service);
+        machines.reset()?;
+        store_machine(&mut machines, service)?;
+        pack_machine(&machines.disk(1), &archive(commit, &format!("{service}-machine")))?;
+    }
+    Ok(())
+}
+
+fn store_local_groups(commit: &str) -> anyhow::Result<()> {
+    let place = archive(commit, "backups");
     std::fs::create_dir_all(place.parent().context("its directory")?)?;
     let backups = tempfile::tempdir()?;
     let stores: [(ServiceKind, Store); 3] = [
@@ -39,7 +61,7 @@ fn main() -> anyhow::Result<()> {
         group.launch()?;
         store(&mut group, backups.path())?;
         group.kill_supervisor()?;
-        pack(&group.dir(), &archive(&commit, &service.to_string()))?;
+        pack(&group.dir(), &archive(commit, &service.to_string()))?;
     }
     pack(backups.path(), &place)
 }

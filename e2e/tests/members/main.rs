@@ -49,6 +49,7 @@ mod membership_under_load;
 mod pause;
 mod rolled_back;
 mod silent_gap;
+mod stored_config;
 mod stored_data;
 mod tftp_access;
 mod tftp_devices;

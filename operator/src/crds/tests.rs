@@ -2,6 +2,7 @@
 //! `e2e/tests/kubernetes/resources.rs` runs the same table of rules against a real API server.
 
 mod documents;
+mod stored;
 
 use std::collections::BTreeSet;
 

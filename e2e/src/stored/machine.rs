@@ -1,0 +1,293 @@
+//! What a group on machines stores: its configuration with a secret, etcd's users, boot profiles and a hub's certificate.
+//!
+//! These have groups of their own, because `local` restores no configuration, and users lock out the other checks.
+//! Each group is one machine of [`Machines`], whose whole disk is kept.
+
+use std::fs;
+use std::net::TcpStream;
+
+use anyhow::{Context, ensure};
+use data_encoding::BASE64;
+use operator_api::ServiceKind;
+use serde_json::{Value, json};
+
+use super::{ARCHIVE_KEY, curl_url};
+use crate::AdcUser;
+use crate::adc::tls::{client_config, key_print};
+use crate::adc_user::AdcIdentity;
+use crate::clock::{DEADLINE, eventually};
+use crate::machines::Machines;
+
+/// Where a group gets its data from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// A data directory that has everything in its log.
+    Log,
+    /// A data directory that has everything in a snapshot.
+    Snapshot,
+    /// An encrypted archive.
+    Archive,
+    /// A backup file. TFTP groups have none.
+    Backup,
+}
+
+/// Runs a group on the empty machine 1, and leaves every [`Origin`] of its data on that machine's disk.
+pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::Result<()> {
+    let disk = machines.disk(1);
+    fs::write(disk.join("key"), ARCHIVE_KEY)?;
+    fs::write(disk.join("secret"), "the-secret-of-the-groups-in-e2e-stored")?;
+    start(machines, service, "")?;
+    match service {
+        ServiceKind::Tftp => store_profiles(machines)?,
+        ServiceKind::Kv => store_users()?,
+        ServiceKind::Adc => fs::write(disk.join("keyprint"), presented_keyprint()?)?,
+    }
+    store_config(machines, service)?;
+    let backup = format!("backup --service {service}");
+    run(
+        machines,
+        &format!("{backup} --archive {DISK}/archive --archive-key {DISK}/key"),
+    )?;
+    if service != ServiceKind::Tftp {
+        run(machines, &format!("{backup} {DISK}/backup"))?;
+    }
+    machines.kill(1);
+    fs::rename(disk.join(service.name()), disk.join("in-log"))?;
+    // A restored group starts from a snapshot.
+    start_from(machines, service, Origin::Archive)?;
+    machines.kill(1);
+    Ok(fs::rename(disk.join(service.name()), disk.join("in-snapshot"))?)
+}
+
+/// Starts a group from the disk that [`store_machine`] left, and checks for everything, also after a restart.
+pub fn check_machine(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
+    start_from(machines, service, origin)?;
+    check(machines, service)?;
+    start(machines, service, "")?;
+    check(machines, service).context("after a restart")?;
+    if service == ServiceKind::Tftp {
+        boot_file("booted/mac-525400000002")?;
+        selects("525400000002__", "local disk").context("after the one-time boot")?;
+    }
+    Ok(())
+}
+
+fn start_from(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
+    let disk = machines.disk(1);
+    let open = |name| fs::rename(disk.join(name), disk.join(service.name())).map(|()| String::new());
+    let options = match origin {
+        Origin::Log => open("in-log")?,
+        Origin::Snapshot => open("in-snapshot")?,
+        Origin::Archive => format!("--restore-archive {DISK}/archive --archive-key {DISK}/key"),
+        Origin::Backup => format!("--restore {DISK}/backup"),
+    };
+    start(machines, service, &options)
+}
+
+fn start(machines: &mut Machines, service: ServiceKind, options: &str) -> anyhow::Result<()> {
+    let own = match service {
+        ServiceKind::Tftp => json!({"kind": service, "http": {"listen": "0.0.0.0:80"}}),
+        _ => json!({"kind": service}),
+    };
+    let own = json!({"seeds": [HOST], "secretFile": format!("{DISK}/secret"), "service": own});
+    fs::write(machines.disk(1).join("member.json"), own.to_string())?;
+    let line = format!("run --config {DISK}/member.json {options}");
+    machines.start(1, &Vec::from_iter(line.split_whitespace()))?;
+    let leader = machines.leader(&[1], 1);
+    leader.map(drop).context(machines.agent(1)?.output())
+}
+
+fn run(machines: &Machines, line: &str) -> anyhow::Result<String> {
+    machines.run(1, &Vec::from_iter(line.split(' ')))
+}
+
+/// The option of a service that names a file with secrets, and that file's content.
+fn secret_file(service: ServiceKind) -> (&'static str, String) {
+    let tokens = json!({"tokens": [{"name": "reader", "token": PASSWORD, "access": "read"}]});
+    let accounts = json!([{"nick": "ann", "password": PASSWORD, "class": "operator"}]);
+    match service {
+        ServiceKind::Tftp => ("usersFile", format!("phone:{PASSWORD}")),
+        ServiceKind::Kv => ("tokensFile", tokens.to_string()),
+        ServiceKind::Adc => ("usersFile", accounts.to_string()),
+    }
+}
+
+fn store_config(machines: &Machines, service: ServiceKind) -> anyhow::Result<()> {
+    let mut options = match service {
+        ServiceKind::Tftp => json!({
+            "http": {"listen": "0.0.0.0:80"},
+            "names": [{"pattern": "^private$", "to": ["quorate-boot/loaders/bios.kpxe"], "users": ["phone"]}],
+        }),
+        ServiceKind::Kv => json!({"valueBytesMax": 100}),
+        ServiceKind::Adc => json!({"name": "Configured"}),
+    };
+    let (option, content) = secret_file(service);
+    (options["kind"], options[option]) = (json!(service), json!("secrets"));
+    let input = machines.disk(1).join("input");
+    fs::create_dir_all(&input)?;
+    fs::write(input.join("secrets"), content)?;
+    fs::write(input.join("group.json"), json!({"service": options}).to_string())?;
+    run(
+        machines,
+        &format!("config apply {DISK}/input/group.json -m kept-message"),
+    )?;
+    // From now on, only the group has the secrets.
+    Ok(fs::remove_dir_all(input)?)
+}
+
+fn check(machines: &Machines, service: ServiceKind) -> anyhow::Result<()> {
+    eventually("clients find the stored data", DEADLINE, || match service {
+        ServiceKind::Tftp => check_profiles(),
+        ServiceKind::Kv => check_users(),
+        ServiceKind::Adc => check_hub(machines),
+    })?;
+    let history = run(machines, "config history")?;
+    ensure!(history.contains("kept-message"), "{history}");
+    let option = secret_file(service).0;
+    let shown = run(machines, &format!("config show --file service.{option}"))?;
+    ensure!(shown.contains(PASSWORD), "{shown}");
+    Ok(())
+}
+
+fn store_profiles(machines: &Machines) -> anyhow::Result<()> {
+    let input = machines.disk(1).join("input");
+    fs::create_dir_all(&input)?;
+    for name in ["kernel", "initrd", "undionly.kpxe"] {
+        fs::write(input.join(name), name)?;
+    }
+    fs::write(input.join("script"), "#!ipxe\necho rescue\n")?;
+    let input = format!("{DISK}/input");
+    for profile in [
+        format!("linux {input}/kernel {input}/initrd --cmdline quiet --device 52:54:00:00:00:01"),
+        format!("rescue --script {input}/script --device default"),
+    ] {
+        run(machines, &format!("boot --loaders {input} --profile {profile}"))?;
+    }
+    run(machines, "profiles assign linux 52:54:00:00:00:02 --once")?;
+    run(machines, &format!("profiles assign local serial:A {UUID}")).map(drop)
+}
+
+fn boot_file(name: &str) -> anyhow::Result<String> {
+    curl_url(&format!("tftp://{HOST}/quorate-boot/{name}"), &[])
+}
+
+/// Checks the script that a device gets when it states `MAC_UUID_SERIAL`.
+fn selects(identity: &str, expected: &str) -> anyhow::Result<()> {
+    let script = boot_file(&format!("select/{identity}"))?;
+    ensure!(script.contains(expected), "{identity}: {script}");
+    Ok(())
+}
+
+fn check_profiles() -> anyhow::Result<()> {
+    selects("525400000001__", "profiles/linux/boot.ipxe")?;
+    selects("525400000002__", "set quorate-once mac-525400000002")?;
+    selects("525400000003__", "profiles/rescue/boot.ipxe")?;
+    selects("525400000003__41", "local disk")?;
+    selects(&format!("525400000003_{UUID}_"), "local disk")?;
+    let script = boot_file("profiles/linux/boot.ipxe")?;
+    ensure!(script.contains(" quiet"), "{script}");
+    let kernel = script
+        .lines()
+        .find_map(|line| line.strip_prefix("kernel ")?.split(' ').nth(2));
+    ensure!(boot_file(&format!("profiles/linux/{}", kernel.context("no kernel")?))? == "kernel");
+    let private = |options: &[&str]| curl_url(&format!("http://{HOST}/private"), options);
+    ensure!(private(&["--user", &format!("phone:{PASSWORD}")])? == "undionly.kpxe");
+    ensure!(private(&["--write-out", "%{http_code}"])?.ends_with("401"));
+    Ok(())
+}
+
+/// Calls etcd's JSON gateway. An empty token sends none, and a refusal is an error.
+fn etcd(token: &str, method: &str, request: &Value) -> anyhow::Result<Value> {
+    let options = [
+        "-H",
+        &format!("Authorization:{token}"),
+        "-d",
+        &request.to_string(),
+    ];
+    let response = curl_url(&format!("http://{HOST}:2390/v3/{method}"), &options)?;
+    let response: Value = serde_json::from_str(&response).context(response.clone())?;
+    ensure!(response["code"].is_null(), "{method}: {response}");
+    Ok(response)
+}
+
+fn store_users() -> anyhow::Result<()> {
+    let prefix =
+        json!({"permType": "READWRITE", "key": BASE64.encode(b"app/"), "range_end": BASE64.encode(b"app0")});
+    for (method, request) in [
+        ("user/add", json!({"name": "root", "password": "of root"})),
+        ("user/grant", json!({"user": "root", "role": "root"})),
+        ("role/add", json!({"name": "writer"})),
+        ("role/grant", json!({"name": "writer", "perm": prefix})),
+        ("user/add", json!({"name": "app", "password": "replaced"})),
+        ("user/changepw", json!({"name": "app", "password": "of app"})),
+        ("user/grant", json!({"user": "app", "role": "writer"})),
+        ("user/add", json!({"name": "gone", "password": "of gone"})),
+        ("user/delete", json!({"name": "gone"})),
+        ("enable", json!({})),
+    ] {
+        etcd("", &format!("auth/{method}"), &request)?;
+    }
+    Ok(())
+}
+
+fn check_users() -> anyhow::Result<()> {
+    let log_in = |name, password| {
+        etcd(
+            "",
+            "auth/authenticate",
+            &json!({"name": name, "password": password}),
+        )
+    };
+    let put = |login: &Value, key: &[u8], bytes| {
+        let request = json!({"key": BASE64.encode(key), "value": BASE64.encode(&vec![0; bytes])});
+        etcd(login["token"].as_str().unwrap_or_default(), "kv/put", &request)
+    };
+    let app = log_in("app", "of app")?;
+    put(&app, b"app/key", 1)?;
+    put(&log_in("root", "of root")?, b"other", 1)?;
+    for (outcome, reason) in [
+        (put(&app, b"other", 1), "permission denied"),
+        (put(&Value::Null, b"app/key", 1), "user name is empty"),
+        (log_in("app", "replaced"), "authentication failed"),
+        (log_in("gone", "of gone"), "authentication failed"),
+        // This token and this limit are in the group's configuration.
+        (
+            put(&log_in("reader", PASSWORD)?, b"app/key", 1),
+            "permission denied",
+        ),
+        (put(&app, b"app/key", 101), "too large"),
+    ] {
+        let is_refused = outcome
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains(reason));
+        ensure!(is_refused, "expected `{reason}`: {outcome:?}");
+    }
+    Ok(())
+}
+
+fn presented_keyprint() -> anyhow::Result<String> {
+    eventually("a TLS handshake", DEADLINE, || {
+        let mut stream = TcpStream::connect(HUB)?;
+        stream.set_read_timeout(Some(DEADLINE))?;
+        let mut tls = rustls::ClientConnection::new(client_config(None)?, HOST.try_into()?)?;
+        tls.complete_io(&mut stream)?;
+        Ok(key_print(&tls.peer_certificates().context("no certificate")?[0]))
+    })
+}
+
+fn check_hub(machines: &Machines) -> anyhow::Result<()> {
+    ensure!(presented_keyprint()? == fs::read_to_string(machines.disk(1).join("keyprint"))?);
+    let ann = AdcUser::log_in_at(HUB.parse()?, &AdcIdentity::new("ann").with_password(PASSWORD))?;
+    for field in ["IGPA ", " NIConfigured"] {
+        ensure!(ann.seen.iter().any(|line| line.contains(field)), "{:?}", ann.seen);
+    }
+    Ok(())
+}
+
+const HOST: &str = "10.0.0.1";
+const HUB: &str = "10.0.0.1:1511";
+/// Where the machine sees its disk.
+const DISK: &str = "/var/lib/quorate";
+/// The secret in the group's configuration. It protects nothing.
+const PASSWORD: &str = "a-secret-in-the-configuration";
+const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
