@@ -49,7 +49,7 @@ impl<'a> KvCluster<'a> {
     /// Starts clients outside the pod network that record their history.
     pub fn load(&self) -> anyhow::Result<RunningLoad> {
         let options = LoadOptions {
-            seed: rand::random(),
+            seed: 1,
             clients: CLIENTS,
             local: false,
             etcd: false,

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
@@ -285,7 +287,9 @@ impl Worker {
         let (since, delay) = match back {
             Reconnect::After(seconds) => (now(), Duration::from_secs(seconds)),
             Reconnect::Later => {
-                let delay = Duration::from_secs(rand::random_range(RECONNECT_SECONDS));
+                // The nick is the seed, so clients differ from each other, but not from run to run.
+                let mut rng = StdRng::seed_from_u64(self.options.nick.bytes().map(u64::from).sum());
+                let delay = Duration::from_secs(rng.random_range(RECONNECT_SECONDS));
                 (self.last_activity, delay.mul_f64(self.options.delays))
             }
             Reconnect::Never => (now(), Duration::MAX),
