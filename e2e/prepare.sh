@@ -138,17 +138,23 @@ install_debian_installer() {
     [[ -d $place ]] || unpack_whole "$place" debian-installer-12-netboot-amd64
 }
 
-# Makes cargo-deny findable. Debian has no package of it; conda-forge's takes seconds, and building it takes minutes.
-install_cargo_deny() {
-    local version=0.19.0 place
-    place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/cargo-deny-$version
-    export PATH=$PATH:$place/bin
-    command -v cargo-deny >/dev/null && return
+# install_cargo_tool CRATE VERSION: makes that version findable. Debian has no package of it; conda-forge's takes seconds,
+# and building it takes minutes.
+install_cargo_tool() {
+    local place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/$1-$2
+    export PATH=$place/bin:$PATH
+    [[ -x $place/bin/$1 ]] && return
     if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$place" --channel conda-forge "cargo-deny=$version"
+        micromamba create --quiet --yes --prefix "$place" --channel conda-forge "$1=$2"
     else
-        cargo install --quiet --locked --debug --root "$place" "cargo-deny@$version"
+        cargo install --quiet --locked --debug --root "$place" "$1@$2"
     fi
+}
+
+install_nextest() {
+    install_cargo_tool cargo-nextest 0.9.132
+    # It reads the manifests of crates that no build has needed, also where it has no network.
+    cargo fetch --quiet --locked
 }
 
 # install_go_tool COMMAND CONDA-PACKAGE VERSION GO-PACKAGE: makes that version of a tool that Debian lacks findable. The

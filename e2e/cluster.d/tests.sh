@@ -1,57 +1,54 @@
 # Sourced by e2e/run: the tests on a real Kubernetes.
 
-# Those that only `e2e/run long kubernetes` runs.
-kubernetes_long=(certificates lab_leader_loss lab_quiet scale upgrade)
-
 # What keeps the objects of the cluster that the tests start: quorate or etcd.
 cluster_store=${QUORATE_STORE:-quorate}
-store_leader_seconds=30
+chaos_seed=${QUORATE_SEED:-1}
 
-# kubernetes_tests short|long [FILTER]
+# kubernetes_tests gate|full|short|long [FILTER]: `short` is `gate` and `full` together.
 kubernetes_tests() {
-    local which=$1 beside=() skipped=() alone=() together=() file name is
+    local which=$1 beside=() selected
     shift
+    [[ $chaos_seed =~ ^[0-9]{1,9}$ ]] || fail "QUORATE_SEED must be a number of at most 9 digits, not '$chaos_seed'"
+    case $which in
+        gate) selected=$gate_kubernetes ;;
+        full) selected="not ($gate_kubernetes) - ($long_kubernetes)" ;;
+        short) selected="not ($long_kubernetes)" ;;
+        long) selected=$long_kubernetes ;;
+    esac
     make_images
+    # No test of the gate needs these.
+    if [[ $which != gate && -z ${KUBECONFIG:-} ]]; then
+        make_s3_image
+        install_release_tools
+    fi
     if [[ $which == long && ($# -eq 0 || " $* " == *" upgrade"*) ]]; then
         make_oldest
     fi
     section "Kubernetes tests: build"
-    for file in e2e/tests/kubernetes/*.rs; do
-        name=$(basename "$file" .rs)
-        [[ " ${kubernetes_long[*]} " == *" $name "* ]] && is=long || is=short
-        if [[ $is != "$which" ]]; then
-            skipped+=(--skip "$name::")
-        # These cut off nodes and kill programs, which only works where we started them.
-        elif [[ $name == lab_* && ${KUBECONFIG:-} ]]; then
-            echo "$name is left out: it needs the cluster of e2e/cluster"
-            skipped+=(--skip "$name::")
-        elif grep -q 'Cluster::connect()' "$file"; then
-            alone+=(--skip "$name::")
-        else
-            together+=(--skip "$name::")
-        fi
-    done
-    cargo test --locked --workspace --no-run --test kubernetes
+    install_nextest
+    cargo test "${all_tests[@]}" --no-run --test kubernetes
     if [[ ${KUBECONFIG:-} ]]; then
         echo "the cluster of $KUBECONFIG must have these images: ${image_files[*]}"
+        echo "the lab_* tests are left out: they need the cluster of e2e/cluster"
+        selected="($selected) - $(named lab_)"
     else
-        install_release_tools
         section "Kubernetes: up"
         use_cluster "$cluster_store"
         beside=(e2e/cluster shell)
         # Only on request for the long tests, of which one counts writes, and for a cluster that was started by hand,
         # which may have another store.
-        if [[ $cluster_store == quorate && (${QUORATE_STORE:-} || $which == short && ${cluster_is_ours:-}) ]]; then
+        if [[ $which != gate && $cluster_store == quorate && (${QUORATE_STORE:-} || $which != long && ${cluster_is_ours:-}) ]]; then
             begin_losses
         fi
+        # `up` fails if the cluster runs on an etcd.
+        if [[ ${api_server_began:-} ]] || ! e2e/cluster up --store quorate >/dev/null 2>&1; then
+            echo "the test of one datastore failover is left out: it needs an undisturbed Quorate store"
+            selected="($selected) - $(named lab_control_plane::datastore)"
+        fi
     fi
-    # No network from here on. Most tests wait for pods more than they compute.
-    section "Kubernetes tests, three at a time"
-    "${beside[@]}" cargo test --locked --offline --workspace --test kubernetes -- \
-        --test-threads=3 "${skipped[@]}" "${alone[@]}" "$@"
-    section "Kubernetes tests that need the cluster for themselves"
-    "${beside[@]}" cargo test --locked --offline --workspace --test kubernetes -- \
-        --test-threads=1 "${skipped[@]}" "${together[@]}" "$@"
+    # No network from here on.
+    section "Kubernetes tests"
+    "${beside[@]}" cargo nextest run "${all_tests[@]}" --offline --test kubernetes --filterset "$selected" -- "$@"
     [[ -z ${api_server_began:-} ]] || end_losses
     if [[ ${cluster_is_ours:-} ]]; then
         section "Kubernetes: down"
@@ -59,18 +56,20 @@ kubernetes_tests() {
     fi
 }
 
-# From now on, each leader of the cluster's store is killed after `store_leader_seconds`.
+# From now on, each leader of the cluster's store is killed after 20 to 40 s.
 begin_losses() {
     # This fails if the cluster runs already on an etcd.
     e2e/cluster up --store quorate >/dev/null
     api_server_began=$(api_server_start_time)
+    echo "the store's leader is killed at times drawn from QUORATE_SEED=$chaos_seed"
     start_job losses lose_leaders
 }
 
 lose_leaders() {
+    RANDOM=$((10#$chaos_seed))
     while e2e/cluster lose-leader; do
         echo killed
-        sleep $store_leader_seconds
+        sleep $((20 + RANDOM % 21))
     done
 }
 
@@ -120,10 +119,12 @@ make_images() {
     pack operator /bin/quorate-operator "$programs/quorate-operator=/bin/quorate-operator"
     pack clients /bin/sleep "$(command -v busybox)=/bin/busybox" "${links[@]}" \
         --libraries "$(command -v curl)=/bin/curl" "$(command -v tftp)=/bin/tftp" "$(command -v atftp)=/bin/atftp"
-    if [[ -z ${KUBECONFIG:-} ]]; then
-        pack s3 /bin/versitygw "$(s3_server)=/bin/versitygw" "$(command -v busybox)=/bin/busybox" \
-            "busybox->/bin/sh" "busybox->/bin/mkdir"
-    fi
+}
+
+make_s3_image() {
+    local place=$CARGO_TARGET_DIR/images
+    pack s3 /bin/versitygw "$(s3_server)=/bin/versitygw" "$(command -v busybox)=/bin/busybox" \
+        "busybox->/bin/sh" "busybox->/bin/mkdir"
 }
 
 # The oldest version from which users upgrade. What it stored must open in every later one.

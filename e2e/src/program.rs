@@ -5,10 +5,13 @@ use std::sync::LazyLock;
 
 use anyhow::{Context, bail};
 
-/// The release binary of the agent: `QUORATE_AGENT`, else the one
-/// in the target directory this test was built in.
+/// The agent under test. The tests of the agent's own package get the binary that cargo has built for them. All others get
+/// `QUORATE_AGENT`, or else the release binary in the target directory that they were built in.
 pub fn agent() -> anyhow::Result<PathBuf> {
-    release_program("quorate-agent", "QUORATE_AGENT")
+    match std::env::var_os("CARGO_BIN_EXE_quorate-agent") {
+        Some(built) => Ok(built.into()),
+        None => release_program("quorate-agent", "QUORATE_AGENT"),
+    }
 }
 
 /// A release binary of ours: the one that the environment variable `named_by` names, else the one in the

@@ -1,11 +1,10 @@
 //! Access to the cluster of KUBECONFIG through kubectl, so that tests exercise what users type.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use anyhow::{Context, bail, ensure};
 use rustix::fs::{FlockOperation, flock};
@@ -18,7 +17,6 @@ use crate::program::source_root;
 #[derive(Debug)]
 pub struct Cluster {
     lab: Option<PathBuf>,
-    is_shared: bool,
     reader: OnceLock<Option<Reader>>,
     _turn: File,
 }
@@ -44,13 +42,8 @@ impl Cluster {
         let path = std::env::temp_dir().join(format!("quorate-e2e-kubernetes-{name}.lock"));
         let turn = File::create(&path).with_context(|| format!("creating {}", path.display()))?;
         flock(&turn, turn_of).context("waiting for another test")?;
-        let is_shared = turn_of == FlockOperation::LockShared;
-        if !is_shared {
-            applied_files().clear();
-        }
         Ok(Self {
             lab: variable("QUORATE_LAB").map(PathBuf::from),
-            is_shared,
             reader: OnceLock::new(),
             _turn: turn,
         })
@@ -94,19 +87,10 @@ impl Cluster {
 
     /// Applies a file or directory of the source tree and never removes it, because deleting a CRD deletes all its
     /// resources, including those that no test created.
-    ///
-    /// Tests that share the cluster apply it only once, because the API server needs a second to validate the CRDs.
     pub fn apply_file(&self, path: &str) -> anyhow::Result<()> {
-        let mut applied = applied_files();
-        if applied.contains(path) {
-            return Ok(());
-        }
         let file = source_root().join(path);
         let file = file.to_string_lossy();
         self.kubectl(&["apply", "--server-side", "--force-conflicts", "-f", &file])?;
-        if self.is_shared {
-            applied.insert(path.to_owned());
-        }
         Ok(())
     }
 
@@ -164,12 +148,6 @@ impl Cluster {
             .map(str::to_owned)
             .with_context(|| format!("{node} has no address of that family"))
     }
-}
-
-/// The files applied since a test last had exclusive use of the cluster. Such a test may have removed them.
-fn applied_files() -> MutexGuard<'static, BTreeSet<String>> {
-    static APPLIED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    APPLIED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The image of that name (`agent`, `operator`, `clients`), as `e2e/run` made it.

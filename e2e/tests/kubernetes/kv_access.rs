@@ -1,6 +1,6 @@
 //! Authentication of a KvCluster. One store requires tokens from a Secret: the test checks permissions, and that an
 //! idempotent request stays bound to its token's name across a failover. Another store requires client certificates
-//! (mTLS). The detailed rules are tested in process, in `kv/tests/access.rs`.
+//! (mTLS). The detailed rules are tested in process, in `kv/tests/service/access.rs`.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;

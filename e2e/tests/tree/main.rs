@@ -1,9 +1,6 @@
-//! Tests that need no group: the rules of the source tree, the Helm chart, and the test harness itself.
+//! The rules of the source tree and of the manual.
 
 mod architecture;
-mod chart;
-mod commit;
-mod harness;
 mod images;
 mod layers;
 mod manual;

@@ -9,7 +9,7 @@ use e2e::program::source_root;
 use regex_lite::Regex;
 
 /// All files below `dir` with the given extension, outside build output and hidden directories.
-fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

@@ -91,6 +91,13 @@ const IN_MEMBERS: &[&str] = &[
     "etcd-snapshot",
 ];
 
+/// Dependencies that only a crate's tests may have.
+const TEST_ARROWS: [(&str, &str); 3] = [
+    ("node-agent", "e2e"),
+    ("node-agent", "kv-client"),
+    ("e2e", "address"),
+];
+
 /// Which of our crates each crate may use.
 #[expect(clippy::too_many_lines, reason = "one table with a row for each crate")]
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
@@ -426,11 +433,11 @@ fn crates_use_only_the_crates_they_may() {
             .as_array()
             .unwrap()
             .iter()
-            .map(|used| used["name"].as_str().unwrap());
-        for used in used {
+            .map(|used| (used["name"].as_str().unwrap(), used["kind"] == "dev"));
+        for (used, is_for_tests) in used {
             let ours = arrows.contains_key(used);
             assert!(
-                !ours || allowed.contains(used),
+                !ours || allowed.contains(used) || is_for_tests && TEST_ARROWS.contains(&(name, used)),
                 "{name} must not use {used}: see ARCHITECTURE.md"
             );
             assert!(
@@ -449,8 +456,15 @@ fn crates_use_only_the_crates_they_may() {
 /// A test file that is not declared as a module would never run.
 #[test]
 fn every_file_of_tests_is_a_module() {
-    for group in ["tree", "members", "kubernetes"] {
-        let folder = source_root().join("e2e/tests").join(group);
+    for group in [
+        "e2e/tests/tree",
+        "e2e/tests/tools",
+        "e2e/tests/members",
+        "e2e/tests/kubernetes",
+        "node-agent/services/kv/tests/service",
+        "node-agent/services/kv/client/tests/client",
+    ] {
+        let folder = source_root().join(group);
         let main = fs::read_to_string(folder.join("main.rs")).unwrap();
         for entry in fs::read_dir(folder).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
@@ -458,6 +472,30 @@ fn every_file_of_tests_is_a_module() {
             assert!(
                 module == "main" || main.contains(&format!("\nmod {module};")),
                 "{group}/main.rs lacks `mod {module};`"
+            );
+        }
+    }
+}
+
+/// Crates without examples set `doctest = false`, which saves a run of rustdoc each, and would hide a new example.
+#[test]
+fn every_example_is_in_a_crate_with_doc_tests() {
+    for (path, text) in sources().unwrap() {
+        let comments = text
+            .lines()
+            .filter_map(|line| line.trim_start().strip_prefix("//"));
+        let mut languages = comments
+            .filter_map(|line| line.get(1..)?.strip_prefix(" ```"))
+            .step_by(2);
+        if languages
+            .any(|language| ["", "rust", "no_run", "compile_fail", "should_panic"].contains(&language))
+        {
+            let read = |dir: &Path| fs::read_to_string(source_root().join(dir).join("Cargo.toml")).ok();
+            let manifest = path.ancestors().find_map(read).unwrap();
+            assert!(
+                !manifest.contains("doctest = false"),
+                "the example in {} never runs",
+                path.display()
             );
         }
     }

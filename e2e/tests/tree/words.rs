@@ -1,10 +1,11 @@
 //! Source, manual and chart use the glossary's terms (docs/concepts/glossary.md), and no paraphrases of them.
 
 use std::fs;
-use std::process::Command;
 
 use e2e::program::source_root;
 use regex_lite::Regex;
+
+use crate::manual::files;
 
 /// Patterns that are unambiguous paraphrases, each with the term to write instead.
 const PARAPHRASES: [(&str, &str); 11] = [
@@ -53,22 +54,28 @@ fn findings(patterns: &[(Regex, &str)], line: &str) -> Vec<String> {
 fn texts_use_the_terms_of_the_glossary() {
     let regex = |pattern: &str| Regex::new(&format!(r"(?i)\b({pattern})\b")).unwrap();
     let patterns = PARAPHRASES.map(|(pattern, term)| (regex(pattern), term));
-    let listed = Command::new("git")
-        .args(["ls-files", "*.rs", "*.md", "*.toml", "charts", "crds"])
-        .args([":!*/proto/*", ":!e2e/tests/tree/words.rs"])
-        .current_dir(source_root())
-        .output()
-        .unwrap();
-    let paths = String::from_utf8(listed.stdout).unwrap();
-    assert!(paths.lines().count() > 100, "git lists too few files: {paths}");
+    let root = source_root();
+    let mut paths = ["rs", "md", "toml"]
+        .map(|extension| files(root, extension))
+        .concat();
+    for folder in ["charts", "crds"] {
+        let extensions = ["yaml", "json", "tpl", "txt"];
+        paths.extend(
+            extensions
+                .iter()
+                .flat_map(|extension| files(&root.join(folder), extension)),
+        );
+    }
+    paths.retain(|path| !path.ends_with(file!()) && !path.parent().unwrap().ends_with("proto"));
+    assert!(paths.len() > 100, "too few files: {paths:?}");
 
     let any = regex(&PARAPHRASES.map(|(pattern, _)| pattern).join("|"));
     let mut found = Vec::new();
-    for path in paths.lines() {
-        let text = fs::read_to_string(source_root().join(path)).unwrap();
+    for path in &paths {
+        let text = fs::read_to_string(path).unwrap();
         for (index, line) in text.lines().enumerate().filter(|(_, line)| any.is_match(line)) {
             let findings = findings(&patterns, line).into_iter();
-            found.extend(findings.map(|finding| format!("{path}:{}: {finding}", index + 1)));
+            found.extend(findings.map(|finding| format!("{}:{}: {finding}", path.display(), index + 1)));
         }
     }
     assert!(found.is_empty(), "{found:#?}");

@@ -5,7 +5,6 @@
 
 use std::cell::Cell;
 use std::io::Cursor;
-use std::process::Command;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -21,16 +20,16 @@ const SUM: usize = 32;
 /// One file of the archive of a release.
 fn stored(release: &str, name: &str) -> Vec<u8> {
     // Cargo runs a test in the folder of its package.
-    let archive = format!("tests/etcd/{release}.tar.xz");
-    let mut tar = Command::new("tar");
-    tar.args(["--extract", "--xz", "--to-stdout", "--file"]);
-    let output = tar.arg(archive).arg(name).output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    output.stdout
+    let compressed = std::fs::read(format!("tests/etcd/{release}.tar.xz")).unwrap();
+    let (mut archive, mut file) = (Vec::new(), Vec::new());
+    lzma_rs::xz_decompress(&mut &compressed[..], &mut archive).unwrap();
+    let mut archive = tar::Archive::new(&archive[..]);
+    let mut entries = archive.entries().unwrap().map(Result::unwrap);
+    let mut entry = entries
+        .find(|entry| entry.path_bytes() == name.as_bytes())
+        .unwrap();
+    std::io::copy(&mut entry, &mut file).unwrap();
+    file
 }
 
 /// The JSON that `etcdctl` printed. It omits fields that are 0 or empty.

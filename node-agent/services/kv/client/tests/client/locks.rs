@@ -2,17 +2,15 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use kv_client::{CallOptions, Client, Error, KeptLease, Lifetime, Options};
-use support::{Group, VALUE_BYTES_MAX, eventually};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+
+use crate::support::{Group, VALUE_BYTES_MAX, eventually};
 
 const WAIT: CallOptions = CallOptions::DEFAULT.blocking();
 /// Longer than any test, so no lease expires by itself.

@@ -1,9 +1,7 @@
 //! A member that is started again alone after a power cut still shows what it has accepted. That includes
 //! writes that a quorum stored, and that its log marks as committed only later.
 
-mod support;
-
-use support::{Group, eventually};
+use crate::support::{Group, eventually};
 
 const LOCAL: &str = "/v1/kv/k?consistent=false";
 

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use std::fs;
 
 use etcd_api::Error;
@@ -24,15 +22,16 @@ use etcd_api::v3lockpb::lock_client::LockClient;
 use etcd_api::v3lockpb::{LockRequest, UnlockRequest};
 use futures::{StreamExt as _, stream};
 use kv::AccessFiles;
-use support::{Events, Group, eventually, within};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
+use crate::support::{Events, Group, eventually, within};
+
 async fn channel(group: &Group, number: usize) -> Channel {
     // A member that was just started may not listen yet.
-    support::connect(group.address(number)).await;
+    crate::support::connect(group.address(number)).await;
     let endpoint = Channel::from_shared(format!("http://{}", group.address(number)));
     endpoint.unwrap().connect().await.unwrap()
 }
@@ -193,7 +192,7 @@ async fn what_a_serializable_read_showed_first_can_be_watched_after_further_writ
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_and_elections_store_nothing_larger_than_a_put() {
     let group = Group::of_three().await;
-    let large = "dnZ2".repeat(support::VALUE_BYTES_MAX / 3 + 1);
+    let large = "dnZ2".repeat(crate::support::VALUE_BYTES_MAX / 3 + 1);
     for (path, body) in [
         (
             "kv/txn",
@@ -596,7 +595,7 @@ async fn a_member_without_a_quorum_queues_puts_and_shows_them() {
     let body = r#"{"key":"Yg==","value":"Mw=="}"#;
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nConnection: close\r\nquorate-consistent: false";
     let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    let (mut stream, mut answer) = (support::connect(group.address(0)).await, String::new());
+    let (mut stream, mut answer) = (crate::support::connect(group.address(0)).await, String::new());
     stream.write_all(request.as_bytes()).await.unwrap();
     stream.read_to_string(&mut answer).await.unwrap();
     assert!(answer.contains("quorate-remembered: true"), "{answer}");

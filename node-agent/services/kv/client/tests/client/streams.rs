@@ -2,11 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use kv_client::{CallOptions, Client, Error, Options};
-use support::{Group, VALUE_BYTES_MAX, eventually};
+
+use crate::support::{Group, VALUE_BYTES_MAX, eventually};
 
 const WAIT: CallOptions = CallOptions::DEFAULT.blocking();
 

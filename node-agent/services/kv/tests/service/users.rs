@@ -2,13 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use kv::AccessFiles;
 use serde_json::{Value, json};
-use support::{Events, Group, eventually};
+
+use crate::support::{Events, Group, eventually};
 
 /// The only token in the tokens file.
 const ADMIN: &str = "0123456789abcdef";

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use etcd_api::Error;
 use etcd_api::etcdserverpb::kv_client::KvClient;
 use etcd_api::etcdserverpb::watch_client::WatchClient;
@@ -13,7 +11,6 @@ use etcd_api::etcdserverpb::{
 };
 use futures::{SinkExt as _, StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
-use support::{Group, VALUE_BYTES_MAX, within};
 use tokio_tungstenite::client_async;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
@@ -24,8 +21,10 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+use crate::support::{Group, VALUE_BYTES_MAX, within};
+
 async fn channel(group: &Group) -> Channel {
-    support::connect(group.address(0)).await;
+    crate::support::connect(group.address(0)).await;
     let endpoint = Channel::from_shared(format!("http://{}", group.address(0)));
     endpoint.unwrap().connect().await.unwrap()
 }
@@ -241,7 +240,7 @@ async fn a_websocket_watches_unless_a_foreign_page_opens_it() {
     let mut request = format!("ws://{}/v3/watch", group.address(0))
         .into_client_request()
         .unwrap();
-    let (mut socket, _) = client_async(request.clone(), support::connect(group.address(0)).await)
+    let (mut socket, _) = client_async(request.clone(), crate::support::connect(group.address(0)).await)
         .await
         .unwrap();
     socket
@@ -265,6 +264,6 @@ async fn a_websocket_watches_unless_a_foreign_page_opens_it() {
     request
         .headers_mut()
         .insert("origin", "https://elsewhere.example".parse().unwrap());
-    let refused = client_async(request, support::connect(group.address(0)).await).await;
+    let refused = client_async(request, crate::support::connect(group.address(0)).await).await;
     assert!(refused.unwrap_err().to_string().contains("403"));
 }

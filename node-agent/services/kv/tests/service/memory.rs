@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use std::fs;
 
 use etcd_api::etcdserverpb::kv_client::KvClient;
@@ -20,10 +18,11 @@ use kv::AccessFiles;
 use kv::peer::{self, PeerRequest, PeerResponse};
 use kv::state::{self, Change, Command, Outcome};
 use serde_json::json;
-use support::{Events, Group, VALUE_BYTES_MAX, connect, eventually, within};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 use tonic::transport::Channel;
+
+use crate::support::{Events, Group, VALUE_BYTES_MAX, connect, eventually, within};
 
 /// Keys of the largest size that [`filled`] stores.
 const KEYS: usize = 12;

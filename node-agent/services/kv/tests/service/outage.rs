@@ -1,8 +1,6 @@
 //! A temporary loss of quorum: the responses that clients get during it, and the state after it.
 
-mod support;
-
-use support::{Group, eventually};
+use crate::support::{Group, eventually};
 
 /// Stops all members but one, which is left without a quorum. Returns the numbers of those that were stopped.
 async fn stop_all_but(group: &mut Group, number: usize) -> Vec<usize> {

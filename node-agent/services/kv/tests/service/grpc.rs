@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use std::fs;
 
 use kv::AccessFiles;
@@ -13,13 +11,14 @@ use kv::proto::{
     JsonRequest, KeyRequest, LeaseRequest, MessageRequest, OpenSessionRequest, OutboxRequest, RangeRequest,
     ReplyRequest, SetRequest, SubscribeRequest, SwapRequest, Terms, TicketRequest, WatchRequest,
 };
-use support::Group;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
+use crate::support::Group;
+
 async fn client(group: &Group, number: usize) -> KvClient<Channel> {
     // A member that was just started may not listen yet.
-    support::connect(group.address(number)).await;
+    crate::support::connect(group.address(number)).await;
     KvClient::connect(format!("http://{}", group.address(number)))
         .await
         .unwrap()
@@ -187,7 +186,7 @@ async fn bad_calls_are_refused_with_a_code_and_a_sentence() {
     let long = kv.get(key(&"k".repeat(1025))).await.unwrap_err();
     assert_eq!(long.code(), Code::InvalidArgument);
     assert!(long.message().contains("1025 bytes"), "{long}");
-    let large = vec![0; support::VALUE_BYTES_MAX + 1];
+    let large = vec![0; crate::support::VALUE_BYTES_MAX + 1];
     let large = kv.set(set("k", &large, terms())).await.unwrap_err();
     assert_eq!(large.code(), Code::InvalidArgument, "{large}");
     let huge = kv.set(set("k", &vec![0; 4 << 20], terms())).await.unwrap_err();
@@ -282,7 +281,7 @@ async fn changes_are_streamed_in_their_order_until_they_are_forgotten() {
 
     // These are more changes than the history of 8 MiB can hold.
     for _ in 0..140 {
-        kv.set(set("x", &vec![7; support::VALUE_BYTES_MAX], terms()))
+        kv.set(set("x", &vec![7; crate::support::VALUE_BYTES_MAX], terms()))
             .await
             .unwrap();
     }

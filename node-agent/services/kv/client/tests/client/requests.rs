@@ -2,9 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-#[path = "../../tests/support/mod.rs"]
-mod support;
-
 use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,10 +10,11 @@ use std::time::Duration;
 
 use kv::AccessFiles;
 use kv_client::{CallOptions, Client, Error, Options, Outcome};
-use support::Group;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+
+use crate::support::Group;
 
 const WAIT: CallOptions = CallOptions::DEFAULT.blocking();
 

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
@@ -21,10 +19,11 @@ use futures::stream;
 use kv::AccessFiles;
 use kv::proto::kv_client::KvClient;
 use serde_json::json;
-use support::{Answer, Events, Group, eventually, within};
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
+
+use crate::support::{Answer, Events, Group, eventually, within};
 
 const APP: &str = "app-0123456789abcdef";
 const OPS: &str = "ops-0123456789abcdef";
@@ -47,7 +46,7 @@ async fn group() -> (Group, Channel) {
         }
     })
     .await;
-    support::connect(group.address(0)).await;
+    crate::support::connect(group.address(0)).await;
     let endpoint = Channel::from_shared(format!("http://{}", group.address(0))).unwrap();
     (group, endpoint.connect().await.unwrap())
 }

@@ -2,14 +2,13 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use kv::AccessFiles;
 use serde_json::json;
-use support::{Answer, Events, Group, eventually};
+
+use crate::support::{Answer, Events, Group, eventually};
 
 /// A group that holds `held/a` and `other`, and the number of its cache, which holds keys that begin with `held/`.
 async fn with_cache() -> (Group, usize) {

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
@@ -14,8 +12,9 @@ use hyper::body::{Body, Frame};
 use hyper::client::conn::http2;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use support::{Group, VALUE_BYTES_MAX, connect};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::support::{Group, VALUE_BYTES_MAX, connect};
 
 /// A raw HTTP/1.1 response: the status, the headers by lowercase name, and the body.
 struct Raw {
@@ -209,7 +208,7 @@ async fn client_over_the_connection_limit_is_refused() {
     assert_eq!((refused.status, refused.closes), (503, true), "{refused:?}");
     assert!(refused.error().contains("connectionsMax"), "{refused:?}");
     others.clear();
-    support::eventually("there is a place again", async || {
+    crate::support::eventually("there is a place again", async || {
         group.ask(0, "GET", "/v1/kv/k", "").await.status == 200
     })
     .await;
@@ -220,7 +219,7 @@ async fn members_show_the_description() {
     let group = Group::of_three().await;
     let answer = group.ask(0, "GET", "/v1/openapi.json", "").await;
     assert_eq!(answer.status, 200);
-    let description = include_str!("../../../../docs/openapi.json");
+    let description = include_str!("../../../../../docs/openapi.json");
     assert_eq!(
         answer.json,
         serde_json::from_str::<serde_json::Value>(description).unwrap()

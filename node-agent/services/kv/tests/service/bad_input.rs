@@ -1,11 +1,10 @@
 //! Clients that send too much, too slowly, or nothing that makes sense, on real sockets.
 
-mod support;
-
 use std::fmt::Write as _;
 
-use support::{Group, connect};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::support::{Group, connect};
 
 /// Sends these bytes, and if `endless` then as much as the member takes. Returns what the member says until
 /// it closes the connection.

@@ -10,15 +10,12 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use address::{Addresses, Reports};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
+use e2e::clock::now;
 use tokio::sync::{oneshot, watch};
-
-/// Environment variable that tells the copy of a test that it runs in its own network. It names the file that
-/// the copy writes once it has passed.
-const INSIDE: &str = "QUORATE_ADDRESS_INSIDE";
 
 /// Environment variable that makes a copy of this test binary act as a member. It holds the member's virtual IPs, such
 /// as `10.0.0.2/24 fd00::2/64`, and may end with an interface, such as ` on eth0`.
@@ -33,51 +30,22 @@ const VIRTUAL_MAC: &str = "QUORATE_ADDRESS_OWN_HARDWARE";
 /// Timeout of every wait.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Polling interval.
-const LOOK: Duration = Duration::from_millis(10);
-
 /// The group's addresses.
 const IPV4: &str = "10.0.0.2/24";
 const IPV6: &str = "fd00::2/64";
 
-/// Runs the body of a test in network, mount and process namespaces of its own. What it starts ends with it.
+/// Runs the body of a test in namespaces of its own, beside two machines. What it starts ends with it.
 fn isolated(test: &str, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    if let Some(passed) = std::env::var_os(INSIDE) {
+    e2e::namespace::isolated(test, || {
         // Named network namespaces are files below /run. Hide those of the host.
         run("mount -t tmpfs none /run")?;
         machines()?;
-        body()?;
-        return std::fs::write(passed, "").context("telling that the test passed");
-    }
-    let place = tempfile::tempdir()?;
-    let passed = place.path().join("passed");
-    let status = Command::new("setpriv")
-        .args([
-            "--pdeathsig",
-            "KILL",
-            "unshare",
-            "--net",
-            "--mount",
-            "--pid",
-            "--fork",
-        ])
-        .args(["--kill-child", "--mount-proc"])
-        .arg(std::env::current_exe()?)
-        .args(["--exact", test, "--nocapture", "--test-threads=1"])
-        .env(INSIDE, &passed)
-        .status()
-        .context("running setpriv and unshare")?;
-    ensure!(
-        status.success(),
-        "{test} failed in its own network: {status}; does it run as root?"
-    );
-    ensure!(passed.exists(), "there is no test called {test}");
-    Ok(())
+        body()
+    })
 }
 
 /// The client is the switch to which both machines are connected.
 fn machines() -> anyhow::Result<()> {
-    run("ip link set lo up")?;
     run("ip link add client type bridge mcast_snooping 0")?;
     run("ip address add 10.0.0.1/24 dev client")?;
     run("ip address add fd00::1/64 dev client nodad")?;
@@ -110,21 +78,9 @@ fn run(words: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is a test's deadline")]
-fn now() -> Instant {
-    Instant::now()
-}
-
 /// Polls until `probe` returns a value.
 fn eventually<T>(what: &str, mut probe: impl FnMut() -> anyhow::Result<Option<T>>) -> anyhow::Result<T> {
-    let start = now();
-    while start.elapsed() < TIMEOUT {
-        if let Some(found) = probe()? {
-            return Ok(found);
-        }
-        std::thread::sleep(LOOK);
-    }
-    bail!("{what} did not happen within {TIMEOUT:?}")
+    e2e::clock::eventually(what, TIMEOUT, || probe().transpose().context("not yet"))?
 }
 
 /// A member process on one of the machines. It is killed on drop.

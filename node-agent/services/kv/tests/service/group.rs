@@ -1,10 +1,8 @@
 //! Real members in one process: real logs, real connections on loopback, real time, no timed assertions.
 
-mod support;
-
 use serde_json::json;
 
-use support::{Answer, Events, Group, connect, eventually, exchange};
+use crate::support::{Answer, Events, Group, connect, eventually, exchange};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_takes_any_request() {
@@ -97,7 +95,7 @@ async fn retry_of_an_applied_write_never_reports_a_timeout() {
 
     let address = group.address(last);
     let repeat = format!("/v1/kv/k?session={session}&seq=1&timeoutMs=1");
-    let repeat = support::ask(address, "PUT", &repeat, "1");
+    let repeat = crate::support::ask(address, "PUT", &repeat, "1");
     let (again, ()) = tokio::join!(repeat, async {
         group.start(leader).await;
         group.start(other).await;
@@ -215,7 +213,7 @@ async fn bad_requests_are_refused_in_words_and_cost_nothing() {
     }
     let long = format!("/v1/kv/{}", "k".repeat(1025));
     assert_eq!(group.ask(0, "GET", &long, "").await.status, 400);
-    let large = "v".repeat(support::VALUE_BYTES_MAX + 1);
+    let large = "v".repeat(crate::support::VALUE_BYTES_MAX + 1);
     assert_eq!(group.ask(0, "PUT", "/v1/kv/k", &large).await.status, 413);
     let largest = &large[1..];
     assert_eq!(group.ask(0, "PUT", "/v1/kv/k", largest).await.status, 200);
@@ -244,7 +242,7 @@ async fn blocking_write_that_lost_a_conflict_says_so() {
     group.stop(other).await;
     group.stop(leader).await;
     let path = "/v1/kv/kept/k?consistent=false&blocking=true";
-    let blocking = support::ask(group.address(last), "PUT", path, "mine");
+    let blocking = crate::support::ask(group.address(last), "PUT", path, "mine");
     let remembered = eventually("it is remembered", async || {
         group.ask(last, "GET", "/v1/outbox", "").await.json["pending"] == 1
     });

@@ -1,0 +1,75 @@
+# shellcheck shell=bash
+# Sourced by .ci/run and e2e/run in the root of the sources: the test suites that both run.
+source e2e/prepare.sh
+source e2e/background.sh
+source e2e/builds.sh
+source e2e/selection.sh
+source e2e/cluster.d/tests.sh
+source e2e/release.d/suites.sh
+# Errors name their causes. A backtrace for each would bury them, and would slow every poll that fails.
+export RUST_LIB_BACKTRACE=0
+
+# Call this before the first suite.
+begin_run() {
+    take_builds
+    trap 'end_jobs; leave_builds' EXIT
+    trap 'printf "\nFAILED in: %s\n" "${section_name:-the start}" >&2' ERR
+    set -E
+}
+
+# report_run COMMAND: prints the time of each section.
+report_run() {
+    end_section
+    printf '\n%s passed in %d s:\n%s' "$1" "$SECONDS" "$sections"
+}
+
+programs() {
+    section "test dependencies"
+    install_programs
+}
+
+build() {
+    section "release build"
+    build_programs release node-agent operator quorate-kubectl
+}
+
+formatting() {
+    section "format"
+    cargo fmt --all -- --check
+}
+
+lints() {
+    section "dependencies"
+    install_cargo_tool cargo-deny 0.19.0
+    cargo deny --locked check --hide-inclusion-graph bans licenses sources
+    section "shell scripts"
+    command -v shellcheck >/dev/null || install_packages shellcheck
+    shellcheck --external-sources .ci/run bench/run packaging/deb e2e/bench/run e2e/package e2e/etcd.d/newest/run \
+        e2e/{semver,selection.sh,suites.sh} packaging/{release,image-root} packaging/{lib,release.d}/*.sh e2e/release.d/*.sh
+    section "Go"
+    e2e/etcd.d/newest/run vet
+    section "GitHub workflows"
+    install_go_tool actionlint actionlint 1.7.12 github.com/rhysd/actionlint/cmd/actionlint
+    actionlint .github/workflows/*
+    section "lints"
+    cargo clippy "${all_tests[@]}" --all-targets -- -D warnings
+    section "documentation"
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
+}
+
+# A build of its own: these flags give tokio a seed, and the crates their seams.
+simulation() {
+    local flags="--cfg simulation --cfg tokio_unstable"
+    RUSTFLAGS=$flags cargo build --locked --quiet --profile simulation -p simulation \
+        --target-dir "$CARGO_TARGET_DIR/simulation"
+    "$CARGO_TARGET_DIR/simulation/simulation/simulation" "$@"
+}
+
+# end_to_end FILTERSET [FILTER]
+end_to_end() {
+    section "etcd and its clients"
+    e2e/etcd.d/build
+    section "end-to-end tests"
+    install_nextest
+    cargo nextest run "${all_tests[@]}" --test members --test tools --test virtual_ip --filterset "$1" -- "${@:2}"
+}

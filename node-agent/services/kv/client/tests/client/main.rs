@@ -1,0 +1,8 @@
+//! Tests of the Rust client against whole groups in this process.
+
+#[path = "../../../tests/support/mod.rs"]
+mod support;
+
+mod locks;
+mod requests;
+mod streams;
