@@ -1,7 +1,6 @@
 //! A release as users get it: signed, from a registry, and installed with Helm or from `install.yaml`.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use std::collections::VecDeque;
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -163,6 +162,13 @@ fn release_verifies_installs_from_a_registry_and_runs_all_samples() {
         // A namespace that ends before the operator does, so that a failure shows the groups as they were.
         let groups = Namespace::new(&cluster, "release-samples").unwrap();
         samples_become_ready(&groups);
+        let restarts = space
+            .kubectl(&["get", "pods", "-o=jsonpath={..restartCount}"])
+            .unwrap();
+        assert!(
+            restarts.split(' ').all(|count| count == "0"),
+            "the operator restarted: {restarts}"
+        );
         both_images_were_pulled(&cluster, &published);
     }
     {
@@ -244,27 +250,20 @@ fn samples(space: &Namespace<'_>) -> Vec<String> {
     samples.collect()
 }
 
-/// All samples together have 40 members, more than the CPUs of a small machine can run beside the cluster.
-const SAMPLES_AT_ONCE: usize = 3;
-
 fn samples_become_ready(space: &Namespace<'_>) {
-    let mut starting = VecDeque::new();
-    for sample in samples(space) {
-        if starting.len() == SAMPLES_AT_ONCE {
-            await_and_delete(space, starting.pop_front().unwrap());
-        }
-        space.apply(&sample).unwrap();
+    let samples = samples(space);
+    assert!(!samples.is_empty());
+    for sample in &samples {
+        space.apply(sample).unwrap();
+    }
+    for sample in &samples {
         // The group is the last document of its sample.
         let group = sample.rsplit("\n---\n").next().unwrap();
-        starting.push_back(serde_saphyr::from_str(group).unwrap());
-    }
-    assert_eq!(starting.len(), SAMPLES_AT_ONCE);
-    for group in starting {
-        await_and_delete(space, group);
+        await_ready(space, &serde_saphyr::from_str(group).unwrap());
     }
 }
 
-fn await_and_delete(space: &Namespace<'_>, group: Value) {
+fn await_ready(space: &Namespace<'_>, group: &Value) {
     let [kind, name] = [&group["kind"], &group["metadata"]["name"]].map(|text| text.as_str().unwrap());
     space.await_condition(kind, name, "Ready", DEADLINE).unwrap();
     // `Ready` covers the members only.
@@ -276,7 +275,6 @@ fn await_and_delete(space: &Namespace<'_>, group: Value) {
         Ok(())
     });
     caches_are_ready.unwrap();
-    space.kubectl(&["delete", kind, name, "--wait=false"]).unwrap();
 }
 
 fn both_images_were_pulled(cluster: &Cluster, published: &Published) {

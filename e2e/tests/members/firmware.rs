@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use e2e::clock::{DEADLINE, eventually};
 use e2e::data::MIB;
 use e2e::firmware::{FIRST_MACHINE, Firmware, SERVER, Switch};
@@ -17,9 +17,6 @@ use serde_json::json;
 
 /// The longest stall that does not count as an interruption. An election plus one retransmission takes a third of it.
 const PAUSE_MAX: Duration = Duration::from_millis(1500);
-/// Number of boots. One of them must stay below [`PAUSE_MAX`], since a busy machine may hold up an emulated
-/// one. All must start Linux.
-const BOOTS: usize = 3;
 /// The machine's value in the template's table. It ends up on the kernel command line.
 const RACK: &str = "r17";
 
@@ -115,15 +112,9 @@ fn boots_through_a_fail_over(test: &str, firmware: Firmware) -> anyhow::Result<(
     isolated(test, || {
         let place = tempfile::tempdir().context("creating a directory")?;
         let switch = Switch::start(place.path())?;
-        let mut pauses = Vec::new();
-        for _ in 0..BOOTS {
-            let pause = boot(&switch, firmware)?;
-            if pause < PAUSE_MAX {
-                return Ok(());
-            }
-            pauses.push(pause);
-        }
-        bail!("each boot stalled for longer than {PAUSE_MAX:?}: {pauses:?}")
+        let pause = boot(&switch, firmware)?;
+        ensure!(pause < PAUSE_MAX, "the boot stalled for {pause:?}");
+        Ok(())
     })
 }
 
