@@ -5,7 +5,7 @@ default:
     @just --list
 
 # Reads and judges, changes nothing: format, lints, documentation, all tests, dependencies. `deny` adds
-# the security advisories, which need the internet. The gate before a commit.
+# the security advisories, which need the internet.
 check: deny
     e2e/run
 
