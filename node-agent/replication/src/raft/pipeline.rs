@@ -35,6 +35,7 @@ impl FirstKept {
 pub(super) struct InFlight {
     /// In bytes, oldest first. HTTP/2's flow control bounds their number.
     sizes: Mutex<VecDeque<usize>>,
+    has_sent: AtomicBool,
     is_behind: AtomicBool,
 }
 
@@ -50,9 +51,12 @@ pub(super) enum NoResponse {
 
 impl InFlight {
     /// Records a request that is about to be sent. Returns false if the requests must end instead.
+    ///
+    /// The first request is always sent, because only a response ends openraft's backoff. Otherwise a follower would
+    /// fall behind again during the backoff that follows each of its snapshots.
     pub(super) fn admit(&self, request: &proto::AppendRequest, kept: &FirstKept) -> bool {
         let next = request.prev.map_or(0, |prev| prev.index + 1);
-        if next < kept.0.load(Ordering::Relaxed) {
+        if self.has_sent.swap(true, Ordering::Relaxed) && next < kept.0.load(Ordering::Relaxed) {
             self.is_behind.store(true, Ordering::Relaxed);
             return false;
         }
@@ -114,6 +118,14 @@ mod tests {
         assert!(!in_flight.admit(&after(Some(399)), &kept));
         assert!(!in_flight.admit(&after(None), &kept));
         assert!(matches!(end().await, Err(NoResponse::Behind)));
+    }
+
+    #[test]
+    fn stream_that_opens_behind_a_purge_sends_one_request() {
+        let (in_flight, kept) = (InFlight::default(), FirstKept::default());
+        kept.purge(400);
+        assert!(in_flight.admit(&proto::AppendRequest::default(), &kept));
+        assert!(!in_flight.admit(&proto::AppendRequest::default(), &kept));
     }
 
     #[test]
