@@ -54,14 +54,8 @@ pub(super) async fn reconcile<K: Group>(
         memory.restart_deadlines();
     }
     let (members, initialization) = (&context.shared.members, secret.initialization.clone());
-    let mut observed = observe::observe(
-        &group,
-        &context.stores,
-        members,
-        initialization,
-        memory.offer.clone(),
-    )
-    .await;
+    let offer = memory.offer.clone();
+    let mut observed = observe::observe(&group, &context.stores, members, initialization, offer).await;
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
     let (group, mut plan, turn) = decide(context, group, &observed, former.as_ref());
     let outcome = if group.is_paused {

@@ -57,10 +57,7 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
     );
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
     let log_store = LogStore::new(wal.clone());
-    let snapshots = SnapshotFile::new(member.data.path());
-    snapshots
-        .clear()
-        .map_err(start_error("cannot clear the data directory"))?;
+    let snapshots = open_snapshots(member)?;
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
     let state_machine = StateMachine::new(member.applied.clone(), snapshots, member.observer.clone());
@@ -106,6 +103,14 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         .map_err(|_| StartError("the member is already running".to_owned()))?;
     member.changed.send_replace(());
     Ok(())
+}
+
+fn open_snapshots(member: &Member) -> Result<SnapshotFile, StartError> {
+    let snapshots = SnapshotFile::new(member.data.path());
+    snapshots
+        .clear()
+        .map_err(start_error("cannot clear the data directory"))?;
+    Ok(snapshots)
 }
 
 /// If the data directory is a clone, shuts Raft down before it can campaign or respond to a peer.
