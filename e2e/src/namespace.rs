@@ -82,6 +82,8 @@ fn run_again(arguments: &[OsString], output: Option<&File>) -> anyhow::Result<()
         .arg(program)
         .args(arguments)
         .env(INSIDE, &passed)
+        // Commands find a local group through this directory, and must not find another test's.
+        .env("XDG_RUNTIME_DIR", place.path())
         .status()
         .context("running unshare")?;
     ensure!(status.success(), "it failed: {status}; does it run as root?");

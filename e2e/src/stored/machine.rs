@@ -141,10 +141,12 @@ fn check(machines: &Machines, service: ServiceKind) -> anyhow::Result<()> {
         ServiceKind::Kv => check_users(),
         ServiceKind::Adc => check_hub(machines),
     })?;
-    let history = run(machines, "config history")?;
+    // Without it, a command would also find the data directories of the other origins.
+    let dir = format!("--dir {DISK}/{service}");
+    let history = run(machines, &format!("config history {dir}"))?;
     ensure!(history.contains("kept-message"), "{history}");
     let option = secret_file(service).0;
-    let shown = run(machines, &format!("config show --file service.{option}"))?;
+    let shown = run(machines, &format!("config show {dir} --file service.{option}"))?;
     ensure!(shown.contains(PASSWORD), "{shown}");
     Ok(())
 }
