@@ -317,12 +317,16 @@ pub struct AdcConfig {
 pub enum AdcClass {
     /// A user without an account.
     #[default]
+    #[serde(alias = "Guest")]
     Guest,
     /// A user with an account.
+    #[serde(alias = "Registered")]
     Registered,
     /// A user who may moderate.
+    #[serde(alias = "Operator")]
     Operator,
     /// A user who may also manage accounts and options.
+    #[serde(alias = "Owner")]
     Owner,
 }
 

@@ -306,10 +306,10 @@ spec:
     slotsMin: 1
     hubsMax: 20
     searchCharsMin: 4
-    chatClassMin: registered
-    privateClassMin: registered
-    searchClassMin: operator
-    downloadClassMin: owner
+    chatClassMin: Registered
+    privateClassMin: Registered
+    searchClassMin: Operator
+    downloadClassMin: Owner
     forbiddenNicks: [admin*]
     forbiddenWords: [spam]
     chatLinesMax: 10

@@ -107,6 +107,11 @@ fn assert_kept(path: &str, given: &Value, kept: &Value) {
                 units.find_map(|(unit, shift)| Some(size.strip_suffix(unit)?.parse::<u64>().ok()? << shift));
             assert_eq!(bytes, kept.as_u64(), "{path}");
         }
+        // An enum accepts both `KeepQuorum` and `keep-quorum`.
+        Value::String(value) => {
+            let folded = |text: &str| text.replace('-', "").to_lowercase();
+            assert_eq!(Some(folded(value)), kept.as_str().map(folded), "{path}");
+        }
         _ => assert_eq!(given, kept, "{path}"),
     }
 }
@@ -146,6 +151,48 @@ fn resources_of_every_release_are_accepted_with_all_fields() {
             _ => json!(QuorateBackup::deserialize(resource).unwrap()),
         };
         assert_kept(&name, &given, &kept);
+    }
+}
+
+/// For each enum in `value` and each name that `schema` allows there: a copy of `value` with that name.
+fn enum_variations(schema: &Value, value: &Value) -> Vec<Value> {
+    let mut copies = schema["enum"].as_array().cloned().unwrap_or_default();
+    for (name, field) in value.as_object().into_iter().flatten() {
+        for varied in enum_variations(&schema["properties"][name], field) {
+            let mut copy = value.clone();
+            copy[name] = varied;
+            copies.push(copy);
+        }
+    }
+    for item in value.as_array().into_iter().flatten() {
+        copies.extend(
+            enum_variations(&schema["items"], item)
+                .iter()
+                .map(|item| json!([item])),
+        );
+    }
+    copies
+}
+
+#[test]
+fn operator_parses_every_enum_value_that_a_crd_allows() {
+    for mut crd in crds_as_written() {
+        let kind = crd["spec"]["names"]["kind"].clone();
+        let schema = schema(&mut crd).unwrap();
+        let given = documents("resources.yaml")
+            .into_iter()
+            .filter(|given| given["kind"] == kind);
+        let varied = Vec::from_iter(given.flat_map(|given| enum_variations(schema, &given)));
+        assert!(!varied.is_empty(), "{kind}");
+        for resource in varied {
+            let error = match kind.as_str().unwrap() {
+                "TftpCluster" => TftpCluster::deserialize(resource).err(),
+                "KvCluster" => KvCluster::deserialize(resource).err(),
+                "AdcHub" => AdcHub::deserialize(resource).err(),
+                _ => QuorateBackup::deserialize(resource).err(),
+            };
+            assert!(error.is_none(), "{kind}: {error:?}");
+        }
     }
 }
 
