@@ -52,6 +52,25 @@ fn rule_with_a_missing_group_runs_with_an_alarm_until_it_is_corrected() {
 }
 
 #[test]
+fn rollback_to_a_refuse_rule_that_admits_uploads_prints_the_warning() {
+    let rule = |pattern| json!({"pattern": pattern, "refuse": true});
+    let group = tftp_with(&rule("^backup/"));
+    for pattern in ["^backup/", "^backup/.*$"] {
+        apply(
+            &group,
+            &json!({"names": [rule(pattern)], "uploads": [{"prefix": "backup/"}]}),
+        )
+        .unwrap();
+    }
+    let output = group.command(&["config", "rollback"]).unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && printed.contains("admits uploads"),
+        "{printed}"
+    );
+}
+
+#[test]
 fn value_that_is_escaped_twice_raises_an_alarm_until_the_template_is_corrected() {
     let group = tftp_with(&json!({"pattern": "^a.xml$", "template": {"tables": ["site.json"]}}));
     group.put("site.json", br#"{"password": "R&amp;D"}"#).unwrap();

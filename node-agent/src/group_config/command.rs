@@ -312,6 +312,11 @@ async fn rollback(group: &Leader, version: Option<u64>) -> anyhow::Result<String
             .filter(|shown| !shown.is_from_files)
             .map(|shown| shown.config),
     };
+    if let Some(config) = &config {
+        let kind = serde_json::from_value(config.document()["service"]["kind"].take())?;
+        // The leader decides whether the version is valid: this binary may be older, or lack the service.
+        warn(&document::warnings(config, kind).unwrap_or_default())?;
+    }
     apply(
         group,
         config,

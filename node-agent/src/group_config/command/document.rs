@@ -90,12 +90,16 @@ fn group_config(fields: &Value, kind: ServiceKind, directory: &Path) -> anyhow::
         let input = base::TextInput::File(directory.join(path));
         group.store(option, stored_text(option, &input)?);
     }
-    let anywhere: AgentConfig = config::typed(placeholder(kind))?;
-    let checked = services::check(&Effective::of(&anywhere, Some(&group), Part::Member)?, false)?;
     Ok(Document {
+        warnings: warnings(&group, kind)?,
         config: group,
-        warnings: checked.refuse_flaw()?,
     })
+}
+
+/// Validates a configuration as for any machine, and returns its warnings.
+pub(super) fn warnings(group: &GroupConfig, kind: ServiceKind) -> anyhow::Result<Vec<String>> {
+    let anywhere: AgentConfig = config::typed(placeholder(kind))?;
+    services::check(&Effective::of(&anywhere, Some(group), Part::Member)?, false)?.refuse_flaw()
 }
 
 /// Parses the group's options in `fields`, with made-up settings in place of the machine's.
