@@ -118,6 +118,11 @@ fn cache_keeps_its_files_for_a_member_in_no_group_and_for_an_empty_group() {
         machines.kill(1);
         machines.start(1, &line("10.0.0.1"))?;
         says(&machines, "lead to an empty group")?;
+        eventually("monitoring notices the cache's alarm", DEADLINE, || {
+            let (code, printed) = machines.outcome(2, &["status", "--check"])?;
+            ensure!(code == 4, "{code}: {printed}");
+            Ok(())
+        })?;
 
         machines.put(machines.leader(&[1], 1)?, "new", b"new")?;
         eventually("the files of the new group", DEADLINE, || {

@@ -90,7 +90,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         members.iter().any(|member| member.pid.is_some()),
         verdicts::of_groups(&members),
     );
-    let worst = verdicts.values().map(|verdict| verdict.health).max();
+    let healths = verdicts.values().map(|verdict| verdict.health);
+    let worst = healths.chain(cache_alarm(&members)).max();
     let members = [members, caches].concat();
     let text = if args.json {
         let listing = Listing {
@@ -121,6 +122,15 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         dir.display()
     )?;
     Ok(ExitCode::FAILURE)
+}
+
+/// `Degraded` if an edge cache on this machine has an alarm, which its group's verdict does not cover.
+fn cache_alarm(rows: &[MemberStatus]) -> Option<GroupHealth> {
+    let caches = rows.iter().filter(|row| row.role == Role::Cache);
+    let mut details = caches.filter_map(|cache| cache.detail.as_ref());
+    details
+        .any(|detail| detail.alarm.is_some())
+        .then_some(GroupHealth::Degraded)
 }
 
 /// The exit code if a member responds, and a note for standard error. `worst` is the worst health of any group.
