@@ -187,7 +187,8 @@ impl LockHolder {
     async fn expect_file(&self, number: u64) -> anyhow::Result<()> {
         ensure!(
             self.files().await?.contains(&self.file(number)),
-            "this process has lost the lock of the archive {} to another writer, and stops writing",
+            "this process has lost the lock of the archive {}, and stops writing: another writer has taken it, or \
+             the server lists the lock file under another name, as some do for a prefix with `//`, `.` or `..`",
             self.storage.place
         );
         Ok(())
