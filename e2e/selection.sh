@@ -18,6 +18,17 @@ named() {
 long_e2e=$(named long_boot::)
 long_kubernetes=$(named certificates:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
 
-gate_e2e="not $(named long_boot:: kv_etcd::api_server kill_campaign:: verdict:: kv_faults:: adc_churn::)"
+campaigns=$(named adc_churn:: kill_campaign:: kv_faults:: verdict::)
+foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_patroni::)
+emulated_boots=$(named boot::{a_machine,a_script,one_command} firmware:: last_machine:: machines::{grub,uefi})
+# Most of these take over 20 s.
+slow_e2e=$(named adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: \
+    membership_under_load:: pause::group tftp_http::download_resumes tftp_leader_loss:: tftp_planned_transfer:: \
+    tftp_upload::stock_clients_upload_and_replace)
+# The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients.
+failovers=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way \
+    adc_real_clients::clients_continue_when_the_leader)
+gate_e2e="not ($long_e2e | $campaigns | $foreign_suites | $emulated_boots | $slow_e2e) | $failovers"
 
-gate_kubernetes=$(named lab_control_plane:: tftp:: kv:: resources::)
+gate_kubernetes=$(named adoption:: backup::restored_hub kv:: lab_control_plane:: leader_slice:: live_config:: \
+    refusals::second_resource resources:: tftp::{download,phones,sample} volumes::)

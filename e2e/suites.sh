@@ -59,8 +59,8 @@ lints() {
 
 # A build of its own: these flags give tokio a seed, and the crates their seams.
 simulation() {
-    local flags="--cfg simulation --cfg tokio_unstable"
-    RUSTFLAGS=$flags cargo build --locked --quiet --profile simulation -p simulation \
+    local rustflags="--cfg simulation --cfg tokio_unstable"
+    RUSTFLAGS=$rustflags cargo build --locked --quiet --profile simulation -p simulation \
         --target-dir "$CARGO_TARGET_DIR/simulation"
     "$CARGO_TARGET_DIR/simulation/simulation/simulation" "$@"
 }
