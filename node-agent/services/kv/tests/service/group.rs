@@ -241,10 +241,13 @@ async fn blocking_write_that_lost_a_conflict_says_so() {
     assert_eq!(got.value(), "before");
     group.stop(other).await;
     group.stop(leader).await;
+    // The last member may lead by now. It then appends its first write to the log, where no conflict policy applies.
+    let first = group.ask(last, "PUT", "/v1/kv/first?consistent=false", "").await;
+    assert_eq!(first.status, 202, "{first:?}");
     let path = "/v1/kv/kept/k?consistent=false&blocking=true";
     let blocking = crate::support::ask(group.address(last), "PUT", path, "mine");
     let remembered = eventually("it is remembered", async || {
-        group.ask(last, "GET", "/v1/outbox", "").await.json["pending"] == 1
+        group.ask(last, "GET", "/v1/outbox", "").await.json["pending"] == 2
     });
     let mut blocking = std::pin::pin!(blocking);
     tokio::select! {
