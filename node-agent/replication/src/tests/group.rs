@@ -128,6 +128,15 @@ impl Group {
         member.options
     }
 
+    /// Stops a member, and waits until Raft's thread has closed its log.
+    async fn close(&mut self, number: usize) -> NodeOptions {
+        let options = self.stop(number).await;
+        let lock = std::fs::File::open(options.data_dir.join("log/LOCK")).unwrap();
+        let closed = base::blocking(move || lock.lock().and_then(|()| lock.unlock()));
+        within("the close of the log", closed).await.unwrap().unwrap();
+        options
+    }
+
     /// A group of three with a leader.
     async fn of_three(mut self) -> Self {
         for number in 0..3 {

@@ -54,7 +54,7 @@ pub(crate) trait File: Send + Sync + 'static {
 pub(crate) struct Directory {
     path: PathBuf,
     names: fs::File,
-    _lock: fs::File,
+    lock: fs::File,
 }
 
 impl Directory {
@@ -81,13 +81,20 @@ impl Directory {
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
                 names,
-                _lock: lock,
+                lock,
             }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(OpenError::Locked {
                 directory: path.to_owned(),
             }),
             Err(errno) => Err(io("lock the directory", errno.into())),
         }
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process shares the lock between its fork and its exec.
+        let _ = rustix::fs::flock(&self.lock, FlockOperation::Unlock);
     }
 }
 

@@ -43,7 +43,7 @@ async fn follower_whose_disk_was_rolled_back_is_rebuilt() {
     let mut group = Group::new().of_three().await;
     let (number, id) = follower(&group).await;
     let image = group.directory.path().join("image");
-    let options = group.stop(number).await;
+    let options = group.close(number).await;
     copy(&options.data_dir, &image);
     group.start_with(number, options).await;
     group.propose("acknowledged").await;
@@ -96,7 +96,7 @@ async fn copy_of_a_data_directory_is_rebuilt_whether_it_starts_before_or_after_t
     group.propose("kept").await;
     group.everyone_has("kept").await;
     let (number, id) = follower(&group).await;
-    let original = group.stop(number).await;
+    let original = group.close(number).await;
     let (early, late) = (group.options(3), group.options(4));
     copy(&original.data_dir, &early.data_dir);
     copy(&original.data_dir, &late.data_dir);

@@ -36,7 +36,7 @@ async fn a_member_whose_log_begins_after_its_snapshot_gives_its_id_up() {
         (None, "its snapshot is missing"),
         (Some(snapshot_of(1)), "its snapshot ends at entry 1"),
     ] {
-        let options = group.stop(0).await;
+        let options = group.close(0).await;
         let log = options.data_dir.join("log");
         let (wal, found) = wal::Wal::open(&log, wal::Options::default()).unwrap();
         wal.purge(found.last.unwrap(), Box::new(drop)).unwrap();
