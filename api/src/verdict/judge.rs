@@ -308,7 +308,8 @@ impl View<'_> {
 
     fn stale_backup(&self, now: u64) -> Option<Finding> {
         let record = self.reports().filter_map(|report| report.backup).max()?;
-        let age = now.saturating_sub(record.completed.unwrap_or(record.expected_since));
+        // A time far in the future comes from a wrong clock, and must not silence the finding.
+        let age = now.abs_diff(record.completed.unwrap_or(record.expected_since));
         let limit = match record.max_age_seconds {
             seconds if seconds % 3600 == 0 => format!("{} h", seconds / 3600),
             seconds => format!("{seconds} s"),

@@ -2,10 +2,10 @@
 //! ones retention removes. No I/O.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
-use jiff::{Timestamp, ToSpan};
+use jiff::{SignedDuration, Timestamp};
 use replication::{BackupHeader, same_lineage};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -212,11 +212,10 @@ impl History {
         // The new backup counts as the newest, even if the clock is wrong.
         newest_first.sort_by_key(|name| *name != new);
         let last = keep.keep_last.map_or(usize::MAX, |last| last as usize);
-        let oldest = keep.keep_days.and_then(|days| {
-            let hours = i64::from(days) * 24;
-            new.taken().checked_sub(hours.hours()).ok()
-        });
-        let is_old = |name: &BackupName| oldest.is_some_and(|oldest| name.taken() < oldest);
+        let window = keep
+            .keep_days
+            .map(|days| SignedDuration::from_hours(i64::from(days) * 24));
+        let old = window.map_or_else(BTreeSet::new, |window| older_than(window, new, &newest_first));
         // Without a leader, the new backup may come from a lagging member. It must not displace backups with a higher
         // log index.
         let of_group = self.0.iter().filter_map(|entry| {
@@ -227,11 +226,44 @@ impl History {
         let holds_more =
             |name: &BackupName| indexes.contains_key(new) && indexes.get(name) > indexes.get(new);
         let gone = newest_first.into_iter().enumerate().skip(1).rev();
-        gone.filter(|(newer, name)| (*newer >= last || is_old(name)) && !holds_more(name))
+        gone.filter(|(newer, name)| (*newer >= last || old.contains(name)) && !holds_more(name))
             .map(|(_, name)| name.clone())
             .collect()
     }
 }
+
+/// The backups that were taken more than `window` before `new`. A pause between two backups that is far longer than
+/// usual may be a jump of the clock, and counts only as a usual one.
+fn older_than<'a>(
+    window: SignedDuration,
+    new: &BackupName,
+    newest_first: &[&'a BackupName],
+) -> BTreeSet<&'a BackupName> {
+    let others = || newest_first.iter().copied().filter(|name| *name != new);
+    let pairs = std::iter::once(new.taken())
+        .chain(others().map(BackupName::taken))
+        .zip(others());
+    let pauses = Vec::from_iter(
+        pairs.map(|(newer, older)| newer.duration_since(older.taken()).max(SignedDuration::ZERO)),
+    );
+    let mut sorted = pauses.clone();
+    sorted.sort();
+    // The lower median, but never the longest pause.
+    let usual = sorted
+        .len()
+        .checked_sub(2)
+        .map_or(SignedDuration::ZERO, |before| sorted[before / 2]);
+    let mut age = SignedDuration::ZERO;
+    let old = others().zip(pauses).filter(|(name, pause)| {
+        let is_jump = *pause > usual * USUAL_PAUSES_MAX && *pause > window / 2;
+        age += if is_jump { usual } else { *pause };
+        age.min(new.taken().duration_since(name.taken())) > window
+    });
+    old.map(|(name, _)| name).collect()
+}
+
+/// A pause between backups is believed up to this many usual ones, which covers a weekend without daily backups.
+const USUAL_PAUSES_MAX: i32 = 4;
 
 /// Log indexes from this value on identify a restored group, whose log starts at the Unix time in microseconds. The
 /// value is September 2001. A group that was bootstrapped empty would need 30 years at a million entries a second to
@@ -292,6 +324,19 @@ mod tests {
         assert_eq!(gone(Some(3), Some(1)), ["20261201", "20261219"]);
         // The newest unnamed backup stays, however old it is.
         assert_eq!(expired(&all, (None, Some(1)), "20280101_late").len(), 3);
+    }
+
+    #[test]
+    fn clock_that_jumps_ahead_ages_the_other_backups_only_by_a_usual_pause() {
+        let gone = |days: &str, keep| {
+            let all = Vec::from_iter(days.split(' ').zip(1..).map(|(day, index)| (day, LOST, index)));
+            expired(&history(&all), (None, Some(keep)), all[all.len() - 1].0).join(" ")
+        };
+        assert_eq!(gone("20261221 20990101", 30), "");
+        assert_eq!(gone("20261219 20261220 20261221 20990101 20990102", 30), "");
+        assert_eq!(gone("20261219 20990101 20261221 20990103", 30), "");
+        assert_eq!(gone("20261219 20261220 20261221 20990101", 2), "20261219");
+        assert_eq!(gone("20261207 20261214 20261221", 3), "20261207 20261214");
     }
 
     #[test]
