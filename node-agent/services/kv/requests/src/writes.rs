@@ -106,6 +106,7 @@ impl Writes {
     }
 
     /// Turns the grant of a leader-timed lease into that of a log-timed one while the group has an older member.
+    /// Otherwise makes the store choose the lease's ID from this group's range.
     fn in_group_format<'a>(&self, change: &'a Change) -> Cow<'a, Change> {
         match *change {
             Change::OpenLease(NewLease { lease, ttl_ms, .. }) if !may_write_format_5(&self.replica) => {
@@ -113,6 +114,10 @@ impl Writes {
                     0 => Change::Grant { ttl_ms },
                     lease => Change::GrantAs { lease, ttl_ms },
                 })
+            }
+            Change::OpenLease(new) => {
+                let above = new.above.max(crate::leases::ids_above(self.replica.group()));
+                Cow::Owned(Change::OpenLease(NewLease { above, ..new }))
             }
             _ => Cow::Borrowed(change),
         }

@@ -53,3 +53,17 @@ async fn leases_outlast_an_outage_that_is_longer() {
     let got = group.ask(1, "GET", "/v1/kv/held", "").await;
     assert!(got.valid(), "no client could renew it: {got:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_of_a_lost_store_is_unknown_in_the_one_that_replaces_it() {
+    let (lost, rebuilt) = tokio::join!(Group::of_three(), Group::of_three());
+    let grant = "/v1/leases?ttlSeconds=1000";
+    let (old, new) = tokio::join!(
+        lost.ask_leader("POST", grant, ""),
+        rebuilt.ask_leader("POST", grant, "")
+    );
+    for (granted, is_known) in [(old, false), (new, true)] {
+        let path = format!("/v1/leases/{}", granted.json["lease"]);
+        assert_eq!(rebuilt.ask_leader("GET", &path, "").await.valid(), is_known);
+    }
+}
