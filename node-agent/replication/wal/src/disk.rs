@@ -11,6 +11,22 @@ use rustix::fs::{Advice, FlockOperation, IFlags, ioctl_getflags, ioctl_setflags}
 
 use crate::OpenError;
 
+/// Whether the error of a read means that the stored bytes are lost or wrong. A missing permission or a lack of file
+/// descriptors does not.
+#[must_use]
+pub fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, IsADirectory, NotFound, UnexpectedEof};
+    use rustix::io::Errno;
+    // File systems report a wrong checksum as EBADMSG, and corrupt metadata as EUCLEAN.
+    matches!(
+        error.kind(),
+        InvalidData | IsADirectory | NotFound | UnexpectedEof
+    ) || matches!(
+        Errno::from_io_error(error),
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
+    )
+}
+
 /// One flat directory.
 pub(crate) trait Disk: Send + Sync + 'static {
     /// The names of all files, in any order.
@@ -144,6 +160,10 @@ impl Disk for Directory {
         fs::rename(self.path.join(from), self.path.join(to))
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the log removes only purged and unused segments"
+    )]
     fn remove(&self, name: &str) -> io::Result<()> {
         fs::remove_file(self.path.join(name))
     }

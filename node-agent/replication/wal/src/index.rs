@@ -220,6 +220,15 @@ impl Index {
         sources
     }
 
+    /// The positions of all entries, in order.
+    pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
+        (self.first..).zip(&self.slots).map(|(index, slot)| Position {
+            term: slot.term,
+            node: slot.node,
+            index,
+        })
+    }
+
     /// Whether no entry from this one on has to be read from the disk.
     pub(crate) fn is_in_memory(&self, index: u64) -> bool {
         index >= self.end() - self.window.len() as u64

@@ -36,12 +36,15 @@
 //!
 //! 1. Every batch header records up to which offset its segment was fsynced when the batch was written: the *synced
 //!    mark*. If a valid batch header after `bad` (each multiple of 8 is tried) has a mark beyond `bad`, the log is
-//!    corrupt.
+//!    corrupt. Unless [`Options::may_have_gaps`] is set, any such header suffices.
 //! 2. If a later segment has a valid batch whose number is not the next one, or that follows a segment without
 //!    batches, the log is corrupt.
 //! 3. If a segment is missing, in the middle or from the last batch's *oldest segment needed* on, the log is corrupt.
 //! 4. If a segment header is invalid, the log is corrupt, because a file is renamed only after its header is fsynced.
-//! 5. Otherwise the batch is torn, and is discarded as a whole.
+//! 5. If a file cannot be read, or is truncated where a batch could follow, the log is corrupt.
+//! 6. Otherwise the batch is torn, and is discarded as a whole.
+//!
+//! A corrupt log does not open. [`Salvage`] reads what is left of it.
 //!
 //! Nothing follows the last acknowledged batch, so damage to it looks like a torn write until the next batch is
 //! written. A clean close therefore writes one more batch, with a mark that covers all acknowledged batches and the
@@ -72,11 +75,14 @@
 mod disk;
 mod handle;
 mod index;
+mod outline;
 #[cfg(simulation)]
 pub mod planted;
 mod preparer;
 mod record;
 mod recovery;
+mod salvage;
+mod scrub;
 mod segment;
 mod shared;
 #[cfg(any(test, simulation))]
@@ -90,6 +96,9 @@ mod types;
 mod wal;
 mod writer;
 
+pub use disk::is_damage;
+pub use outline::{Outline, Run};
+pub use salvage::Salvage;
 pub use types::{
     Done, Durability, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered, Room,
     Space, Stats, Vote,

@@ -20,6 +20,9 @@
 //! | 4    | Truncate | 1: has a position to keep | last entry kept     | empty   |
 //! | 5    | Purge    | 0                         | last entry removed  | empty   |
 //!
+//! In a batch header, the 6 bytes at offset 10 are the term of the member's vote plus 1, so that damage to a vote record
+//! does not lose that term. They are 0 in logs up to commit 693aa96, whose reader ignores them.
+//!
 //! The last batch before a clean close has the flag `closed`. The version of all this is in the segment's
 //! header ([`crate::segment`]).
 
@@ -33,6 +36,8 @@ pub(crate) const BATCH_HEAD: usize = RECORD_HEAD + BATCH_PAYLOAD;
 pub(crate) const ALIGN: usize = 8;
 
 const BATCH_PAYLOAD: usize = 24;
+/// The first term that does not fit into a batch header.
+const STATED_TERM_END: u64 = (1 << 48) - 1;
 const FLAG_PRESENT: u8 = 1;
 const FLAG_CLOSED: u8 = 2;
 const KIND_BATCH: u8 = 1;
@@ -73,6 +78,8 @@ pub(crate) struct Batch {
     pub(crate) committed: Option<Position>,
     /// Whether this is the last batch before a clean close.
     pub(crate) closed: bool,
+    /// The term of the member's vote after this batch, if the batch states it.
+    pub(crate) term: Option<u64>,
 }
 
 /// A record other than a batch header.
@@ -115,7 +122,14 @@ pub(crate) fn encode(record: &Record<'_>, seed: Seed, base: u64, buffer: &mut Ve
         Record::Truncate(keep) => (KIND_TRUNCATE, u8::from(keep.is_some()), keep.unwrap_or(none), &[]),
         Record::Purge(upto) => (KIND_PURGE, 0, upto, &[]),
     };
-    put(kind, flags, position, payload, seed, base, buffer);
+    put(
+        [kind, flags, 0, 0, 0, 0, 0, 0],
+        position,
+        payload,
+        seed,
+        base,
+        buffer,
+    );
 }
 
 /// Writes a batch header over the first [`BATCH_HEAD`] bytes of `buffer`, which goes to offset `base`
@@ -131,9 +145,12 @@ pub(crate) fn encode_batch(batch: &Batch, seed: Seed, base: u64, buffer: &mut [u
         flags |= FLAG_CLOSED;
     }
     let mut head = Vec::with_capacity(BATCH_HEAD);
+    let term = batch
+        .term
+        .filter(|term| *term < STATED_TERM_END)
+        .map_or(0, |term| term + 1);
     put(
-        KIND_BATCH,
-        flags,
+        (term << 16 | u64::from(flags) << 8 | u64::from(KIND_BATCH)).to_le_bytes(),
         batch.committed.unwrap_or_default(),
         &payload,
         seed,
@@ -143,12 +160,13 @@ pub(crate) fn encode_batch(batch: &Batch, seed: Seed, base: u64, buffer: &mut [u
     buffer[..BATCH_HEAD].copy_from_slice(&head);
 }
 
-fn put(kind: u8, flags: u8, at: Position, payload: &[u8], seed: Seed, base: u64, buffer: &mut Vec<u8>) {
+/// `tag` is the 8 bytes that start with the kind.
+fn put(tag: [u8; 8], at: Position, payload: &[u8], seed: Seed, base: u64, buffer: &mut Vec<u8>) {
     let start = buffer.len();
     let length = u32::try_from(payload.len()).expect("append refuses payloads above ENTRY_BYTES_MAX");
     buffer.extend_from_slice(&[0; 4]);
     buffer.extend_from_slice(&length.to_le_bytes());
-    buffer.extend_from_slice(&[kind, flags, 0, 0, 0, 0, 0, 0]);
+    buffer.extend_from_slice(&tag);
     for number in [at.term, at.node, at.index] {
         buffer.extend_from_slice(&number.to_le_bytes());
     }
@@ -176,6 +194,7 @@ pub(crate) fn decode_batch(segment: &[u8], at: usize, seed: Seed) -> Option<Batc
         body: u32_at(raw.payload, 20),
         committed: (raw.flags & FLAG_PRESENT != 0).then_some(raw.position),
         closed: raw.flags & FLAG_CLOSED != 0,
+        term: (u64_at(segment, at + 8) >> 16).checked_sub(1),
     })
 }
 
@@ -183,11 +202,15 @@ pub(crate) fn decode_batch(segment: &[u8], at: usize, seed: Seed) -> Option<Batc
 /// batch header.
 pub(crate) fn decode(segment: &[u8], at: usize, seed: Seed) -> Option<(Record<'_>, usize)> {
     let raw = raw(segment, at)?;
-    if !raw.checks_out(at, seed) {
-        return None;
-    }
+    // Do the cheap checks first: the search for records in a damaged batch tries every multiple of 8.
     let record = record(&raw)?;
-    Some((record, record.bytes()))
+    raw.checks_out(at, seed).then(|| (record, record.bytes()))
+}
+
+/// The index and the size on disk that an entry's record at `at` claims to have. The CRC is not checked.
+pub(crate) fn claimed_entry(segment: &[u8], at: usize) -> Option<(u64, usize)> {
+    let raw = raw(segment, at).filter(|raw| raw.kind == KIND_ENTRY)?;
+    Some((raw.position.index, entry_bytes(raw.payload.len())))
 }
 
 /// Verifies the record `bytes`, read from `offset` of its segment, and returns the payload if it is the entry

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, is_damage};
 use crate::index::Index;
 use crate::record::{self, ALIGN, BATCH_HEAD, Batch, Record, Seed};
 use crate::segment::{self, BadHeader, SEGMENT_HEAD, Segment, sequence_of, spare_name, used_name};
@@ -55,6 +55,7 @@ pub(crate) struct Replay {
     pub(crate) closed: bool,
     /// The greatest index of the entries in each segment, truncated ones included.
     pub(crate) greatest: BTreeMap<u64, Option<u64>>,
+    options: Options,
 }
 
 /// A segment as read from disk.
@@ -93,7 +94,11 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<RecoveredLog
         oldest: FIRST_SEGMENT,
         closed: true,
         greatest: BTreeMap::new(),
+        options: options.clone(),
     };
+    if sequences.is_empty() && options.must_exist {
+        return Err(corrupt(FIRST_SEGMENT, 0, "all segments are missing"));
+    }
     if sequences.is_empty() {
         let bytes = options.segment_bytes_checked();
         let first = segment::create(disk, FIRST_SEGMENT, bytes, segment::Fill::Written)
@@ -112,11 +117,22 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<RecoveredLog
         });
     }
     let scanned = scan_all(disk, &sequences, &mut replay)?;
+    if replay.index.last().or(replay.purged).map(|last| last.index) < options.must_reach {
+        let last = scanned
+            .iter()
+            .rfind(|scanned| scanned.batches > 0)
+            .unwrap_or(&scanned[0]);
+        return Err(corrupt(
+            last.segment.sequence,
+            last.end as u64,
+            "the log has lost its end",
+        ));
+    }
     finish(disk, scanned, replay, spares)
 }
 
 /// Sequence number of a log's very first segment.
-const FIRST_SEGMENT: u64 = 1;
+pub(crate) const FIRST_SEGMENT: u64 = 1;
 /// How many of the last segments recovery reads from the disk rather than the page cache. After a failed fsync, the
 /// cache may hold data that the disk lacks. That can affect the segment written last and the one prepared after it.
 const SEGMENTS_REREAD: usize = 2;
@@ -171,7 +187,13 @@ fn scan(
         file.read_at(&mut bytes, 0)?;
         Ok((file, bytes))
     };
-    let (file, bytes) = read().map_err(|e| io_error(&format!("read {name}"), e))?;
+    let (file, bytes) = read().map_err(|error| {
+        if is_damage(&error) {
+            corrupt(sequence, 0, &error.to_string())
+        } else {
+            io_error(&format!("read {name}"), error)
+        }
+    })?;
     let seed = segment::decode_header(&bytes, sequence).map_err(|bad| match bad {
         BadHeader::Damaged => corrupt(sequence, 0, "the segment's header is invalid"),
         BadHeader::Version(version) => OpenError::Version {
@@ -194,17 +216,24 @@ fn scan(
         end = next;
         batches += 1;
     }
-    if let Some(proof) = proof_of_corruption(&bytes, end, seed) {
-        let reason =
-            format!("this batch is invalid, but the batch at {proof} shows that it had been fsynced");
+    if let Some(proof) = proof_of_corruption(&bytes, end, seed, &replay.options) {
+        let reason = format!("this batch is invalid, but the batch at {proof} shows that it had been stored");
         return Err(corrupt(sequence, end as u64, &reason));
+    }
+    if is_truncated(&bytes, end, seed, replay.options.segment_bytes_checked()) {
+        return Err(corrupt(sequence, bytes.len() as u64, "the file is truncated"));
     }
     let used = bytes[end..]
         .iter()
         .rposition(|byte| *byte != 0)
         .map_or(end, |last| end + last + 1);
     Ok(Scanned {
-        segment: Arc::new(Segment { sequence, seed, file }),
+        segment: Arc::new(Segment {
+            sequence,
+            seed,
+            file,
+            written: (end as u64).into(),
+        }),
         end,
         used,
         batches,
@@ -212,7 +241,7 @@ fn scan(
 }
 
 /// Returns the batch at `at` and its end offset, if its header and all its records are valid.
-fn whole_batch(bytes: &[u8], at: usize, seed: Seed) -> Option<(Batch, usize)> {
+pub(crate) fn whole_batch(bytes: &[u8], at: usize, seed: Seed) -> Option<(Batch, usize)> {
     let batch = record::decode_batch(bytes, at, seed)?;
     let end = at + BATCH_HEAD + batch.body as usize;
     let mut next = at + BATCH_HEAD;
@@ -222,12 +251,19 @@ fn whole_batch(bytes: &[u8], at: usize, seed: Seed) -> Option<(Batch, usize)> {
     (next == end).then_some((batch, end))
 }
 
+/// Whether a file is shorter than it was created, and may have lost batches after those that end at `end`.
+pub(crate) fn is_truncated(bytes: &[u8], end: usize, seed: Seed, segment_bytes: u64) -> bool {
+    let body = record::decode_batch(bytes, end, seed).map_or(0, |batch| batch.body as usize);
+    (bytes.len() as u64) < segment_bytes && bytes.len() < end + BATCH_HEAD + body
+}
+
 /// Looks for proof that the invalid batch at offset `bad` is corrupt, not torn by a power failure. The proof is a later
-/// batch whose header says that the segment had been fsynced beyond `bad`.
-fn proof_of_corruption(bytes: &[u8], bad: usize, seed: Seed) -> Option<usize> {
-    (bad..bytes.len())
-        .step_by(ALIGN)
-        .find(|at| record::decode_batch(bytes, *at, seed).is_some_and(|batch| batch.synced as usize > bad))
+/// batch whose header says that the segment had been fsynced beyond `bad`. Without a power failure, any later batch
+/// will do.
+pub(crate) fn proof_of_corruption(bytes: &[u8], bad: usize, seed: Seed, options: &Options) -> Option<usize> {
+    let is_proof = |batch: Batch| batch.synced as usize > bad || !options.may_have_gaps;
+    let mut later = (bad + ALIGN..bytes.len()).step_by(ALIGN);
+    later.find(|at| record::decode_batch(bytes, *at, seed).is_some_and(is_proof))
 }
 
 fn apply(

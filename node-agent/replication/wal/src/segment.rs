@@ -20,6 +20,7 @@
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use crate::disk::{Disk, File};
 use crate::record::{Seed, u32_at, u64_at};
@@ -41,6 +42,8 @@ pub(crate) struct Segment {
     pub(crate) sequence: u64,
     pub(crate) seed: Seed,
     pub(crate) file: Arc<dyn File>,
+    /// The offset at which its last batch ends.
+    pub(crate) written: AtomicU64,
 }
 
 /// What is wrong with a segment's header.
@@ -110,6 +113,17 @@ pub(crate) fn decode_header(bytes: &[u8], sequence: u64) -> Result<Seed, BadHead
     Ok(Seed::new(u64_at(header, 24), sequence))
 }
 
+/// Like [`decode_header`], but corrects one wrong byte. Without its seed, no record of a segment can be verified.
+pub(crate) fn correct_header(bytes: &[u8], sequence: u64) -> Option<Seed> {
+    let found: [u8; HEADER_BYTES] = *bytes.first_chunk()?;
+    let mut changes = (0..HEADER_BYTES).flat_map(|at| (0..=u8::MAX).map(move |bits| (at, bits)));
+    changes.find_map(|(at, bits)| {
+        let mut header = found;
+        header[at] ^= bits;
+        decode_header(&header, sequence).ok()
+    })
+}
+
 /// How a new segment gets its zeros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fill {
@@ -163,6 +177,7 @@ pub(crate) fn begin(file: Arc<dyn File>, sequence: u64) -> io::Result<Arc<Segmen
         sequence,
         seed: Seed::new(salt, sequence),
         file,
+        written: SEGMENT_HEAD.into(),
     }))
 }
 

@@ -20,6 +20,8 @@ pub(crate) enum Op {
     Vote(Vote),
     Truncate(Option<Position>),
     Purge(Position),
+    /// Ends the use of the segment with this sequence number for new records.
+    Leave(u64),
     /// Writes no record. It completes when all earlier operations are written and fsynced.
     Flush,
 }

@@ -4,8 +4,9 @@
 //! power failure discards everything from the first incomplete fsync on, and keeps or loses each unsynced sector at
 //! random.
 
-use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 use crate::disk::{self, File};
 use crate::handle::Handle;
@@ -13,7 +14,7 @@ use crate::planted::{Bug, is_planted};
 use crate::preparer::{Job, Preparer};
 use crate::recovery;
 use crate::shared::{Op, Shared};
-use crate::sim::SimDisk;
+use crate::sim::{Image, SimDisk};
 use crate::writer::{Work, Writer};
 use crate::{Done, OpenError, Options, Recovered, Vote, Wal};
 
@@ -96,6 +97,45 @@ impl Disk {
         state.syncs.clear();
     }
 
+    /// Writes this disk's files into a real directory, if that exists and has none.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn export(&self, directory: &Path) -> io::Result<()> {
+        if !fs::read_dir(directory).is_ok_and(|mut files| files.next().is_none()) {
+            return Ok(());
+        }
+        let mut files = self.sim().image().into_iter();
+        files.try_for_each(|(name, bytes)| fs::write(directory.join(name), bytes))
+    }
+
+    /// Moves the files of a real directory onto this disk, in place of its own. An empty directory stands for this
+    /// disk as it is, and a missing one for a disk without files.
+    ///
+    /// # Errors
+    /// When a file cannot be read or removed.
+    pub fn import(&self, directory: &Path) -> io::Result<()> {
+        let (is_new, mut image) = (!directory.exists(), Image::new());
+        fs::create_dir_all(directory)?;
+        for file in fs::read_dir(directory)? {
+            let file = file?;
+            image.insert(
+                file.file_name().to_string_lossy().into_owned(),
+                fs::read(file.path())?,
+            );
+            #[expect(clippy::disallowed_methods, reason = "the file is now on the simulated disk")]
+            fs::remove_file(file.path())?;
+        }
+        // Whether a real thread has prepared the next segment in time is not deterministic.
+        image.retain(|_, bytes| bytes.iter().skip(4096).any(|byte| *byte != 0));
+        if is_new || !image.is_empty() {
+            let mut state = self.state();
+            state.sim = SimDisk::new(&image);
+            state.syncs.clear();
+        }
+        Ok(())
+    }
+
     /// Makes the disk full, or gives it space again.
     pub fn set_full(&self, full: bool) {
         self.state().sim.lock().bytes_max = full.then_some(0);
@@ -140,7 +180,8 @@ impl Disk {
         self.heal_syncs();
     }
 
-    /// Corrupts one stored byte, chosen by the random number `place`. Returns false if nothing is stored.
+    /// Corrupts one stored byte, chosen by the random number `place`. Returns false, and changes nothing, if
+    /// recovery would not notice: the byte is unused, or the damage looks like a torn write.
     pub fn damage(&self, place: u64) -> bool {
         let mut state = self.state();
         let mut image = state.sim.image();
@@ -152,11 +193,12 @@ impl Disk {
         let mut candidates = Vec::new();
         for name in used {
             let bytes = &image[&name];
-            candidates.extend(
-                (0..bytes.len())
-                    .filter(|at| bytes[*at] != 0)
-                    .map(|at| (name.clone(), at)),
-            );
+            // Salts are random, so the candidates must not depend on whether a byte of a checksum is zero.
+            let used = bytes
+                .chunks(8)
+                .rposition(|word| word != [0; 8])
+                .map_or(0, |last| 8 * last + 8);
+            candidates.extend((0..32).chain(4096..used).map(|at| (name.clone(), at)));
         }
         if candidates.is_empty() {
             return false;
@@ -165,6 +207,13 @@ impl Disk {
         let (name, at) = &candidates[at];
         if let Some(byte) = image.get_mut(name).and_then(|bytes| bytes.get_mut(*at)) {
             *byte ^= 0x10;
+        }
+        let options = Options {
+            segment_bytes: 0,
+            ..Options::default()
+        };
+        if recovery::recover(&SimDisk::new(&image), &options).is_ok() {
+            return false;
         }
         state.sim = SimDisk::new(&image);
         state.syncs.clear();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::segment::SEGMENT_HEAD;
 
@@ -20,7 +21,7 @@ pub const QUEUE_BYTES_MAX: u64 = 128 << 20;
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Identifies an entry: a Raft log id.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// The term of the leader that proposed the entry.
     pub term: u64,
@@ -58,7 +59,7 @@ pub enum Durability {
     #[default]
     Strict,
     /// After the write, without an fsync: the data survives a crash of the process, but not of the machine. A member
-    /// whose machine crashed discards its identity, because its log may lack acknowledged entries.
+    /// whose machine crashed distrusts its disk, because its log may lack acknowledged entries.
     Relaxed,
 }
 
@@ -75,6 +76,12 @@ pub struct Options {
     pub commit_idle: Duration,
     /// How long to wait after a segment could not be prepared, unless a purge frees one earlier.
     pub retry_after: Duration,
+    /// Whether a directory without segments is a corrupt log instead of a new one.
+    pub must_exist: bool,
+    /// An index that the log is known to have stored. A log that ends before it is corrupt.
+    pub must_reach: Option<u64>,
+    /// Whether the machine may have gone down with several batches unsynced. If not, only the last batch can be torn.
+    pub may_have_gaps: bool,
 }
 
 impl Default for Options {
@@ -86,6 +93,9 @@ impl Default for Options {
             cache_bytes_max: 4 << 20,
             commit_idle: Duration::from_millis(200),
             retry_after: Duration::from_secs(1),
+            must_exist: false,
+            must_reach: None,
+            may_have_gaps: true,
         }
     }
 }
@@ -174,10 +184,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// Stored data is damaged. Nothing was changed.
-    #[error(
-        "segment {segment:016x}.wal is corrupt at byte {offset}: {reason}; do not repair or cut the log: remove this \
-         member from its group and let it join again with an empty directory under a new node id"
-    )]
+    #[error("segment {segment:016x}.wal is corrupt at byte {offset}: {reason}")]
     Corrupt {
         /// The segment's sequence number, which is its file's name in hexadecimal.
         segment: u64,

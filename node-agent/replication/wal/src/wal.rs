@@ -429,7 +429,7 @@ impl Wal {
         Ok(())
     }
 
-    fn enqueue(&self, state: &mut State, op: Op, done: Done, bytes: u64) {
+    pub(crate) fn enqueue(&self, state: &mut State, op: Op, done: Done, bytes: u64) {
         // A simulated log has no thread that waits for `work`, and its disk decides when a request is done.
         #[cfg(simulation)]
         let done = self.handle.shared.enqueued(&op, done);

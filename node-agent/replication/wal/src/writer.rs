@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use crate::record::{self, BATCH_HEAD, Batch, Record};
@@ -160,10 +161,12 @@ impl Writer {
                 self.flushes.push((done, bytes));
                 continue;
             }
+            let is_optional = matches!(op, Op::Leave(_));
             let is_append = matches!(op, Op::Append { .. });
             match self.put_op(op) {
                 Ok(()) => self.waiting.push((done, bytes)),
                 Err(Refusal::Full(reason)) if is_append => self.refuse(&reason, done, bytes, &mut requests),
+                Err(Refusal::Full(reason)) if is_optional => done(Err(storage_full(Some(&reason)))),
                 // Fail the log: the in-memory state already shows the change, and later records must not be written
                 // without it.
                 Err(Refusal::Full(reason) | Refusal::Failed(reason)) => {
@@ -199,8 +202,27 @@ impl Writer {
                 self.purged = Some(upto);
                 self.mark_obsolete(upto);
             }
+            Op::Leave(sequence) => self.leave(sequence)?,
             // A flush writes no record; `finish_round` does the fsync.
             Op::Flush => {}
+        }
+        Ok(())
+    }
+
+    /// Continues in a segment after `sequence`, so that a purge can free that one.
+    fn leave(&mut self, sequence: u64) -> Result<(), Refusal> {
+        loop {
+            // Each segment gets a batch: recovery takes an empty segment before a used one for corruption.
+            self.make_room(0, false)?;
+            self.begin_batch();
+            if self.segment.sequence > sequence {
+                break;
+            }
+            self.write_batch(self.committed, false)?;
+            self.next_segment()?;
+        }
+        if let Some(purged) = self.purged {
+            self.mark_obsolete(purged);
         }
         Ok(())
     }
@@ -340,7 +362,8 @@ impl Writer {
         self.end = next
             .file
             .bytes()
-            .map_err(|error| Refusal::Failed(error.to_string()))?;
+            .map_err(|error| Refusal::Failed(error.to_string()))?
+            .max(SEGMENT_HEAD);
         self.segment = next;
         self.at = SEGMENT_HEAD;
         self.synced = SEGMENT_HEAD;
@@ -380,6 +403,7 @@ impl Writer {
             body: short((self.buffer.len() - BATCH_HEAD) as u64),
             committed,
             closed,
+            term: Some(self.vote.map_or(0, |vote| vote.term)),
         };
         record::encode_batch(&batch, self.segment.seed, self.at, &mut self.buffer);
         if let Err(error) = self.write_once_there_is_space() {
@@ -424,6 +448,7 @@ impl Writer {
             state.index.store(index, ticket, self.segment.sequence, offset);
         }
         state.index.shrink_window();
+        self.segment.written.store(self.at, Ordering::Release);
         state.room = self.end - self.at;
         state.stats.batches += 1;
         state.stats.records += self.records;

@@ -31,6 +31,7 @@ fn golden_bytes_of_version_1() {
         body: 48,
         committed: Some(at(7, 5)),
         closed: false,
+        term: None,
     };
     let mut bytes = vec![0; record::BATCH_HEAD];
     record::encode_batch(&batch, seed, 4096, &mut bytes);
@@ -41,6 +42,13 @@ fn golden_bytes_of_version_1() {
     let mut segment = vec![0; 4096];
     segment.extend_from_slice(&bytes);
     assert_eq!(record::decode_batch(&segment, 4096, seed), Some(batch));
+    let stating = Batch {
+        term: Some(8),
+        ..batch
+    };
+    record::encode_batch(&stating, seed, 4096, &mut segment[4096..]);
+    assert_eq!(hex(&segment[4104..4112]), "0101090000000000 ");
+    assert_eq!(record::decode_batch(&segment, 4096, seed), Some(stating));
     let records = [
         (
             Record::Entry(at(7, 6), b"hello"),

@@ -10,7 +10,7 @@ use crate::{OpenError, Wal, recovery};
 
 /// A log over two segments, closed cleanly; and where the last batch, the mark of the close, starts
 /// in the second.
-fn closed_log() -> (Image, usize) {
+pub(super) fn closed_log() -> (Image, usize) {
     let disk = SimDisk::default();
     let (wal, _) = Wal::open_on(Arc::new(disk.clone()), small()).unwrap();
     wal.save_vote(vote(1), ignore()).unwrap();
@@ -37,7 +37,7 @@ fn closed_log() -> (Image, usize) {
     (image, found.at as usize - record::BATCH_HEAD)
 }
 
-fn flipped(image: &Image, name: &str, byte: usize, bit: u32) -> Image {
+pub(super) fn flipped(image: &Image, name: &str, byte: usize, bit: u32) -> Image {
     let mut image = image.clone();
     image.get_mut(name).unwrap()[byte] ^= 1 << bit;
     image

@@ -19,6 +19,7 @@ mod crash;
 mod damage;
 mod faults;
 mod model;
+mod salvage;
 
 /// Small segments, no idle writes: what is written depends on the calls only.
 fn small() -> Options {
