@@ -188,7 +188,7 @@ async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &Agent
         let (Some(group), Some(id)) = (group, facts.node_id) else {
             continue;
         };
-        if Some(group) != status.group_id {
+        if Some(group) != status.group_id || status.node_id.is_none() {
             node.sees_group(group, facts.peer_address.clone());
         } else if Some(id) == status.node_id {
             if member.state == State::Up {

@@ -427,7 +427,8 @@ mod tests {
         let metrics = Metrics::new(ServiceKind::Tftp, "tftp-0").unwrap();
         let own = IntGauge::new("quorate_tftp_sessions", "Running transfers.").unwrap();
         metrics.registry().register(Box::new(own)).unwrap();
-        watch_disk("/".into(), metrics.registry()).unwrap();
+        let repairs = replication::Repairs::new(Default::default(), "/".as_ref());
+        watch_disk("/".into(), repairs, metrics.registry()).unwrap();
         let series = series(&metrics.render(&status(Role::Leader), true).unwrap());
         assert_eq!(series["quorate_tftp_sessions{}"], 0.0);
         assert!(series["quorate_disk_size_bytes{}"] > series["quorate_disk_free_bytes{}"]);

@@ -9,6 +9,7 @@ pub(crate) mod lineage;
 pub(crate) mod messages;
 pub(crate) mod observer;
 pub(crate) mod options;
+pub(crate) mod repairs;
 pub(crate) mod shutdown;
 pub(crate) mod state;
 pub(crate) mod summary;

@@ -9,7 +9,7 @@
 //! | | layer | contents |
 //! |-|-|-|
 //! | 9 | `node` | [`Node`], [`Replica`], the gRPC servers, start and stop |
-//! | 8 | `membership` | bootstrap, join, promotion, removal, leadership transfer, disaster recovery |
+//! | 8 | `membership` | bootstrap, join, promotion, removal, leadership transfer, repair, disaster recovery |
 //! | 7 | `member` | the shared state of one member, its status, and the checks of its disk |
 //! | 6 | `raft` | openraft's state machine and network, elections, the leader's lease |
 //! | 5 | [`edge`] | the link from an edge cache to its group |
@@ -46,12 +46,13 @@ pub use contract::lineage::{replaces, same_lineage, successor_id};
 pub use contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 pub use contract::observer::{Observation, Observer};
 pub use contract::options::{PeerTls, Seeds, Timing};
+pub use contract::repairs::{Repaired, Repairs};
 pub use contract::shutdown::Shutdown;
 pub use contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 pub use contract::summary::EntrySummary;
 pub use member::options::NodeOptions;
 pub use member::recent::RecentEntry;
-pub use membership::recovery::disk::{RECOVERY_FAILED, SET_ASIDE_DIR};
+pub use membership::recovery::disk::RECOVERY_FAILED;
 pub use node::Node;
 pub use node::replica::Replica;
 pub use node::reports::ReportError;
@@ -63,5 +64,6 @@ pub use storage::backup::{
     RestoreFrom, TakenBackup,
 };
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};
+pub use storage::replacement::SET_ASIDE_DIR;
 pub use storage::space::no_space_for_first_start;
-pub use wal::Durability;
+pub use wal::{Durability, is_damage};

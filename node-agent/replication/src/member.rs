@@ -1,5 +1,7 @@
 //! Layer 7: the state that all tasks of one member share, and the checks and reports that are based on it.
 
+pub(crate) mod caught_up;
+pub(crate) mod clones;
 pub(crate) mod commit;
 pub(crate) mod discovery;
 pub(crate) mod disk_checks;
@@ -7,7 +9,10 @@ pub(crate) mod options;
 pub(crate) mod quarantine;
 pub(crate) mod readiness;
 pub(crate) mod recent;
+pub(crate) mod remains;
 pub(crate) mod requests;
+pub(crate) mod scrub;
+pub(crate) mod state_check;
 pub(crate) mod status;
 pub(crate) mod succession;
 pub(crate) mod take_backup;
@@ -30,10 +35,12 @@ use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
 use crate::contract::messages::{PeerMessage, RequestHandler};
 use crate::contract::observer::ObserverSlot;
+use crate::contract::repairs::Repairs;
 use crate::edge::registry::EdgeCacheRegistry;
 use crate::member::discovery::SeedDiscovery;
 use crate::member::options::NodeOptions;
 use crate::member::readiness::Readiness;
+use crate::member::remains::Disk;
 use crate::member::succession::LeaderHistory;
 use crate::platform::Platform;
 use crate::raft::catch_up::CatchUp;
@@ -78,6 +85,13 @@ pub(crate) struct Member {
     /// The alarm that explains why this member is being rebuilt under a new node id. It is set when the member leaves
     /// quarantine, and cleared when the member is ready.
     pub(crate) rebuilding: Mutex<Option<String>>,
+    /// What the member has found on its disk. It matters until Raft runs.
+    pub(crate) disk: Mutex<Disk>,
+    pub(crate) repairs: Repairs,
+    /// Locked while `member.json` is written.
+    pub(crate) recording: Arc<tokio::sync::Mutex<()>>,
+    /// The build of the program, once it takes part in comparisons of the state.
+    pub(crate) build: OnceLock<String>,
     /// Faults that the service reported.
     pub(crate) health: Health,
     pub(crate) eligibility: Eligibility,
@@ -136,6 +150,10 @@ impl Member {
             failure: watch::channel(None).0,
             alarm: Mutex::new(None),
             rebuilding: Mutex::new(None),
+            disk: Mutex::new(Disk::Unchecked),
+            repairs: Repairs::new(health.clone(), &options.data_dir),
+            recording: Arc::default(),
+            build: OnceLock::new(),
             eligibility: Eligibility::new(health.clone()),
             health,
             observer: ObserverSlot::default(),

@@ -7,6 +7,7 @@ pub(crate) mod initialize;
 pub(crate) mod join;
 pub(crate) mod joint;
 pub(crate) mod recovery;
+pub(crate) mod repair;
 pub(crate) mod start;
 pub(crate) mod step;
 pub(crate) mod transfer;

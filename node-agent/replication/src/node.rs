@@ -4,8 +4,10 @@
 mod bootstrap_server;
 mod config;
 mod edge_cache;
+mod integrity;
 mod lifecycle;
 mod peer_server;
+mod repair_server;
 pub(crate) mod replica;
 pub(crate) mod reports;
 pub(crate) mod service;
@@ -30,6 +32,7 @@ use crate::edge::upstream::UpstreamLink;
 use crate::member::Member;
 use crate::member::options::NodeOptions;
 use crate::member::recent::{RecentEntry, recent};
+use crate::member::remains::Cause;
 use crate::member::status::status;
 use crate::member::take_backup::backup;
 use crate::membership::bootstrap::{end_when_removed, find_group, request_promotion};
@@ -63,7 +66,7 @@ pub struct Node {
 impl Node {
     /// Opens the data directory, serves peers, and resumes as the member that the directory belongs to. With
     /// an empty directory it waits for [`Node::initialize`] or [`Node::join`]; the replica can be used
-    /// already, but has no leader.
+    /// already, but has no leader. A member that distrusts its disk keeps the data, and repairs it in the background.
     ///
     /// # Errors
     /// When the directory or the port cannot be used, or the log cannot be read for another
@@ -329,6 +332,8 @@ impl Node {
     /// new group with all of its data, including uncommitted log entries. If that fails, it starts unchanged, with an
     /// alarm that starts with [`RECOVERY_FAILED`](crate::RECOVERY_FAILED).
     ///
+    /// A member in quarantine does not fail. It salvages the intact entries of all members that it reaches.
+    ///
     /// The caller must ensure that the other members have no quorum, and that none of them has a newer log.
     ///
     /// # Errors
@@ -348,10 +353,15 @@ impl Node {
         recovery::end_when_replaced(&self.member).await;
     }
 
-    /// Whether a disaster recovery step is waiting for the member's next start.
+    /// Whether disaster recovery, or the rebuild of a diverged state, is waiting for the member's next start.
     #[must_use]
     pub fn needs_restart(&self) -> bool {
-        self.member.data.pending().is_ok_and(|pending| pending.is_some())
+        let data = &self.member.data;
+        let cause = self
+            .member
+            .running()
+            .and_then(|running| Cause::marked(data, running.identity));
+        cause == Some(Cause::Diverged) || data.pending().is_ok_and(|pending| pending.is_some())
     }
 
     /// Takes a backup of this member's state for `service`. First waits up to 10 s until the log is applied up to

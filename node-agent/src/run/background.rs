@@ -110,6 +110,7 @@ impl BackgroundTasks {
             ));
         }
         if let Some(monitor) = &monitor {
+            node.enable_state_checks(build());
             monitor.register(registry)?;
             tasks.spawn(monitor.clone().run(start.are_sources_agreed));
         }
@@ -120,7 +121,7 @@ impl BackgroundTasks {
         let probing = node.clone();
         tasks.spawn(async move { probing.end_when_replaced().await });
         tasks.spawn(memory::give_back(node.clone()));
-        telemetry::watch_disk(config.data_dir.clone(), registry)?;
+        telemetry::watch_disk(config.data_dir.clone(), node.repairs(), registry)?;
         tasks.spawn(Certificates::new(registry)?.follow(live.watch(), node.health()));
         tasks.spawn(live.follow(reconfigure));
         Ok(Self {
@@ -174,3 +175,12 @@ async fn unrouted(route: &Route, another_leads: bool) {
 /// waits up to a second (`minSyncPeriod`). A pod that is deleted with no grace period is killed before this time is
 /// over.
 const ROUTE_SETTLES: Duration = Duration::from_millis(1500);
+
+/// Identifies this build. If its commit is unknown, the size of the binary tells it from others.
+fn build() -> String {
+    let binary = std::fs::metadata("/proc/self/exe").ok();
+    let size = binary
+        .filter(|_| env!("BUILD_COMMIT") == "unknown")
+        .map_or(0, |binary| binary.len());
+    format!("{} {size}", env!("BUILD_VERSION"))
+}

@@ -80,6 +80,8 @@ struct State {
     /// Whether the member has recently failed as the leader, in a way that a follower cannot test.
     is_held_down: bool,
     is_disk_full: bool,
+    /// Whether the scrub has found damage that it could not repair.
+    is_disk_damaged: bool,
 }
 
 impl Eligibility {
@@ -88,6 +90,7 @@ impl Eligibility {
             candidacy: Candidacy::Priority(DEFAULT_PRIORITY),
             is_held_down: false,
             is_disk_full: false,
+            is_disk_damaged: false,
         };
         Self {
             health,
@@ -98,7 +101,11 @@ impl Eligibility {
     pub(crate) fn rank(&self) -> Rank {
         let state = self.lock();
         let has_fault = || {
-            state.is_held_down || state.is_disk_full || self.health.is_down() || self.health.is_ineligible()
+            state.is_held_down
+                || state.is_disk_full
+                || state.is_disk_damaged
+                || self.health.is_down()
+                || self.health.is_ineligible()
         };
         match state.candidacy {
             Candidacy::Witness => Rank::Witness,
@@ -125,6 +132,10 @@ impl Eligibility {
 
     pub(crate) fn set_disk_full(&self, is_disk_full: bool) {
         self.lock().is_disk_full = is_disk_full;
+    }
+
+    pub(crate) fn set_disk_damaged(&self, is_disk_damaged: bool) {
+        self.lock().is_disk_damaged = is_disk_damaged;
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

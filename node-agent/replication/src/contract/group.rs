@@ -66,7 +66,8 @@ pub enum Role {
 /// A member's own view of itself and its group. Indexes are 0 where there is nothing yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// UUID of the member's group; none before it has joined.
+    /// UUID of the member's group; none before it has joined. With a group but no node id, the member keeps that group's
+    /// data in quarantine. The nil UUID then stands for an unknown group.
     pub group_id: Option<Uuid>,
     /// The member's Raft node id; none before it has joined.
     pub node_id: Option<NodeId>,

@@ -1,22 +1,29 @@
-//! Checks at startup whether a member can trust its disk. If not, it discards its identity, log and snapshot, and waits
-//! to be admitted as a new member. With entries missing from its log, it would vote as if it had never acknowledged
-//! them.
+//! Checks at startup whether a member can trust its disk, and quarantines the disk if not.
 
-use std::io;
+use std::sync::Arc;
 
-use base::{blocking, is_disk_full};
+use base::{blocking, error_chain, is_disk_full};
 use tracing::{info, warn};
-use wal::{Durability, Wal};
+use uuid::Uuid;
+use wal::{Durability, Wal, is_damage};
 
 use crate::contract::errors::{StartError, start_error};
-use crate::contract::group::NodeId;
+use crate::contract::group::Identity;
+use crate::contract::repairs::Repaired;
 use crate::member::Member;
+use crate::member::remains::{Cause, Disk, Remains};
 use crate::storage::data_dir::{DataDir, StoredIdentity};
-use crate::storage::snapshot::SnapshotFile;
+use crate::storage::replacement::{MEMBER_FILES, QUARANTINED_DIR, SET_ASIDE_DIR};
+use crate::storage::snapshot::{SnapshotFile, describe_damage};
 
 /// Refuses a directory that holds the state of another service.
 pub(crate) fn check_service(data: &DataDir, service: &str) -> Result<(), StartError> {
-    let found = data.service().map_err(start_error("cannot read service.json"))?;
+    let found = match (data.record(), data.service()) {
+        // Unlike service.json, the record has a checksum.
+        (Some(record), _) if record.service == service => return Ok(()),
+        (record, Err(error)) if is_damage(&error) => record.map(|record| record.service),
+        (_, found) => found.map_err(start_error("cannot read service.json"))?,
+    };
     match found {
         Some(found) if found != service && !service.is_empty() => Err(StartError(format!(
             "{} belongs to a member of a {found} group, and this is a {service} member: give it an empty directory, or run \
@@ -32,7 +39,10 @@ impl Member {
     /// the record only improves a later error message.
     pub(crate) fn note_service(&self) {
         if !self.service.is_empty()
-            && self.data.service().is_ok_and(|found| found.is_none())
+            && !self
+                .data
+                .service()
+                .is_ok_and(|found| found.as_deref() == Some(self.service))
             && let Err(error) = self.data.set_service(self.service)
         {
             warn!(
@@ -52,73 +62,150 @@ impl Member {
         StartError(format!("Raft did not start: {error}{other}"))
     }
 
-    /// Returns the stored identity if the member's log can be trusted. Otherwise returns `None` and clears the data
-    /// directory, unless the directory is in quarantine.
-    pub(crate) async fn usable_identity(&self) -> Result<Option<StoredIdentity>, StartError> {
-        let Some(stored) = self
-            .data
-            .identity()
-            .map_err(start_error("cannot read the member's identity"))?
-        else {
-            // Without an identity, any log or snapshot is a leftover: delete it.
-            self.data
-                .give_up()
-                .map_err(start_error("cannot clear the data directory"))?;
-            return Ok(None);
+    /// Returns the stored identity and the open log, if the disk can be trusted. Returns `None` for an empty disk, and
+    /// for one that is now in quarantine.
+    pub(crate) async fn check_disk(&self) -> Result<Option<(StoredIdentity, Wal)>, StartError> {
+        let (identity, cause) = match self.stored_identity()? {
+            Some(stored) => match self.trusted_log(stored).await? {
+                Ok(wal) => return Ok(Some((stored, wal))),
+                Err(cause) => (stored.identity, cause),
+            },
+            None if self.has_trace_of_group() => (
+                Identity {
+                    group_id: Uuid::nil(),
+                    node_id: 0,
+                },
+                Cause::Unidentified,
+            ),
+            None => {
+                self.set_disk(Disk::Empty);
+                return Ok(None);
+            }
         };
-        self.data
-            .forget_bootstrap_plan()
-            .map_err(start_error("cannot remove founding.json"))?;
-        if let Some(alarm) = self.quarantine_alarm(stored.identity) {
-            self.set_alarm(alarm);
-            return Ok(None);
-        }
-        let may_be_short = self
-            .data
-            .log_may_be_short()
-            .map_err(start_error("cannot read boot.json"))?;
-        let distrust = if may_be_short {
-            "the machine went down and its log was not synced (relaxed durability)"
-        } else if !stored.is_bootstrapping && !self.data.log().is_dir() {
-            "its log is missing"
-        } else {
-            return Ok(Some(stored));
+        warn!(
+            why = cause.sentence(identity),
+            "this member distrusts its disk, and keeps the data in quarantine"
+        );
+        let data = self.data.clone();
+        let options = wal::Options {
+            may_have_gaps: cause == Cause::Unsynced,
+            ..self.log_checks(identity)
         };
-        self.give_up(stored.identity.node_id, distrust)?;
+        let options = self.platform.expose_log(&data.log(), options);
+        let remains = blocking(move || Remains::read(&data, identity, cause, &options))
+            .await
+            .flatten();
+        let remains = remains.map_err(start_error("cannot read the data in quarantine"))?;
+        self.set_disk(Disk::Quarantined(Arc::new(remains)));
         Ok(None)
     }
 
-    /// Opens the log. If it is corrupt, or there is a gap between the snapshot and the log, discards the identity and
-    /// returns `None`.
-    pub(crate) async fn open_log(&self, stored: &StoredIdentity) -> Result<Option<Wal>, StartError> {
-        let durability = self.durability_of_this_run()?;
-        let options = wal::Options {
-            durability,
-            ..wal::Options::default()
+    fn has_trace_of_group(&self) -> bool {
+        // Versions up to commit 693aa96 store a group's first snapshot before the identity.
+        let is_unborn = |name: &str| name == "snapshot" && self.data.has_mark("founding.json");
+        let mut traces = MEMBER_FILES.into_iter().chain([QUARANTINED_DIR, SET_ASIDE_DIR]);
+        traces.any(|name| self.data.has_mark(name) && !is_unborn(name))
+    }
+
+    /// Reads the identity. If its file is damaged or missing, restores it from the second copy.
+    pub(crate) fn stored_identity(&self) -> Result<Option<StoredIdentity>, StartError> {
+        match self.data.identity() {
+            Ok(Some(stored)) => return Ok(Some(stored)),
+            Err(error) if !is_damage(&error) => return Err(start_error("cannot read identity.json")(error)),
+            _ => {}
+        }
+        let Some(record) = self.data.record() else {
+            return Ok(None);
         };
-        let distrust = match self.platform.open_log(self.data.log(), options).await {
+        let stored = StoredIdentity {
+            identity: record.identity,
+            is_bootstrapping: false,
+        };
+        self.data
+            .set_identity(&stored)
+            .map_err(start_error("cannot repair identity.json"))?;
+        self.repairs
+            .record(Repaired::Identity, "identity.json was damaged or missing");
+        Ok(Some(stored))
+    }
+
+    fn log_checks(&self, identity: Identity) -> wal::Options {
+        let record = self.data.record().filter(|record| record.identity == identity);
+        wal::Options {
+            may_have_gaps: false,
+            must_reach: record.and_then(|record| record.log_reaches),
+            ..wal::Options::default()
+        }
+    }
+
+    async fn trusted_log(&self, stored: StoredIdentity) -> Result<Result<Wal, Cause>, StartError> {
+        self.data
+            .forget_bootstrap_plan()
+            .map_err(start_error("cannot remove founding.json"))?;
+        if let Some(cause) = Cause::marked(&self.data, stored.identity) {
+            return Ok(Err(cause));
+        }
+        let may_be_short = self.data.log_may_be_short(self.options.durability);
+        if may_be_short.map_err(start_error("cannot read boot.json"))? {
+            return Ok(Err(Cause::Unsynced));
+        }
+        let file = SnapshotFile::new(self.data.path());
+        let snapshot = match blocking(move || file.open()).await.flatten() {
+            Ok(found) => found.and_then(|found| found.position()),
+            Err(error) if is_damage(&error) => {
+                return Ok(Err(Cause::Damaged(Repaired::Snapshot, describe_damage(&error))));
+            }
+            Err(error) => return Err(start_error("cannot read the snapshot")(error)),
+        };
+        let options = wal::Options {
+            must_exist: !stored.is_bootstrapping,
+            ..self.log_checks(stored.identity)
+        };
+        Ok(match self.open_log(options).await? {
+            Ok(wal) if wal.purged().map(|last| last.index) > snapshot.map(|last| last.index) => {
+                let state = if snapshot.is_some() {
+                    "older than the start of the log"
+                } else {
+                    "missing"
+                };
+                Err(Cause::Damaged(
+                    Repaired::Snapshot,
+                    format!("the snapshot is {state}"),
+                ))
+            }
+            opened => opened.map_err(|damage| Cause::Damaged(Repaired::Log, damage)),
+        })
+    }
+
+    /// Opens the log with this run's durability. The inner error describes a corrupt log.
+    pub(crate) async fn open_log(&self, options: wal::Options) -> Result<Result<Wal, String>, StartError> {
+        let durability = self.durability_of_this_run()?;
+        match self
+            .platform
+            .open_log(
+                self.data.log(),
+                wal::Options {
+                    durability,
+                    ..options
+                },
+            )
+            .await
+        {
             Ok((wal, recovered)) => {
                 info!(last = ?recovered.last, committed = ?recovered.committed, cut = recovered.torn_bytes_cut, "log open");
-                match self
-                    .lacks_beginning(recovered.purged.map(|purged| purged.index))
-                    .await?
-                {
-                    None => {
-                        // Opening the log has fsynced whatever an earlier run with relaxed durability left unsynced. So
-                        // `boot.json` can now describe this run.
-                        let marked = self.data.mark(durability, false);
-                        marked.map_err(start_error("cannot write boot.json"))?;
-                        return Ok(Some(wal));
-                    }
-                    Some(why) => why,
-                }
+                // Opening the log has fsynced whatever an earlier run with relaxed durability left unsynced. So
+                // `boot.json` can now describe this run.
+                self.data
+                    .mark(durability, false)
+                    .map_err(start_error("cannot write boot.json"))?;
+                Ok(Ok(wal))
             }
-            // A corrupt log is never truncated: entries that this member acknowledged may be missing.
-            Err(error @ wal::OpenError::Corrupt { .. }) => error.to_string(),
-            Err(error) => return Err(StartError(format!("cannot open the log: {error}"))),
-        };
-        self.give_up(stored.identity.node_id, &distrust)?;
-        Ok(None)
+            Err(error @ wal::OpenError::Corrupt { .. }) => Ok(Err(format!("log {error}"))),
+            Err(error) => Err(StartError(format!(
+                "cannot open the log: {}",
+                error_chain(&error)
+            ))),
+        }
     }
 
     /// The durability to use: normally the configured one. Relaxed durability must be recorded in `boot.json`, so
@@ -135,36 +222,6 @@ impl Member {
             }
             Err(error) => Err(start_error("cannot write boot.json")(error)),
         }
-    }
-
-    /// Describes the gap between the snapshot and the log, if there is one. `purged` is the index of the last purged
-    /// entry.
-    async fn lacks_beginning(&self, purged: Option<u64>) -> Result<Option<String>, StartError> {
-        let Some(purged) = purged else {
-            return Ok(None);
-        };
-        let file = SnapshotFile::new(self.data.path());
-        let snapshot = blocking(move || file.open()).await.flatten();
-        let last = snapshot.map(|found| Some(found?.meta.last_log_id.map_or(0, |id| id.index)));
-        let lacks = match last {
-            Ok(Some(last)) if last >= purged => return Ok(None),
-            Ok(Some(last)) => format!("its snapshot ends at entry {last}"),
-            Ok(None) => "its snapshot is missing".to_owned(),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
-            Err(error) => return Err(start_error("cannot read the snapshot")(error)),
-        };
-        Ok(Some(format!(
-            "{lacks}, and its log holds only the entries after {purged}"
-        )))
-    }
-
-    fn give_up(&self, id: NodeId, why: &str) -> Result<(), StartError> {
-        self.set_alarm(format!(
-            "node {id} gave up its identity and waits to be admitted under a new one: {why}"
-        ));
-        self.data
-            .give_up()
-            .map_err(start_error("cannot clear the data directory"))
     }
 }
 
@@ -184,7 +241,5 @@ mod tests {
             refused.0.contains("belongs to a member of a tftp group"),
             "{refused}"
         );
-        data.give_up().unwrap();
-        check_service(&data, "kv").unwrap();
     }
 }

@@ -27,6 +27,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let peer_certificates = member.certificates.as_ref().map(Certificates::digest);
     let Some(running) = member.running() else {
         return NodeStatus {
+            group_id: member.quarantined().map(|remains| remains.identity.group_id),
             alarm: no_space_to_join(&member.platform, member.data.path()).or(alarm),
             peer_certificates,
             ..NodeStatus::default()
@@ -94,6 +95,10 @@ fn alarm(member: &Member) -> Option<String> {
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
+    let own = own
+        .into_iter()
+        .chain(member.quarantine_alarm())
+        .reduce(|own, more| format!("{own}; {more}"));
     let own = own.or_else(|| member.certificates.as_ref()?.alarm());
     let group = member.running().map(|running| running.identity.group_id);
     match (

@@ -42,6 +42,7 @@ use crate::contract::options::Seeds;
 use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::member::discovery::SeedDiscovery;
+use crate::member::remains::Cause;
 use crate::membership::bootstrap::announce::call_seeds;
 use crate::membership::bootstrap::client::{Client, call_seed, introduction};
 use crate::membership::bootstrap::next::{Next, next};
@@ -114,9 +115,11 @@ async fn round(member: &Arc<Member>, bootstrap: &SeedDiscovery) -> Result<(), St
     }
     let stored = member.data.bootstrap_plan().map_err(|error| error.to_string())?;
     let step = next(&own, stored.as_ref().map(|plan| plan.group_id), &answers);
+    if !answers.values().any(is_member) && answers.values().all(Result::is_ok) {
+        member.may_bootstrap()?;
+    }
     if step == Next::Bootstrap {
         bootstrap.sightings.allow_bootstrap()?;
-        member.may_enter(None)?;
     }
     match step {
         Next::Wait(why) => Err(why),
@@ -160,7 +163,7 @@ pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<Socke
 
 /// Joins `group` through the member at `seed`, following one redirect to the leader.
 async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid) -> Result<(), String> {
-    member.may_enter(Some(group))?;
+    member.may_join(group)?;
     let ask = async |seed: &str| {
         let call = async |mut client: Client| client.join(own.clone()).await;
         call_seed(member, seed, call)
@@ -196,7 +199,7 @@ async fn accept_admission(member: &Arc<Member>, place: &Place, group: Uuid) -> R
         .map_err(|error| error.to_string())
 }
 
-/// Waits until this member learns that its group has removed it. It then discards its identity and fails, so that it
+/// Waits until this member learns that its group has removed it. It then marks its data directory and fails, so that it
 /// joins as a new member at its next start. A member that is in contact with a leader does not check.
 pub(crate) async fn end_when_removed(member: &Arc<Member>) {
     let looking = async {
@@ -213,16 +216,9 @@ pub(crate) async fn end_when_removed(member: &Arc<Member>) {
             }
         }
     };
-    let Some(Identity { node_id, .. }) = member.stop.run_until_cancelled(looking).await else {
-        return;
-    };
-    let given_up = member.data.forget_identity();
-    let then = given_up.map_or_else(
-        |error| format!("its identity cannot be removed: {error}"),
-        |()| "it joins as a new member at its next start".to_owned(),
-    );
-    let reason = format!("node {node_id} was removed from its group; {then}");
-    member.failure.send_replace(Some(reason));
+    if let Some(identity) = member.stop.run_until_cancelled(looking).await {
+        member.quarantine(identity, Cause::Removed, "says its leader");
+    }
 }
 
 async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -> bool {

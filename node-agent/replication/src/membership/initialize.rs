@@ -13,6 +13,7 @@ use crate::contract::errors::MembershipError;
 use crate::contract::group::{Identity, NodeId};
 use crate::contract::lineage::in_lineage_of;
 use crate::contract::state::Frozen;
+use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::membership::join::become_member;
 use crate::raft::state_machine::Machine;
@@ -26,6 +27,9 @@ const FIRST_NODE_ID: NodeId = 1;
 
 /// Makes this member the only voter of a new group.
 pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<Identity, MembershipError> {
+    if !is_cache(group_id) {
+        member.may_bootstrap().map_err(MembershipError::Invalid)?;
+    }
     let (group_id, node_id, snapshot) = match fetch_backup(member).await? {
         None => (group_id, FIRST_NODE_ID, None),
         Some(from) => {

@@ -1,17 +1,18 @@
 //! Gives a member its identity in a group.
 
-use std::sync::{Arc, PoisonError};
+use std::io;
+use std::sync::Arc;
 
 use base::blocking;
-use tracing::warn;
 
 use crate::contract::errors::MembershipError;
 use crate::contract::group::Identity;
+use crate::edge::identity::is_cache;
 use crate::member::Member;
-use crate::membership::recovery::disk::set_aside;
-use crate::membership::start::start_raft;
+use crate::membership::start::start_replaced;
 use crate::membership::step::{Step, take};
-use crate::storage::data_dir::StoredIdentity;
+use crate::storage::data_dir::{DataDir, StoredIdentity};
+use crate::storage::replacement::{Keep, Replacement};
 use crate::storage::snapshot::{SnapshotFile, StateView};
 use crate::storage::space::no_space_to_join;
 
@@ -52,50 +53,39 @@ pub(crate) async fn adopt_identity(
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
         return Err(failed(why));
     }
-    let joined = (!stored.is_bootstrapping).then_some(stored.identity.group_id);
-    member.may_enter(joined).map_err(failed)?;
-    member.begin_rebuilding();
-    match member.quarantined() {
-        Some(kept) if kept == stored.identity => {
-            return Err(failed(
-                "its node id is in quarantine and must not be used again".to_owned(),
-            ));
-        }
-        Some(kept) if kept.group_id != stored.identity.group_id => {
-            let data = member.data.clone();
-            let set_aside = blocking(move || set_aside(&data, kept)).await;
-            let note = set_aside.flatten().map_err(|error| failed(error.to_string()))?;
-            warn!(
-                note,
-                "the data in quarantine was set aside instead of deleted, because it belongs to another group \
-                 than the one this member joined"
-            );
-        }
-        // The quarantined data can be deleted: a quorum has committed the new node id, so the group does not depend on
-        // this disk.
-        Some(_) => member.data.give_up().map_err(|error| failed(error.to_string()))?,
-        None => {}
+    let group = stored.identity.group_id;
+    if stored.is_bootstrapping && !is_cache(group) {
+        member.may_bootstrap().map_err(failed)?;
     }
-    if let Some(snapshot) = snapshot {
-        // Store the snapshot before the identity. After a failure in between, the next start deletes files that have no
-        // identity.
-        let file = SnapshotFile::new(member.data.path());
-        blocking(move || file.replace(&snapshot))
-            .await
-            .map_err(|error| failed(error.to_string()))?
-            .map_err(|error| failed(error.to_string()))?;
+    let keep = member.may_join(group).map_err(failed)?;
+    if member
+        .quarantined()
+        .is_some_and(|kept| kept.identity == stored.identity)
+    {
+        return Err(failed(
+            "its node id is in quarantine and must not be used again".to_owned(),
+        ));
     }
-    member
-        .data
-        .set_identity(&stored)
-        .map_err(|error| failed(error.to_string()))?;
-    member
-        .data
-        .forget_bootstrap_plan()
-        .map_err(|error| failed(error.to_string()))?;
-    start_raft(member, stored)
+    let data = member.data.clone();
+    let replaced = blocking(move || store(&data, stored, snapshot.as_ref(), keep));
+    replaced
         .await
+        .flatten()
         .map_err(|error| failed(error.to_string()))?;
-    *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    Ok(())
+    start_replaced(member, stored)
+        .await
+        .map_err(|error| failed(error.to_string()))
+}
+
+fn store(data: &DataDir, stored: StoredIdentity, snapshot: Option<&StateView>, keep: Keep) -> io::Result<()> {
+    // A retry continues with the files of the failed attempt, whose log may hold a vote.
+    if !data.identity().is_ok_and(|found| found == Some(stored)) {
+        let replacement = Replacement::begin(data)?;
+        if let Some(snapshot) = snapshot {
+            SnapshotFile::new(replacement.new.path()).replace(snapshot)?;
+        }
+        replacement.new.set_identity(&stored)?;
+        replacement.commit(keep)?;
+    }
+    data.forget_bootstrap_plan()
 }

@@ -4,7 +4,9 @@
 //! 2. The next start runs that step before Raft (`disk.rs`). The member applies its whole log and becomes the only
 //!    voter of a new group. Members with empty disks then join it as usual.
 //! 3. When a member of the old group calls a member of the new one, the error names the new group. The caller exits,
-//!    sets its data aside at its next start, and joins with an empty disk.
+//!    joins the new group at its next start, and sets its data aside.
+//!
+//! A member in quarantine needs no restart for step 2, and also salvages the entries of the others (`repair.rs`).
 //!
 //! The new group's UUID encodes which members it replaces, so no member needs a list of former groups. It is a version
 //! 7 UUID (RFC 9562 §5.7) in the old group's lineage, whose timestamp in microseconds is the new group's first log
@@ -12,6 +14,7 @@
 
 pub(crate) mod disk;
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -40,6 +43,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) fn log_end(member: &Member) -> LogEnd {
     let last = member.running().and_then(|running| running.wal.last());
+    let last = last.or_else(|| member.quarantined()?.prospect.lock().ok()?.last);
     last.map_or_else(LogEnd::default, |last| LogEnd {
         term: last.term,
         leader: last.node,
@@ -50,6 +54,14 @@ pub(crate) fn log_end(member: &Member) -> LogEnd {
 /// Fails this member of `group`, so that its next start makes it the only voter of a new group.
 pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipError> {
     let refuse = |why: String| Err(MembershipError::Invalid(why));
+    if let Some(remains) = member
+        .quarantined()
+        .filter(|kept| kept.identity.group_id == group)
+    {
+        *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        remains.is_recovery_requested.store(true, Ordering::Relaxed);
+        return Ok(());
+    }
     let status = status(member);
     let Some(running) = member.running().filter(|_| !status.members.is_empty()) else {
         return refuse("this member holds no data: recover from a member that does".to_owned());

@@ -1,7 +1,7 @@
 //! Starts Raft under a member's stored identity, together with its background tasks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -9,12 +9,15 @@ use openraft::error::Fatal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::info;
+use wal::Wal;
 
 use crate::contract::errors::{StartError, start_error};
 use crate::contract::group::{Identity, NodeId};
 use crate::contract::observer::Observation;
 use crate::member::Member;
-use crate::member::quarantine::watch_for_original;
+use crate::member::caught_up::release_former_data;
+use crate::member::clones::watch_for_original;
+use crate::member::scrub::{keep_recording, keep_scrubbing};
 use crate::membership::handover;
 use crate::membership::joint::finish_changes;
 use crate::raft::capabilities::Capabilities;
@@ -34,11 +37,23 @@ use crate::storage::space::DiskSpace;
 use crate::storage::types::TypeConfig;
 use crate::transport::peers::Peers;
 
+/// Starts Raft on the files that a replacement has just put in place.
+pub(crate) async fn start_replaced(member: &Arc<Member>, stored: StoredIdentity) -> Result<(), StartError> {
+    let wal = member
+        .open_log(wal::Options::default())
+        .await?
+        .map_err(StartError)?;
+    start_raft(member, stored, wal).await?;
+    *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    Ok(())
+}
+
 /// Starts Raft under a stored identity.
-pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> Result<(), StartError> {
-    let Some(wal) = member.open_log(&stored).await? else {
-        return Ok(());
-    };
+pub(crate) async fn start_raft(
+    member: &Arc<Member>,
+    stored: StoredIdentity,
+    wal: Wal,
+) -> Result<(), StartError> {
     let identity = stored.identity;
     let committed_at_start = wal.committed().map_or(0, |position| position.index);
     let (tasks, stop) = (member.tasks.clone(), member.stop.clone());
@@ -57,10 +72,11 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
     );
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
     let log_store = LogStore::new(wal.clone());
-    let snapshots = open_snapshots(member)?;
+    let (snapshots, damage) = (open_snapshots(member)?, log_store.damage.clone());
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
-    let state_machine = StateMachine::new(member.applied.clone(), snapshots, member.observer.clone());
+    let (observer, repairs) = (member.observer.clone(), member.repairs.clone());
+    let state_machine = StateMachine::new(member.applied.clone(), snapshots.clone(), observer, repairs);
     let config = Arc::new(config(member.options.timing, &identity.group_id)?);
     let promise = Promise::of_former_run();
     let failed = |error: &dyn std::fmt::Display| StartError(format!("Raft did not start: {error}"));
@@ -80,6 +96,8 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         peers,
         capabilities,
         wal,
+        snapshots,
+        damage,
         first_kept,
         committed_at_start,
         catch_up: member.catch_up.clone(),
@@ -95,8 +113,14 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> 
         write_first_entry(member, &running).await?;
     }
     info!(node = identity.node_id, group = %identity.group_id, "joined");
+    publish(member, running)
+}
+
+/// Makes the member use a Raft that has started.
+fn publish(member: &Arc<Member>, running: Running) -> Result<(), StartError> {
     spawn_watchers(member, &running);
     announce(member, &running);
+    member.trust_disk();
     member
         .running
         .set(running)
@@ -196,24 +220,34 @@ fn spawn_watchers(member: &Arc<Member>, running: &Running) {
         member.stop.clone(),
     );
     member.tasks.spawn_on(follow, &member.runtime);
-    let original = watch_for_original(member.clone(), running.clone());
-    let original = member.stop.clone().run_until_cancelled_owned(original);
-    member.tasks.spawn_on(original, &member.runtime);
-    let hand_over = handover::follow(member.clone(), running.clone());
-    let hand_over = member.stop.clone().run_until_cancelled_owned(hand_over);
-    member.tasks.spawn_on(hand_over, &member.runtime);
-    let finish = finish_changes(member.clone(), running.clone());
-    let finish = member.stop.clone().run_until_cancelled_owned(finish);
-    member.tasks.spawn_on(finish, &member.runtime);
+    spawn(member, running, watch_for_original);
+    spawn(member, running, handover::follow);
+    spawn(member, running, finish_changes);
+    spawn(member, running, release_former_data);
+    spawn(member, running, keep_recording);
+    spawn(member, running, keep_scrubbing);
     member
         .tasks
         .spawn_on(watch_metrics(member.clone(), running.clone()), &member.runtime);
 }
 
+/// Runs a task on Raft's runtime until the member stops.
+fn spawn<F: Future<Output: Send> + Send + 'static>(
+    member: &Arc<Member>,
+    running: &Running,
+    task: fn(Arc<Member>, Running) -> F,
+) {
+    let task = member
+        .stop
+        .clone()
+        .run_until_cancelled_owned(task(member.clone(), running.clone()));
+    member.tasks.spawn_on(task, &member.runtime);
+}
+
 /// Reacts to each change of Raft's metrics: reports a fatal error, forgets removed members, and compacts the log.
 async fn watch_metrics(member: Arc<Member>, running: Running) {
     let mut metrics = running.raft.metrics();
-    let snapshot = SnapshotFile::new(member.data.path());
+    let snapshot = &running.snapshots;
     let mut membership = None;
     let mut compaction = None;
     loop {

@@ -92,7 +92,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
             )));
         }
         let allowed = self.bootstrap()?.sightings.allow_bootstrap();
-        let allowed = allowed.and_then(|()| self.member.may_enter(None));
+        let allowed = allowed.and_then(|()| self.member.may_bootstrap());
         allowed.map_err(Status::failed_precondition)?;
         let stored = take(&self.member, |member| async move {
             if let Some(running) = member.running() {

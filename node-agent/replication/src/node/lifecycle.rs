@@ -17,10 +17,13 @@ use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::member::disk_checks::check_service;
 use crate::member::options::NodeOptions;
+use crate::member::scrub::update_record;
+use crate::membership::repair::repair;
 use crate::membership::start::start_raft;
 use crate::membership::transfer::transfer;
 use crate::node::bootstrap_server::BootstrapServer;
 use crate::node::peer_server::PeerServer;
+use crate::node::repair_server::RepairServer;
 use crate::platform::{RaftRuntime, TcpListener};
 use crate::raft::state_machine::Machine;
 use crate::raft::timers::timers;
@@ -28,7 +31,7 @@ use crate::storage::data_dir::DataDir;
 use crate::storage::log_store::stored;
 use crate::transport::dial::{MESSAGE_BYTES_MAX, STREAM_WINDOW, connection_window};
 use crate::transport::incoming;
-use crate::transport::proto::{bootstrap_server, peer_server};
+use crate::transport::proto::{bootstrap_server, peer_server, repair_server};
 use crate::transport::tls::Certificates;
 
 /// How long a stopping member keeps sending responses to peers. Raft has shut down by then.
@@ -66,9 +69,15 @@ pub(crate) async fn start(
 
 async fn begin(member: &Arc<Member>) -> Result<(), StartError> {
     serve_peers(member).await?;
-    if let Some(stored) = member.usable_identity().await? {
-        start_raft(member, stored).await?;
+    if let Some((stored, wal)) = member.check_disk().await? {
+        return start_raft(member, stored, wal).await;
     }
+    member.tasks.spawn(
+        member
+            .stop
+            .clone()
+            .run_until_cancelled_owned(repair(member.clone())),
+    );
     Ok(())
 }
 
@@ -89,6 +98,7 @@ async fn serve_peers(member: &Arc<Member>) -> Result<(), StartError> {
         .initial_connection_window_size(connection_window(STREAM_WINDOW))
         .http2_keepalive_interval(Some(incoming::PING_EVERY))
         .add_service(service)
+        .add_service(repair_server::RepairServer::new(RepairServer(member.clone())))
         .add_service(bootstrap_server::BootstrapServer::new(BootstrapServer::new(
             member.clone(),
         )));
@@ -130,13 +140,14 @@ pub(crate) async fn stop(member: &Arc<Member>) {
         if let Err(error) = running.raft.shutdown().await {
             warn!(%error, "Raft did not shut down cleanly");
         }
+        update_record(member, running).await;
         if stored(&running.wal, Wal::flush_then).await.is_ok()
             && let Err(error) = member.data.mark(member.options.durability, true)
         {
             warn!(
                 %error,
                 "boot.json was not written, so this clean shutdown is not recorded: if the machine restarts, a member \
-                 with relaxed durability discards its data and rejoins"
+                 with relaxed durability distrusts its log"
             );
         }
     }

@@ -15,8 +15,9 @@ use crate::contract::messages::PeerMessage;
 use crate::contract::observer::Observation;
 use crate::contract::options::Seeds;
 use crate::member::Member;
-use crate::member::quarantine::Cause;
+use crate::member::remains::Cause;
 use crate::member::requests::{ReplyStreamOf, answer};
+use crate::member::state_check;
 use crate::membership::bootstrap::note_foreign_call;
 use crate::membership::changes::promote;
 use crate::raft::elections::caught_up;
@@ -346,6 +347,25 @@ impl peer_server::Peer for PeerServer {
             bytes,
             ..proto::Message::default()
         }))
+    }
+
+    type HashStateStream = ReplyStreamOf<proto::StateHash>;
+
+    async fn hash_state(&self, request: Request<proto::HashRequest>) -> Reply<Self::HashStateStream> {
+        self.accept(&request)?;
+        let request = request.into_inner();
+        if self.member.build.get() != Some(&request.build) {
+            return Err(Status::failed_precondition("this member runs another build"));
+        }
+        let hash = futures::stream::once(state_check::hash_state(&self.member, request.at_next_blank));
+        let hash = hash.map(|hash| hash.ok_or_else(|| Status::aborted("the state was not captured")));
+        Ok(Response::new(Box::pin(hash)))
+    }
+
+    async fn diverged(&self, request: Request<proto::StateHash>) -> Reply<proto::Empty> {
+        let (running, _) = self.accept(&request)?;
+        state_check::diverged(&self.member, running, request.get_ref());
+        Ok(Response::new(proto::Empty {}))
     }
 
     async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {

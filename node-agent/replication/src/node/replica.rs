@@ -17,6 +17,7 @@ use crate::contract::group::{Leadership, NodeId, Peer};
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 use crate::contract::observer::Observer;
+use crate::contract::repairs::Repairs;
 use crate::contract::state::State;
 use crate::member::Member;
 use crate::member::commit::commit;
@@ -311,6 +312,12 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn health(&self) -> Health {
         self.member.health.clone()
+    }
+
+    /// Where the service records repairs of its own files.
+    #[must_use]
+    pub fn repairs(&self) -> Repairs {
+        self.member.repairs.clone()
     }
 
     /// The leader's lease; see [`Lease::is_valid`].

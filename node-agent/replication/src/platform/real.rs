@@ -47,6 +47,17 @@ impl Platform {
         })
     }
 
+    /// Makes the closed log readable as files in the directory, and returns the options to read it with. Only a
+    /// simulation has anything to do.
+    pub(crate) fn expose_log(&self, _: &Path, options: wal::Options) -> wal::Options {
+        options
+    }
+
+    /// The options of a log that is written without [`Platform::open_log`].
+    pub(crate) fn log_options(&self) -> wal::Options {
+        wal::Options::default()
+    }
+
     /// Bytes available to unprivileged processes on the file system that contains `path`; `u64::MAX` if unknown.
     pub(crate) fn free_bytes(&self, path: &Path) -> u64 {
         rustix::fs::statvfs(path)

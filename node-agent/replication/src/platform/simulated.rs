@@ -65,9 +65,8 @@ impl Platform {
         path: PathBuf,
         options: wal::Options,
     ) -> Result<(Wal, wal::Recovered), wal::OpenError> {
-        // The directory stays empty. Its existence shows that the member has a log.
-        std::fs::create_dir_all(path).map_err(|source| wal::OpenError::Io {
-            doing: "create the directory".to_owned(),
+        self.disk.import(&path).map_err(|source| wal::OpenError::Io {
+            doing: "read the directory".to_owned(),
             source,
         })?;
         let options = wal::Options {
@@ -100,6 +99,24 @@ impl Platform {
             }
         });
         Ok(opened)
+    }
+
+    pub(crate) fn expose_log(&self, path: &Path, options: wal::Options) -> wal::Options {
+        self.disk
+            .export(path)
+            .expect("files of a simulation can be written");
+        wal::Options {
+            segment_bytes: SEGMENT_BYTES,
+            ..options
+        }
+    }
+
+    /// A rebuilt log fits into one segment, so that its layout does not depend on real threads.
+    pub(crate) fn log_options(&self) -> wal::Options {
+        wal::Options {
+            segment_bytes: 16 * SEGMENT_BYTES,
+            ..wal::Options::default()
+        }
     }
 
     pub(crate) fn free_bytes(&self, _: &Path) -> u64 {

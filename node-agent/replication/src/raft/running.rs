@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, RaftMetrics};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::debug;
 use wal::Wal;
@@ -20,6 +20,8 @@ use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
 use crate::storage::compaction::{CompactionStep, LogProgress};
+use crate::storage::inventory::Roster;
+use crate::storage::snapshot::SnapshotFile;
 use crate::storage::space::DiskSpace;
 use crate::storage::types::{LogId, MemberNode, TypeConfig};
 use crate::transport::peers::Peers;
@@ -32,6 +34,9 @@ pub(crate) struct Running {
     pub(crate) peers: Arc<Peers>,
     pub(crate) capabilities: Arc<Capabilities>,
     pub(crate) wal: Wal,
+    pub(crate) snapshots: SnapshotFile,
+    /// Notified when a read finds damage on the disk. It starts a scrub.
+    pub(crate) damage: Arc<Notify>,
     pub(crate) first_kept: FirstKept,
     /// The last index that was known to be committed when the log was opened.
     pub(crate) committed_at_start: u64,
@@ -115,6 +120,11 @@ impl Running {
     pub(crate) fn since_leader_contact(&self) -> Duration {
         let heard = self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
         heard.elapsed()
+    }
+
+    /// The effective membership.
+    pub(crate) fn roster(&self) -> Roster {
+        Roster::of(&self.raft.server_metrics().borrow_watched().membership_config)
     }
 
     /// The number of voters.

@@ -1,24 +1,29 @@
 //! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
+};
 use std::time::Duration;
 use std::{io, mem};
 
 use base::{blocking, is_disk_full};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::contract::config::{ConfigHistory, ConfigVersion};
 use crate::contract::observer::{Observation, ObserverSlot};
+use crate::contract::repairs::{Repaired, Repairs};
 use crate::contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 use crate::contract::summary::EntrySummary;
 use crate::raft::clock::Clock;
 use crate::storage::codec;
 use crate::storage::envelope::StateBytes;
-use crate::storage::snapshot::{InstallState, Snapshot, SnapshotData, SnapshotFile, StateView};
+use crate::storage::snapshot::{
+    InstallState, Snapshot, SnapshotData, SnapshotFile, StateView, describe_damage,
+};
 use crate::storage::types::{EntryPayload, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How long the builder waits before it retries a snapshot for which there was no space. The pause doubles up to the
@@ -70,6 +75,12 @@ pub(crate) trait Machine: Send + Sync {
     fn renumber(&self, state: &StateBytes, number: u64) -> Result<Frozen, RestoreError>;
     /// Decodes a snapshot. The returned callback installs it as the current state.
     fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<InstallState, RestoreError>;
+    /// A separate, empty state of the same service.
+    fn empty(&self) -> Arc<dyn Machine>;
+    /// Makes the state's counters continue from `number`; see [`State::count_from`].
+    fn count_from(&self, number: u64);
+    /// Holds the sender that gets the state as of the next blank entry.
+    fn at_next_blank(&self) -> MutexGuard<'_, Option<oneshot::Sender<StateView>>>;
     /// Summarises an encoded command for administrators.
     fn describe(&self, command: &[u8]) -> EntrySummary;
 }
@@ -82,6 +93,7 @@ pub(crate) struct Applied<S> {
     config: watch::Sender<ConfigHistory>,
     is_busy: watch::Sender<bool>,
     garbage: Mutex<Vec<Garbage>>,
+    at_next_blank: Mutex<Option<oneshot::Sender<StateView>>>,
 }
 
 struct VersionedState<S> {
@@ -119,6 +131,7 @@ impl<S: State> Applied<S> {
             config,
             is_busy: watch::channel(false).0,
             garbage: Mutex::default(),
+            at_next_blank: Mutex::default(),
         })
     }
 
@@ -152,11 +165,6 @@ impl<S: State> Applied<S> {
     /// Reads the state under the lock.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&S) -> T) -> T {
         read(&self.read_lock().state)
-    }
-
-    /// Makes the state's counters continue from `number`; see [`State::count_from`].
-    pub(crate) fn count_from(&self, number: u64) {
-        self.write_lock().state.count_from(number);
     }
 
     /// The timestamp for an entry that is proposed now; see [`Clock::unix_ms`].
@@ -254,6 +262,18 @@ impl<S: State> Machine for Applied<S> {
         }))
     }
 
+    fn empty(&self) -> Arc<dyn Machine> {
+        Self::new()
+    }
+
+    fn count_from(&self, number: u64) {
+        self.write_lock().state.count_from(number);
+    }
+
+    fn at_next_blank(&self) -> MutexGuard<'_, Option<oneshot::Sender<StateView>>> {
+        self.at_next_blank.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn describe(&self, command: &[u8]) -> EntrySummary {
         postcard::from_bytes(command).map_or_else(
             |error| EntrySummary {
@@ -319,14 +339,21 @@ pub(crate) struct StateMachine {
     applied: Arc<dyn Machine>,
     file: SnapshotFile,
     observer: ObserverSlot,
+    repairs: Repairs,
 }
 
 impl StateMachine {
-    pub(crate) fn new(applied: Arc<dyn Machine>, file: SnapshotFile, observer: ObserverSlot) -> Self {
+    pub(crate) fn new(
+        applied: Arc<dyn Machine>,
+        file: SnapshotFile,
+        observer: ObserverSlot,
+        repairs: Repairs,
+    ) -> Self {
         Self {
             applied,
             file,
             observer,
+            repairs,
         }
     }
 
@@ -408,7 +435,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let began = Instant::now();
         while let Some((entry, responder)) = entries.try_next().await? {
+            let is_blank = matches!(entry.payload, EntryPayload::Blank);
             let reply = self.apply_one(entry.log_id, entry.payload).await?;
+            let waiting = is_blank.then(|| self.applied.at_next_blank().take()).flatten();
+            if let Some(waiting) = waiting.filter(|waiting| !waiting.is_closed()) {
+                let applied = self.applied.clone();
+                blocking(move || drop(waiting.send(applied.view()))).await?;
+            }
             if let Some(responder) = responder {
                 responder.send(reply);
             }
@@ -454,7 +487,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let file = self.file.clone();
-        let snapshot = blocking(move || file.open()).await??;
+        let snapshot = match blocking(move || file.open()).await? {
+            // The state in memory includes everything that the snapshot held.
+            Err(error) if self.file.position().is_some() => {
+                let rewritten = self.get_snapshot_builder().await.build_snapshot().await?;
+                self.repairs.record(Repaired::Snapshot, &describe_damage(&error));
+                return Ok(Some(rewritten));
+            }
+            opened => opened?,
+        };
         Ok(snapshot.map(|snapshot| Snapshot {
             meta: snapshot.meta.clone(),
             snapshot,

@@ -122,6 +122,11 @@ pub(crate) fn decode(payload: &Bytes) -> Result<Payload, PayloadUnreadable> {
     }
 }
 
+/// The membership in an entry's payload, if it has one.
+pub(crate) fn membership_in(payload: &[u8]) -> Option<Membership> {
+    decode_membership(payload.strip_prefix(&[KIND_MEMBERSHIP])?).ok()
+}
+
 /// Encodes a membership in postcard.
 pub(crate) fn encode_membership(membership: &Membership) -> Vec<u8> {
     let value = MembershipV1 {

@@ -1,5 +1,5 @@
-//! A member's data directory and the small JSON files in it. The member's identity is stored beside its log, and is
-//! discarded together with it.
+//! A member's data directory and the small JSON files in it. The member's identity is stored beside its log, and only
+//! `replacement.rs` takes them away.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,6 +13,7 @@ use wal::Durability;
 
 use crate::contract::group::Identity;
 use crate::storage::bootstrap_plan::BootstrapPlan;
+use crate::storage::inventory::Roster;
 
 /// The content of `identity.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +26,26 @@ pub(crate) struct StoredIdentity {
     /// group again.
     #[serde(default, rename = "founding")]
     pub(crate) is_bootstrapping: bool,
+}
+
+/// The content of `member.json`: a second copy of the facts that a member needs to repair its other files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberRecord {
+    pub(crate) identity: Identity,
+    pub(crate) service: String,
+    pub(crate) roster: Roster,
+    /// The index of a committed entry that the log has fsynced. It reveals a log that has lost its end.
+    pub(crate) log_reaches: Option<u64>,
+}
+
+/// A JSON object with a checksum, because a flipped digit is still valid JSON.
+#[derive(Serialize, Deserialize)]
+struct Checked<T> {
+    #[serde(flatten)]
+    value: T,
+    /// CRC-32C of the object without this field. Versions up to commit 693aa96 neither write nor read it.
+    crc: Option<u32>,
 }
 
 /// The content of `boot.json`: how the last run ended. It decides whether an unsynced log can be trusted.
@@ -42,7 +63,7 @@ struct Boot {
 pub(crate) enum RecoveryStep {
     /// The member with this identity becomes the only voter of a new group.
     Recover { member: Identity },
-    /// Disaster recovery has replaced this member's group: move its data aside, so that it can join the new group.
+    /// Disaster recovery has replaced this member's group: quarantine its data, so that it can join the new group.
     SetAside { member: Identity },
 }
 
@@ -55,6 +76,8 @@ pub(crate) const QUARANTINE: &str = "quarantine.";
 /// identity.json   group UUID and node id        log/       the write-ahead log
 /// boot.json       machine boot, clean or not    snapshot   the newest snapshot
 /// service.json    name of the service
+/// member.json     copies of the identity and the membership
+/// quarantined/, set-aside/   former data directories; see `replacement.rs`
 /// quarantine.*    the identity must not be used; see `member/quarantine.rs`
 /// followed.json   the group that an edge cache follows
 /// founding.json   the bootstrap plan; removed once the group exists
@@ -90,17 +113,21 @@ impl DataDir {
 
     /// Reads the stored identity; none on an empty disk.
     pub(crate) fn identity(&self) -> io::Result<Option<StoredIdentity>> {
-        self.read("identity.json")
+        self.read_checked("identity.json")
     }
 
     /// Stores the identity and syncs it.
     pub(crate) fn set_identity(&self, stored: &StoredIdentity) -> io::Result<()> {
-        self.write("identity.json", stored)
+        self.write_checked("identity.json", stored)
     }
 
-    /// Removes the identity. The next start deletes the log and the snapshot.
-    pub(crate) fn forget_identity(&self) -> io::Result<()> {
-        self.forget("identity.json")
+    /// Reads `member.json`; none if it is missing or damaged.
+    pub(crate) fn record(&self) -> Option<MemberRecord> {
+        self.read_checked("member.json").ok().flatten()
+    }
+
+    pub(crate) fn set_record(&self, record: &MemberRecord) -> io::Result<()> {
+        self.write_checked("member.json", record)
     }
 
     /// The service whose state is stored here; `None` if no member has run here, or the last one recorded no name.
@@ -163,6 +190,10 @@ impl DataDir {
         self.forget("recovery.json")
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "these files hold plans and marks, not data"
+    )]
     fn forget(&self, name: &str) -> io::Result<()> {
         match fs::remove_file(self.path.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -171,34 +202,18 @@ impl DataDir {
         }
     }
 
-    /// Deletes the identity, the log and the snapshot. Only the service's own files remain, and a bootstrap plan that
-    /// was accepted since. The identity is deleted first: a crash in between must not leave an identity without its
-    /// log.
-    pub(crate) fn give_up(&self) -> io::Result<()> {
-        for file in ["identity.json", "boot.json", "service.json", "snapshot"] {
-            self.forget(file)?;
-        }
-        for entry in fs::read_dir(&self.path)? {
-            if let Some(mark) = entry?
-                .file_name()
-                .to_str()
-                .filter(|name| name.starts_with(QUARANTINE))
-            {
-                self.forget(mark)?;
+    /// Whether the log may have lost its tail: it was not fsynced, and the machine has rebooted since. If `boot.json` is
+    /// damaged, the last run is assumed to have had the `configured` durability.
+    pub(crate) fn log_may_be_short(&self, configured: Durability) -> io::Result<bool> {
+        match self.read::<Boot>("boot.json") {
+            Ok(None) => Ok(false),
+            Ok(Some(boot)) if boot.durability == "strict" => Ok(false),
+            Ok(Some(boot)) if boot.durability == "relaxed" => {
+                Ok(!boot.clean && boot.boot_id != current_boot_id())
             }
+            Err(error) if !wal::is_damage(&error) => Err(error),
+            _ => Ok(configured == Durability::Relaxed),
         }
-        match fs::remove_dir_all(self.log()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the log may have lost its tail: it was not fsynced, and the machine has rebooted since.
-    pub(crate) fn log_may_be_short(&self) -> io::Result<bool> {
-        let boot: Option<Boot> = self.read("boot.json")?;
-        Ok(boot.is_some_and(|boot| {
-            boot.durability == "relaxed" && !boot.clean && boot.boot_id != current_boot_id()
-        }))
     }
 
     /// Records in `boot.json` that a run starts (`clean` is false), or has ended with everything fsynced (true).
@@ -217,10 +232,26 @@ impl DataDir {
         }
         match self.write("boot.json", &boot) {
             // The disk is full, so delete `boot.json` instead. Without the file the log is trusted, which is correct
-            // here. An outdated file would make the member discard its data after a reboot.
+            // here. An outdated file would make the member distrust its log after a reboot.
             Err(error) if is_disk_full(&error) && (is_strict || clean) => self.forget("boot.json"),
             written => written,
         }
+    }
+
+    fn read_checked<T: Serialize + for<'de> Deserialize<'de>>(&self, name: &str) -> io::Result<Option<T>> {
+        let Some(Checked { value, crc }) = self.read::<Checked<T>>(name)? else {
+            return Ok(None);
+        };
+        if crc.is_some() && crc != Some(crc32c::crc32c(&serde_json::to_vec(&value)?)) {
+            let message = format!("{} is damaged: wrong checksum", self.path.join(name).display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        Ok(Some(value))
+    }
+
+    fn write_checked(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        let crc = Some(crc32c::crc32c(&serde_json::to_vec(value)?));
+        self.write(name, &Checked { value, crc })
     }
 
     fn read<T: for<'de> Deserialize<'de>>(&self, name: &str) -> io::Result<Option<T>> {
@@ -275,15 +306,28 @@ mod tests {
     }
 
     #[test]
-    fn giving_up_leaves_an_empty_disk() {
+    fn flipped_bit_never_yields_another_identity() {
         let directory = tempfile::tempdir().unwrap();
-        let data = DataDir::open(directory.path()).unwrap();
-        assert_eq!(data.identity().unwrap(), None);
+        let (data, file) = (
+            DataDir::open(directory.path()).unwrap(),
+            directory.path().join("identity.json"),
+        );
         data.set_identity(&stored()).unwrap();
-        fs::create_dir(data.log()).unwrap();
-        assert_eq!(data.identity().unwrap(), Some(stored()));
-        data.give_up().unwrap();
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        let bytes = fs::read(&file).unwrap();
+        // This is how older versions read the file.
+        assert_eq!(
+            serde_json::from_slice::<StoredIdentity>(&bytes).unwrap(),
+            stored()
+        );
+        for bit in 0..bytes.len() * 8 {
+            let mut bytes = bytes.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&file, bytes).unwrap();
+            assert!(
+                !data.identity().is_ok_and(|found| found != Some(stored())),
+                "{bit}"
+            );
+        }
     }
 
     #[test]
@@ -292,7 +336,7 @@ mod tests {
         let data = DataDir::open(directory.path()).unwrap();
         data.mark(Durability::Relaxed, false).unwrap();
         assert!(
-            !data.log_may_be_short().unwrap(),
+            !data.log_may_be_short(Durability::Strict).unwrap(),
             "the machine is still up: the page cache has it all"
         );
         let other = |durability: &str, clean| Boot {
@@ -306,7 +350,11 @@ mod tests {
             (other("strict", false), false),
         ] {
             data.write("boot.json", &boot).unwrap();
-            assert_eq!(data.log_may_be_short().unwrap(), short, "{boot:?}");
+            assert_eq!(
+                data.log_may_be_short(Durability::Strict).unwrap(),
+                short,
+                "{boot:?}"
+            );
         }
     }
 
@@ -324,10 +372,10 @@ mod tests {
             || std::os::unix::fs::symlink("/dev/full", directory.path().join("boot.json.tmp")).unwrap();
         fill_disk();
         assert!(is_disk_full(&data.mark(Durability::Relaxed, false).unwrap_err()));
-        assert!(data.log_may_be_short().unwrap());
+        assert!(data.log_may_be_short(Durability::Strict).unwrap());
         fill_disk();
         data.mark(Durability::Relaxed, true).unwrap();
-        assert!(!data.log_may_be_short().unwrap());
+        assert!(!data.log_may_be_short(Durability::Strict).unwrap());
     }
 
     #[test]

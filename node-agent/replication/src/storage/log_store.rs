@@ -3,28 +3,37 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
+use std::time::Duration;
 
 use base::blocking;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use wal::Wal;
 
 use crate::storage::codec;
 use crate::storage::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Maximum bytes of entries in one read for replication. A read always returns at least one entry.
-const READ_BYTES_MAX: usize = 2 << 20;
+pub(crate) const READ_BYTES_MAX: usize = 2 << 20;
+/// The pause after replication has read a damaged entry.
+const DAMAGE_PAUSE: Duration = Duration::from_millis(200);
 
 /// One member's log, shared by the Raft core and the tasks that replicate it.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     wal: Wal,
+    /// Notified when a read finds damage.
+    pub(crate) damage: Arc<Notify>,
 }
 
 impl LogStore {
     pub(crate) fn new(wal: Wal) -> Self {
-        Self { wal }
+        Self {
+            wal,
+            damage: Arc::default(),
+        }
     }
 
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -88,7 +97,16 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, READ_BYTES_MAX).await
+        match self.read(start..end, READ_BYTES_MAX).await {
+            // Only replication reads this way. An error would stop Raft, whereas it retries after an empty result. The
+            // scrub meanwhile replaces the entries by a snapshot.
+            Err(error) if wal::is_damage(&error) => {
+                self.damage.notify_one();
+                tokio::time::sleep(DAMAGE_PAUSE).await;
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

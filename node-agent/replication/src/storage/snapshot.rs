@@ -11,10 +11,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::is_disk_full;
@@ -36,8 +36,6 @@ use crate::storage::types::{
 const MAGIC: &[u8; 8] = b"QRSNAP01";
 const MAGIC_WITH_CONFIG: &[u8; 8] = b"QRSNAP02";
 const PREFIX_BYTES: usize = 16;
-/// This many bytes at the start of a snapshot hold its last log id, which has at most 31 bytes.
-const HEAD_BYTES: u64 = PREFIX_BYTES as u64 + 31;
 
 #[derive(Serialize, Deserialize)]
 struct HeaderV1 {
@@ -120,7 +118,7 @@ impl StateView {
 
 impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
-    fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
+    pub(crate) fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
         let has_config = check.begins_with(MAGIC_WITH_CONFIG);
         if !has_config && !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
@@ -149,6 +147,11 @@ impl SnapshotData {
     /// The index of the last log entry that the snapshot covers; 0 if it covers none.
     fn last_index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |id| id.index)
+    }
+
+    /// The last log entry that the snapshot covers.
+    pub(crate) fn position(&self) -> Option<wal::Position> {
+        self.meta.last_log_id.as_ref().map(codec::position)
     }
 
     /// The length of the file in bytes.
@@ -188,31 +191,31 @@ fn state_in(file: &Arc<File>, from: u64, has_config: bool) -> io::Result<StateBy
     }
 }
 
+/// Formats the error of a read of the snapshot, so that it names the snapshot once.
+pub(crate) fn describe_damage(error: &io::Error) -> String {
+    match error.to_string() {
+        text if text.starts_with("snapshot") => text,
+        text => bad(&text).to_string(),
+    }
+}
+
 fn bad(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("snapshot unreadable: {what}"))
 }
 
 /// The error for a file that does not start with [`MAGIC`]. A snapshot of another format version is reported as
-/// unsupported rather than corrupt, because a member discards corrupt data and would lose a valid state.
+/// unsupported rather than corrupt, because a member would replace a corrupt one.
 fn unknown(bytes: &[u8]) -> io::Error {
     let (name, version) = MAGIC.split_at(6);
     let is_other = bytes.starts_with(name) && bytes.len() >= PREFIX_BYTES;
     match bytes.get(6..8).filter(|found| is_other && *found != version) {
         Some(found) if found.iter().all(u8::is_ascii_digit) => io::Error::new(
             io::ErrorKind::Unsupported,
-            "the snapshot was written by another version of Quorate, in an unsupported format",
+            "the snapshot was written by another version of Quorate, in an unsupported format. If no newer version has run here, \
+             the file is damaged: move it away, and the member repairs itself",
         ),
         _ => bad("it does not start with QRSNAP01"),
     }
-}
-
-/// The last log index in the snapshot whose first bytes are `head`; `None` if they cannot be parsed.
-fn last_index(head: &[u8]) -> Option<u64> {
-    let is_known = head.starts_with(MAGIC) || head.starts_with(MAGIC_WITH_CONFIG);
-    let header = is_known.then(|| head.get(PREFIX_BYTES..))??;
-    // The index is in the header's first field, whatever follows.
-    let (last, _) = postcard::take_from_bytes::<Option<(u64, NodeId, u64)>>(header).ok()?;
-    Some(last.map_or(0, |(_, _, index)| index))
 }
 
 /// A snapshot that is being received from the leader.
@@ -244,8 +247,9 @@ impl IncomingSnapshot {
 #[derive(Clone)]
 pub(crate) struct SnapshotFile {
     directory: Arc<Path>,
+    /// The last entry of the newest snapshot that this value has read or written. The file may be damaged since.
     /// Locked while the file is being replaced.
-    turn: Arc<Mutex<()>>,
+    newest: Arc<Mutex<Option<wal::Position>>>,
     lacks_space: Arc<AtomicBool>,
 }
 
@@ -253,7 +257,7 @@ impl SnapshotFile {
     pub(crate) fn new(directory: &Path) -> Self {
         Self {
             directory: directory.into(),
-            turn: Arc::default(),
+            newest: Arc::default(),
             lacks_space: Arc::default(),
         }
     }
@@ -272,6 +276,10 @@ impl SnapshotFile {
     }
 
     /// Removes the temporary files of an earlier run. No snapshot may be written concurrently.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a temporary snapshot has not replaced any log entries"
+    )]
     pub(crate) fn clear(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
@@ -289,13 +297,32 @@ impl SnapshotFile {
 
     /// The current snapshot; none before the first. The whole file is read, to check it.
     pub(crate) fn open(&self) -> io::Result<Option<SnapshotData>> {
-        let file = match File::open(self.path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file?,
+        let Some(file) = self.open_unchecked()? else {
+            return Ok(None);
         };
         let mut check = ChecksumVerifier::default();
         check.take_file(&file)?;
-        SnapshotData::new(file, &check, None).map(Some)
+        let data = SnapshotData::new(file, &check, None)?;
+        self.newest().get_or_insert(data.position().unwrap_or_default());
+        Ok(Some(data))
+    }
+
+    /// Opens the file. It is an error if the file has disappeared.
+    pub(crate) fn open_unchecked(&self) -> io::Result<Option<File>> {
+        let has_existed = self.position().is_some();
+        match File::open(self.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !has_existed => Ok(None),
+            file => file.map(Some),
+        }
+    }
+
+    /// The last entry of the newest snapshot that this value has read or written. May block.
+    pub(crate) fn position(&self) -> Option<wal::Position> {
+        *self.newest()
+    }
+
+    fn newest(&self) -> MutexGuard<'_, Option<wal::Position>> {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts to receive a snapshot.
@@ -346,8 +373,8 @@ impl SnapshotFile {
     /// Makes `data` the current snapshot, unless the current one is newer. This member may be writing its own snapshot
     /// while the leader sends one, and the log starts after the newer of the two.
     pub(crate) fn place(&self, data: &SnapshotData) -> io::Result<()> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let present = self.last_index()?;
+        let mut newest = self.newest();
+        let present = newest.map(|last| last.index);
         if Some(data.last_index()) < present {
             info!("discarding a snapshot, because a newer one exists");
             return Ok(());
@@ -362,25 +389,16 @@ impl SnapshotFile {
                 file.sync_all()?;
                 staged.commit(&self.path(), Fsync::Yes)
             }
-        }
+        }?;
+        *newest = Some(data.position().unwrap_or_default());
+        Ok(())
     }
 
     /// Stores a snapshot, even if the current one is newer. On failure the current one remains.
     pub(crate) fn replace(&self, view: &StateView) -> io::Result<()> {
         let data = self.write_staged(view)?;
-        data.take_staged()
-            .map_or(Ok(()), |staged| staged.commit(&self.path(), Fsync::Yes))
-    }
-
-    /// The last log index of the current snapshot, by its header alone; none without one.
-    fn last_index(&self) -> io::Result<Option<u64>> {
-        let mut head = Vec::new();
-        match File::open(self.path()) {
-            Ok(file) => file.take(HEAD_BYTES).read_to_end(&mut head)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        Ok(last_index(&head))
+        *self.newest() = None;
+        self.place(&data)
     }
 }
 
@@ -472,11 +490,11 @@ mod tests {
         let file = SnapshotFile::new(directory.path());
         for (index, kept) in [(300, 300), (70_000, 70_000), (299, 70_000), (70_001, 70_001)] {
             file.write(&view(index)).unwrap();
-            assert_eq!(file.last_index().unwrap(), Some(kept));
+            assert_eq!(file.open().unwrap().unwrap().last_index(), kept);
         }
         // A group that is restored from a backup starts with that snapshot, even if it is older.
         file.replace(&view(1)).unwrap();
-        assert_eq!(file.last_index().unwrap(), Some(1));
+        assert_eq!(file.open().unwrap().unwrap().last_index(), 1);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 

@@ -5,6 +5,7 @@ use std::any::Any;
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::contract::group::NodeId;
 use crate::platform::AsyncRuntime;
@@ -29,7 +30,8 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfi
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
 /// A member's name and addresses, as the group's membership records them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct MemberNode {
     pub(crate) name: String,
     /// `host:port` at which peers reach the member.

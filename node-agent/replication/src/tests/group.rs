@@ -28,6 +28,8 @@ mod config;
 mod promise;
 mod quarantine;
 mod reading;
+mod repair;
+mod scrub;
 mod snapshots;
 mod upstream;
 
@@ -55,6 +57,17 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
         Ok(value) => value,
         Err(_) => panic!("{what} did not happen within {PATIENCE:?}"),
     }
+}
+
+/// Polls until `is_done` returns true.
+async fn until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let mut polls = tokio::time::interval(Duration::from_millis(10));
+    within(what, async {
+        while !is_done() {
+            polls.tick().await;
+        }
+    })
+    .await;
 }
 
 /// Returns a free port on a dedicated loopback address, so that no client socket takes it while the member is down.
@@ -195,6 +208,14 @@ impl Group {
             }
         })
         .await
+    }
+
+    /// Waits until all members have heard from a leader. A member in quarantine then waits to be admitted again.
+    async fn settle(&self) {
+        until("heartbeats", || {
+            self.members.values().all(|member| member.replica.is_caught_up())
+        })
+        .await;
     }
 
     /// Proposes a line until it is acknowledged. After an unknown outcome it proposes again, so the line may
@@ -343,6 +364,7 @@ async fn a_leader_without_a_quorum_serves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
 async fn an_empty_disk_is_a_new_member_under_a_new_id() {
     let mut group = Group::new().of_three().await;
     group.propose("kept").await;
@@ -555,6 +577,7 @@ async fn a_relaxed_member_whose_machine_went_down_gives_its_id_up() {
         .map(|(number, member)| (*number, member.replica.id()))
         .find(|(_, id)| *id != leader)
         .unwrap();
+    group.settle().await;
     let options = group.stop(number).await;
     let boot = options.data_dir.join("boot.json");
     let text = std::fs::read_to_string(&boot).unwrap();
@@ -569,45 +592,9 @@ async fn a_relaxed_member_whose_machine_went_down_gives_its_id_up() {
     assert!(
         status
             .alarm
-            .is_some_and(|alarm| alarm.contains(&format!("node {id} gave up")))
+            .is_some_and(|alarm| alarm.contains("its log was not synced"))
     );
     group.leader().await.node.remove(id).await.unwrap();
     group.admit(number).await;
     group.everyone_has("kept").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_log_is_never_voted_on() {
-    let mut group = Group::new().of_three().await;
-    for line in 0..50 {
-        group.propose(&format!("line {line}")).await;
-    }
-    let leader = group.leader().await.replica.id();
-    let number = *group
-        .members
-        .iter()
-        .find(|(_, member)| member.replica.id() != leader)
-        .unwrap()
-        .0;
-    let options = group.stop(number).await;
-    damage(&options.data_dir.join("log"));
-    group.start_with(number, options).await;
-    let status = group.members[&number].node.status();
-    assert_eq!(status.node_id, None);
-    assert!(status.alarm.is_some_and(|alarm| alarm.contains("corrupt")));
-}
-
-/// Flips a bit early in every file of the log that holds `line 1`.
-fn damage(log: &Path) {
-    let mut damaged = 0;
-    for file in std::fs::read_dir(log).unwrap() {
-        let path = file.unwrap().path();
-        let mut bytes = std::fs::read(&path).unwrap();
-        if let Some(at) = bytes.windows(6).position(|window| window == b"line 1") {
-            bytes[at] ^= 1;
-            std::fs::write(&path, bytes).unwrap();
-            damaged += 1;
-        }
-    }
-    assert_eq!(damaged, 1, "the log of a follower holds the line once");
 }

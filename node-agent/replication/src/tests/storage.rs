@@ -22,6 +22,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             Applied::<Ledger>::new(),
             SnapshotFile::new(directory.path()),
             Default::default(),
+            crate::Repairs::new(Default::default(), directory.path()),
         );
         Ok((directory, LogStore::new(wal), state_machine))
     }

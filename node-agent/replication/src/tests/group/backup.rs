@@ -26,6 +26,7 @@ pub(super) async fn backup(node: &Node, service: &str, at_least: u64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
 async fn a_restored_group_uses_no_number_of_the_old_group() {
     let group = Group::new().of_three().await;
     for line in ["one", "two"] {

@@ -138,6 +138,7 @@ async fn group_is_restored_from_the_backup_of_its_first_seed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
 async fn member_that_lost_its_disk_gets_a_new_node_id() {
     let mut machines = Machines::new(3, 3);
     for number in 0..3 {
@@ -166,6 +167,7 @@ async fn member_that_lost_its_disk_gets_a_new_node_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
 async fn reinstalled_seed_that_is_no_member_any_more_joins_its_group() {
     let mut machines = Machines::new(2, 1);
     machines.start(0).await;
@@ -205,6 +207,7 @@ async fn member_that_was_removed_while_it_was_off_comes_back_as_a_new_one() {
         }
     });
     assert!(why.await.contains("was removed from its group"));
+    drop(node);
     machines.stop(1).await;
     machines.start(1).await;
     machines.vote(3).await;

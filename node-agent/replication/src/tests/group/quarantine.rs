@@ -16,7 +16,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// The number and the node id of a follower.
-async fn follower(group: &Group) -> (usize, NodeId) {
+pub(super) async fn follower(group: &Group) -> (usize, NodeId) {
     let leader = group.leader().await.replica.id();
     let mut all = group
         .members
@@ -39,6 +39,7 @@ async fn is_quarantined(member: &Member, why: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
 async fn follower_whose_disk_was_rolled_back_is_rebuilt() {
     let mut group = Group::new().of_three().await;
     let (number, id) = follower(&group).await;

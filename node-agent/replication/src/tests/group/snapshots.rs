@@ -25,7 +25,7 @@ fn snapshot_of(index: u64) -> StateView {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_whose_log_begins_after_its_snapshot_gives_its_id_up() {
+async fn a_member_whose_log_begins_after_its_snapshot_keeps_its_data_in_quarantine() {
     let mut group = Group::new();
     group.start(0).await;
     group.members[&0].node.initialize(group.group_id).await.unwrap();
@@ -33,8 +33,8 @@ async fn a_member_whose_log_begins_after_its_snapshot_gives_its_id_up() {
         group.propose(line).await;
     }
     for (snapshot, why) in [
-        (None, "its snapshot is missing"),
-        (Some(snapshot_of(1)), "its snapshot ends at entry 1"),
+        (None, "the snapshot is missing"),
+        (Some(snapshot_of(1)), "the snapshot is older"),
     ] {
         let options = group.close(0).await;
         let log = options.data_dir.join("log");
@@ -51,7 +51,6 @@ async fn a_member_whose_log_begins_after_its_snapshot_gives_its_id_up() {
         let alarm = status.alarm.unwrap();
         assert!(alarm.contains(why), "{alarm}");
         let fresh_group = Uuid::new_v4();
-        group.members[&0].node.initialize(fresh_group).await.unwrap();
-        group.propose("again").await;
+        group.members[&0].node.initialize(fresh_group).await.unwrap_err();
     }
 }
