@@ -114,7 +114,8 @@ pub struct MemberDetail {
     /// predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
-    /// The group's UUID; `None` before the member has joined.
+    /// The group's UUID; `None` before the member has joined. A member with a group but no node id keeps that group's
+    /// data in quarantine; the nil UUID then stands for an unknown group.
     pub group_id: Option<String>,
     /// Node id of the current leader, if the member knows one.
     pub leader_id: Option<u64>,

@@ -14,8 +14,8 @@
 //! - A node id is sent to a new member at most once, because an id on two disks could vote twice. If the response is
 //!   lost, the id is removed and a new one is allocated.
 //! - A voter is removed only if a quorum of the remaining voters is reachable.
-//! - Only an administrator starts a disaster recovery ([`recovery`]). The marker is then updated to the recovered
-//!   group.
+//! - Only an administrator starts a disaster recovery that can lose promised data ([`recovery`]). The marker is then
+//!   updated to the recovered group.
 
 mod observed;
 pub mod recovery;
@@ -207,6 +207,16 @@ fn bootstrap(observed: &Observed, first: &WantedMember) -> Step {
             group_id: group_id.to_owned(),
         };
     }
+    // So does data in quarantine.
+    match answered(observed).filter_map(recovery::quarantined_group).max() {
+        Some(recovery::UNKNOWN_GROUP) => return in_quarantine(observed),
+        Some(group_id) => {
+            return Step::RecordInitialized {
+                group_id: group_id.to_owned(),
+            };
+        }
+        None => {}
+    }
     let member = match &observed.initialization {
         Initialization::Asked { member, .. } => member,
         _ => &first.name,
@@ -222,8 +232,19 @@ fn bootstrap(observed: &Observed, first: &WantedMember) -> Step {
     }
 }
 
+/// Members in quarantine repair each other, and their alarms say when they cannot.
+fn in_quarantine(observed: &Observed) -> Step {
+    let reports = answered(observed).filter_map(recovery::quarantine_report);
+    Step::Wait {
+        why: Vec::from_iter(reports).join("; "),
+    }
+}
+
 /// The next step for an existing group without a serving leader: wait, unless no election can ever succeed.
 fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
+    if answered(observed).any(|status| recovery::quarantined_group(status).is_some()) {
+        return in_quarantine(observed);
+    }
     let silent = names(
         wanted
             .iter()

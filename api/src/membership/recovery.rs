@@ -10,6 +10,9 @@ use crate::admin::{GroupMember, Holdings, LogEnd, MemberStatus, Role};
 /// Prefix of the alarm that a member raises when its recovery fails.
 pub const RECOVERY_FAILED: &str = "disaster recovery failed";
 
+/// What a member reports as its group if it has data, but has lost its identity.
+pub(super) const UNKNOWN_GROUP: &str = "00000000-0000-0000-0000-000000000000";
+
 /// Whether a group has a quorum, judged by the members that respond.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Quorum<'a> {
@@ -28,9 +31,9 @@ pub enum Quorum<'a> {
 pub struct Outage<'a> {
     /// The group's UUID.
     pub group_id: &'a str,
-    /// Reachable members that hold the group's data; at least one.
+    /// Reachable members that hold the group's data; at least one. Those without a node id keep it in quarantine.
     pub survivors: Vec<&'a MemberStatus>,
-    /// Names of the voters that are reachable but have lost their data.
+    /// Names of the voters that are reachable but have lost their data, or keep it in quarantine.
     pub emptied: Vec<&'a str>,
     /// Names of the unreachable voters.
     pub unreachable: Vec<&'a str>,
@@ -47,7 +50,7 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
         let mut groups = answers.iter().filter_map(|other| group_of(other));
         !members(status).is_empty() && !groups.any(|group| replaces(group, status))
     };
-    let survivors: Vec<_> = answers.iter().copied().filter(is_current).collect();
+    let mut survivors: Vec<_> = answers.iter().copied().filter(is_current).collect();
     // A follower is ready only while it gets heartbeats, so a leader exists even if its admin port is unreachable.
     let follows = |status: &MemberStatus| {
         let detail = status.detail.as_ref();
@@ -60,7 +63,7 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
     let newest = survivors.iter().copied();
     let newest = newest.max_by_key(|status| (status.term, status.applied_index));
     let (Some(newest), Some(group_id)) = (newest, groups.first().copied()) else {
-        return Quorum::NoData;
+        return all_in_quarantine(&answers);
     };
     if groups.len() > 1 {
         return Quorum::Mixed(groups);
@@ -74,6 +77,11 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
         })
         .map(|voter| voter.name.as_str())
         .partition(|name| answers.iter().any(|status| status.name == *name));
+    survivors.extend(
+        answers
+            .iter()
+            .filter(|status| quarantined_group(status) == Some(group_id)),
+    );
     Quorum::Missing(Outage {
         group_id,
         emptied,
@@ -83,9 +91,55 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
     })
 }
 
+/// The state of a group none of whose reachable members trusts its disk.
+fn all_in_quarantine<'a>(answers: &[&'a MemberStatus]) -> Quorum<'a> {
+    let groups: BTreeSet<_> = answers
+        .iter()
+        .filter_map(|status| quarantined_group(status))
+        .collect();
+    let Some(group_id) = groups.iter().copied().max_by_key(|group| first_index(group)) else {
+        return Quorum::NoData;
+    };
+    if groups
+        .iter()
+        .any(|group| *group != UNKNOWN_GROUP && !is_same_lineage(group, group_id))
+    {
+        return Quorum::Mixed(groups);
+    }
+    let survivors = answers
+        .iter()
+        .copied()
+        .filter(|status| quarantined_group(status) == Some(group_id));
+    Quorum::Missing(Outage {
+        group_id,
+        survivors: survivors.collect(),
+        emptied: answers.iter().map(|status| status.name.as_str()).collect(),
+        unreachable: Vec::new(),
+        voters: answers.len(),
+    })
+}
+
+/// The group whose data the member keeps in quarantine, because it distrusts its disk.
+pub(super) fn quarantined_group(status: &MemberStatus) -> Option<&str> {
+    let detail = status.detail.as_ref().filter(|_| status.node_id.is_none())?;
+    detail.group_id.as_deref()
+}
+
+/// The alarm of a member in quarantine, which says what a recovery from it loses; `None` for any other member.
+#[must_use]
+pub fn quarantine_report(status: &MemberStatus) -> Option<String> {
+    quarantined_group(status)?;
+    Some(format!(
+        "{}: {}",
+        status.name,
+        status.detail.as_ref()?.alarm.as_ref()?
+    ))
+}
+
 impl<'a> Quorum<'a> {
     /// Checks that disaster recovery is safe, and returns the outage to recover from. With `force`, the administrator
-    /// asserts that the unreachable members are gone and that the others will not elect a leader.
+    /// asserts that the unreachable members are gone and that the others will not elect a leader, and accepts the loss
+    /// that members in quarantine report.
     ///
     /// # Errors
     /// The reason why the group must not be recovered.
@@ -100,6 +154,19 @@ impl<'a> Quorum<'a> {
                 "the members hold the data of different groups ({}): stop those that do not belong here",
                 names(groups.into_iter())
             )),
+            Self::Missing(outage)
+                if !force && outage.survivors.iter().all(|status| status.node_id.is_none()) =>
+            {
+                let reports = outage
+                    .survivors
+                    .iter()
+                    .filter_map(|status| quarantine_report(status));
+                Err(format!(
+                    "no reachable member has intact data:\n  {}\nTo accept that loss, make sure that no other member \
+                     runs, and add --force. The damaged files are kept",
+                    Vec::from_iter(reports).join("\n  ")
+                ))
+            }
             Self::Missing(outage) if force || outage.is_permanent() => Ok(outage),
             Self::Missing(outage) if outage.has_majority() => Err(format!(
                 "{}, which is a quorum: check the network between them. If they never elect a leader, add --force",
@@ -131,7 +198,14 @@ impl<'a> Outage<'a> {
     #[must_use]
     pub fn advice(&self, recover: &str) -> String {
         let survivors = names(self.survivors.iter().map(|status| status.name.as_str()));
-        if self.is_permanent() {
+        let quarantined = self.survivors.iter().filter(|status| status.node_id.is_none());
+        let quarantined = names(quarantined.map(|status| status.name.as_str()));
+        if !quarantined.is_empty() && !self.has_majority() {
+            format!(
+                "there is no quorum, and the data of {quarantined} is in quarantine. Keep all disks and start all \
+                 members, so that they can repair each other. If their alarms say that they cannot, run `{recover}`"
+            )
+        } else if self.is_permanent() {
             format!(
                 "the quorum is lost: the data of {} is gone. The last copy is on {survivors}: keep it, and run \
                  `{recover}` to create a new group from it",
@@ -159,7 +233,13 @@ impl<'a> Outage<'a> {
     /// If `wanted` is not a survivor, or another survivor has a newer log.
     pub fn choose(&self, holdings: &[Holdings], wanted: Option<&str>) -> Result<&'a MemberStatus, String> {
         let all = || self.survivors.iter().copied().zip(holdings);
-        let best = all().max_by_key(|(_, held)| (held.log_end, std::cmp::Reverse(held.missing_files_count)));
+        let best = all().max_by_key(|(status, held)| {
+            (
+                held.log_end,
+                status.node_id.is_some(),
+                std::cmp::Reverse(held.missing_files_count),
+            )
+        });
         let (best, most) = best.ok_or("no reachable member holds data")?;
         let Some(wanted) = wanted else {
             return Ok(best);
@@ -197,8 +277,8 @@ impl<'a> Outage<'a> {
 /// the member's alarm on failure, and `None` while the recovery is still running.
 #[must_use]
 pub fn outcome<'a>(before: &MemberStatus, now: &'a MemberStatus) -> Option<Result<&'a str, &'a str>> {
-    let group = group_of(now)?;
-    if replaces(group, before) {
+    let is_new = |group: &&str| replaces(group, before) || quarantined_group(before).is_some();
+    if let Some(group) = group_of(now).filter(is_new) {
         return now.leads().then_some(Ok(group));
     }
     let alarm = now.detail.as_ref()?.alarm.as_deref()?;

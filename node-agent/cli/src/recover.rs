@@ -25,7 +25,7 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
     /// Recover even though unreachable members may still have their data. Use it only if they are powered off or
-    /// permanently lost.
+    /// permanently lost. If all disks are damaged, it also accepts the loss that the command reports without it.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -49,6 +49,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let survivor = outage.choose(&holdings, args.member.as_deref());
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (client, name) = (client(survivor), &survivor.name);
+    if let Some(report) = recovery::quarantine_report(survivor) {
+        writeln!(std::io::stdout(), "{report}")?;
+    }
     let request = Recover {
         group_id: outage.group_id.to_owned(),
     };
@@ -61,7 +64,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let missing = recovery::missing_files_advice(&client.holdings().await?);
     write!(
         std::io::stdout(),
-        "{name} leads the new group {group}, with all its data from the group {}.\n\
+        "{name} leads the new group {group}, with all its intact data from the group {}.\n\
          The other machines join it when their agents run; `quorate-agent status` shows them.\n{missing}",
         outage.group_id
     )?;

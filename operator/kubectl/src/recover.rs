@@ -29,6 +29,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "POD")]
     member: Option<String>,
     /// Recover even though unreachable members may still have their data. Use it only if their nodes are gone for good.
+    /// If all disks are damaged, it also accepts the loss that the command reports without it.
     #[arg(long)]
     force: bool,
 }
@@ -57,8 +58,9 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
         .admin(&token)
         .wait_for_recovery(survivor, POLL_INTERVAL)
         .await?;
+    let report = recovery::quarantine_report(survivor).map_or_else(String::new, |report| report + "\n");
     let mut output = format!(
-        "{name} leads the new group {new}, with all that it held of the group {}.\n",
+        "{report}{name} leads the new group {new}, with all that it held of the group {}.\n",
         outage.group_id
     );
     if group.is_paused {

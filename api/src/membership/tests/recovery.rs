@@ -104,3 +104,30 @@ fn removal_keeps_the_quorum_and_the_last_copy() {
     assert!(refusal("0=1 1=4 2=8", &[], 0).contains("is the leader"));
     assert!(refusal("0=1 1=4?", &[], 0).contains("last copy"));
 }
+
+#[test]
+fn data_in_quarantine_prevents_a_bootstrap_and_is_salvaged_only_with_force() {
+    let mut observed = seen("empty empty empty", "");
+    let detail = observed
+        .answers
+        .get_mut(&name(1))
+        .unwrap()
+        .as_mut()
+        .unwrap()
+        .detail
+        .as_mut()
+        .unwrap();
+    (detail.group_id, detail.alarm) = (Some(OLD.to_owned()), Some("would lose log entry 7".to_owned()));
+    let refused = quorum(answered(&observed)).recoverable(false).unwrap_err();
+    assert!(refused.contains("tftp-1: would lose log entry 7"), "{refused}");
+    assert_eq!(
+        quorum(answered(&observed)).recoverable(true).unwrap().survivors[0].name,
+        "tftp-1"
+    );
+    assert_eq!(
+        short(&plan(&observed, &wanted(3))),
+        "wait: tftp-1: would lose log entry 7"
+    );
+    observed.initialization = Initialization::Never;
+    assert_eq!(short(&plan(&observed, &wanted(3))), format!("record {OLD}"));
+}
