@@ -141,6 +141,7 @@ async fn open_files(
     let store = ContentStore::open(data_dir.join("content"), tftp.limits.cache_bytes_max.0)
         .await
         .context("opening the content store")?;
+    store.record_repairs_in(replica.repairs());
     let files = Files::new(replica.clone(), store.clone(), settings::file_limits(tftp));
     Ok((store, files))
 }

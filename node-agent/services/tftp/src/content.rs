@@ -2,26 +2,26 @@
 //!
 //! ```text
 //! <dir>/ab/<64 hex digits>          content whose hash starts with "ab"; complete and fsynced
+//! <dir>/checksums/<64 hex digits>   the CRC-32C of each chunk, for content of several chunks; recreated if lost
 //! <dir>/netascii/<64 hex digits>    netascii conversion, created on first use; cleared at startup
 //! <dir>/tmp/<number>                writes in progress; cleared at startup
 //! <dir>/unfinished/<64 hex digits>  partial downloads of an edge cache; kept across restarts
 //! ```
 //!
 //! Paths on disk are built from hashes only, never from client input. A file is renamed into place after it has been
-//! hashed and fsynced, so every file in `ab/` is complete. A wrong length is detected on read. Other corruption is
-//! detected by [`ContentStore::verify`], which the store's owner runs in the background: hashing hundreds of megabytes
-//! before the first DATA packet would keep clients waiting.
+//! hashed and fsynced, so every file in `ab/` is complete. Each read from the disk is verified (`integrity.rs`).
 
 mod cache;
+mod checksums;
 mod derive;
+mod integrity;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use sha2::{Digest, Sha256};
 
 use crate::state::ContentHash;
 use cache::{ChunkCache, ChunkKey};
@@ -115,6 +114,7 @@ struct Inner {
     temp_next: AtomicU64,
     blobs: Mutex<BTreeMap<BlobKey, u64>>,
     cache: Mutex<ChunkCache>,
+    integrity: integrity::Integrity,
     loading: Mutex<BTreeMap<ChunkKey, Loading>>,
     /// LRU list of open files; the most recently used is last.
     open_files: Mutex<Vec<(BlobKey, Arc<File>)>>,
@@ -153,6 +153,7 @@ impl ContentStore {
                 temp_next: AtomicU64::new(0),
                 blobs: Mutex::new(blobs),
                 cache: Mutex::new(ChunkCache::new(cache_bytes_max)),
+                integrity: integrity::Integrity::default(),
                 loading: Mutex::default(),
                 open_files: Mutex::default(),
                 deriving: Arc::default(),
@@ -230,6 +231,10 @@ impl ContentStore {
     ///
     /// # Errors
     /// When the directory cannot be listed or a file cannot be deleted.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the edge cache's group has the whole content"
+    )]
     pub fn forget_unfinished(&self, is_wanted: impl Fn(&ContentHash) -> bool) -> Result<(), ContentError> {
         let dir = self.inner.dir.join(UNFINISHED);
         if !dir.exists() {
@@ -277,11 +282,17 @@ impl ContentStore {
     ///
     /// # Errors
     /// When the file cannot be deleted.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "garbage collection removes only content that the current state does not reference"
+    )]
     pub fn remove(&self, key: &BlobKey) -> Result<(), ContentError> {
         if let BlobKey::Raw(hash) = key {
             self.remove(&BlobKey::Netascii(*hash))?;
+            fs::remove_file(self.checksums_path(hash)).ok();
         }
         self.forget(key);
+        self.forget_checksums(key);
         let path = self.path(key);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -364,39 +375,13 @@ impl ContentStore {
         .await
     }
 
-    /// Rehashes the content on disk and returns whether it still matches `hash`. Returns false if the content is
-    /// missing.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
-    pub async fn verify(&self, hash: ContentHash) -> Result<bool, ContentError> {
-        let path = self.raw_path(&hash);
-        blocking(move || {
-            let mut file = match File::open(&path) {
-                Ok(file) => file,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-                Err(error) => return Err(ContentError::io("open", &path, error)),
-            };
-            let mut hasher = Sha256::new();
-            let mut buffer = vec![0; usize::try_from(CHUNK_BYTES).unwrap_or(usize::MAX)];
-            loop {
-                match file.read(&mut buffer) {
-                    Ok(0) => break,
-                    Ok(read) => hasher.update(&buffer[..read]),
-                    Err(error) => return Err(ContentError::io("read", &path, error)),
-                }
-            }
-            Ok(ContentHash(hasher.finalize().into()) == hash)
-        })
-        .await
-    }
-
-    /// Returns a handle to the file that holds the content. May block briefly to open it.
+    /// Returns a handle to the file that holds the content. May block briefly to open it. The caller must verify
+    /// what it reads, or use [`ContentStore::verified_file`].
     ///
     /// # Errors
     /// When the content is missing, or on an I/O error.
     pub fn file(&self, hash: &ContentHash) -> Result<Arc<File>, ContentError> {
-        self.open_file(&BlobKey::Raw(*hash), &self.raw_path(hash))
+        self.open_file(&BlobKey::Raw(*hash))
     }
 
     /// Current size of the chunk cache in bytes.
@@ -424,51 +409,33 @@ impl ContentStore {
     }
 
     fn read_chunk(&self, (key, index): &ChunkKey) -> Result<Bytes, ContentError> {
-        let path = self.path(key);
-        let file = self.open_file(key, &path)?;
-        let length = self
-            .length(key)
-            .ok_or_else(|| ContentError::Missing(key.content()))?;
-        let start = index.saturating_mul(CHUNK_BYTES);
-        let wanted = length.saturating_sub(start).min(CHUNK_BYTES);
-        let mut chunk = vec![0; usize::try_from(wanted).unwrap_or(usize::MAX)];
-        file.read_exact_at(&mut chunk, start)
-            .map_err(|error| self.read_error(key.content(), &path, error))?;
+        let (file, mut chunk) = (self.open_file(key)?, Vec::new());
+        self.read_verified(key, &file, *index, &mut chunk)?;
         Ok(chunk.into())
     }
 
-    fn open_file(&self, key: &BlobKey, path: &Path) -> Result<Arc<File>, ContentError> {
+    fn open_file(&self, key: &BlobKey) -> Result<Arc<File>, ContentError> {
         let mut open_files = lock(&self.inner.open_files);
-        if let Some(index) = open_files.iter().position(|(open, _)| open == key) {
-            open_files[index..].rotate_left(1);
-        } else {
-            let file = File::open(path).map_err(|error| self.read_error(key.content(), path, error))?;
-            if open_files.len() >= OPEN_FILES_MAX {
-                open_files.remove(0);
-            }
-            open_files.push((*key, Arc::new(file)));
+        let file = match open_files.iter().position(|(open, _)| open == key) {
+            Some(index) => open_files.remove(index).1,
+            None => match File::open(self.path(key)) {
+                Ok(file) => Arc::new(file),
+                Err(error) => {
+                    drop(open_files);
+                    return Err(self.read_error(key, error));
+                }
+            },
+        };
+        if open_files.len() >= OPEN_FILES_MAX {
+            open_files.remove(0);
         }
-        let (_, file) = open_files.last().ok_or(ContentError::Abandoned)?;
-        Ok(Arc::clone(file))
-    }
-
-    /// Converts a read error. If the file is missing or truncated, marks the content as missing so that it is fetched
-    /// again.
-    fn read_error(&self, hash: ContentHash, path: &Path, error: io::Error) -> ContentError {
-        if matches!(
-            error.kind(),
-            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
-        ) {
-            let mut blobs = lock(&self.inner.blobs);
-            blobs.remove(&BlobKey::Raw(hash));
-            blobs.remove(&BlobKey::Netascii(hash));
-            return ContentError::Missing(hash);
-        }
-        ContentError::io("read", path, error)
+        open_files.push((*key, file.clone()));
+        Ok(file)
     }
 
     /// Adds content to the index after it has been renamed into place.
     fn mark_stored(&self, hash: ContentHash, size: u64) {
+        self.note_replaced(hash, size);
         self.forget(&BlobKey::Raw(hash));
         lock(&self.inner.blobs).insert(BlobKey::Raw(hash), size);
     }
@@ -538,6 +505,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "these directories hold only temporary and derived files"
+)]
 fn empty(dir: &Path) -> Result<(), ContentError> {
     for entry in entries(dir)? {
         let path = entry.path();

@@ -110,8 +110,6 @@ struct Inner<G: Group> {
     received: Semaphore,
     puts: Semaphore,
     urgent: Semaphore,
-    /// Notified when content was lost on this member's disk, so that it is fetched again at once.
-    lost: Notify,
 }
 
 /// The size and hash that a sender declares for a file in advance. A put whose data differs fails.
@@ -179,7 +177,6 @@ impl<G: Group> FilesOf<G> {
             received: Semaphore::new(RECEIVED_MAX),
             puts: Semaphore::new(PUTS_MAX),
             urgent: Semaphore::new(URGENT_FETCHES_MAX),
-            lost: Notify::new(),
         };
         Self {
             inner: Arc::new(inner),
@@ -357,7 +354,7 @@ impl<G: Group> FilesOf<G> {
         GetError,
     > {
         let OpenFileOf { version, pin } = self.open(path).await?;
-        Ok((version, peer::read_from(pin, version.size, 0)))
+        Ok((version, pin.stream(version.size)))
     }
 
     /// Streams content by hash, first fetching it if this member lacks it. Works on any member. Also returns the size.
@@ -376,7 +373,7 @@ impl<G: Group> FilesOf<G> {
     > {
         let pin = self.pin(hash);
         let size = self.ensure(hash).await?;
-        Ok((size, peer::read_from(pin, size, 0)))
+        Ok((size, pin.stream(size)))
     }
 
     /// Ensures that the content is on this member's disk and returns its size. The fetch does not queue behind

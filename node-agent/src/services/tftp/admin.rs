@@ -224,6 +224,9 @@ impl FileStore for Adapter {
             // reading.
             self.replica.caught_up().await;
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
+                GetError::NotFound(_) if self.replica.is_joining() => {
+                    FileError::Unavailable("this member does not have its group's data yet".to_owned())
+                }
                 GetError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),
                 GetError::Fetch(_) => FileError::Unavailable(error_chain(error)),
             })?;

@@ -3,35 +3,30 @@
 //!
 //! A conversion can be recreated at any time, so it is neither fsynced nor kept across a restart.
 
-use std::fs::File;
-use std::io::Read;
-
+use super::checksums::ContentHasher;
 use super::writer::TempFile;
-use super::{CHUNK_BYTES, ContentError, ContentStore};
+use super::{BlobKey, CHUNK_BYTES, ContentError, ContentStore};
 use crate::netascii;
 use crate::state::ContentHash;
 
 /// Converts the content to netascii and returns the converted length. Blocks.
 pub(super) fn derive(store: &ContentStore, hash: ContentHash) -> Result<u64, ContentError> {
-    let source = store.raw_path(&hash);
-    let mut file = File::open(&source).map_err(|error| store.read_error(hash, &source, error))?;
+    let key = BlobKey::Raw(hash);
+    let file = store.open_file(&key)?;
     let mut temp = TempFile::create(store.temp_path())?;
-    let mut input = vec![0; usize::try_from(CHUNK_BYTES).unwrap_or(usize::MAX)];
-    let mut output = Vec::with_capacity(2 * input.len());
+    let (mut input, mut output, mut hasher) = (Vec::new(), Vec::new(), ContentHasher::default());
     let mut length = 0;
-    loop {
-        let read = file
-            .read(&mut input)
-            .map_err(|error| ContentError::io("read", &source, error))?;
-        if read == 0 {
-            break;
-        }
+    for index in 0..=store.size(&hash).ok_or(ContentError::Missing(hash))? / CHUNK_BYTES {
+        store.read_verified(&key, &file, index, &mut input)?;
         output.clear();
-        netascii::encode(&input[..read], &mut output);
+        netascii::encode(&input, &mut output);
+        hasher.update(&output);
         temp.write(&output)?;
         length += output.len() as u64;
     }
     let target = store.netascii_path(&hash);
     temp.rename_into(&target)?;
+    store.forget(&BlobKey::Netascii(hash));
+    store.set_checksums(BlobKey::Netascii(hash), hasher.finish().1);
     Ok(length)
 }

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::writer::{TempContent, TempFile};
+use sha2::{Digest as _, Sha256};
+
 use super::*;
 
 struct Fixture {
@@ -139,7 +141,7 @@ async fn full_disk_is_named_and_leaves_nothing() {
             path: path.clone(),
             kept: false,
         },
-        hasher: Sha256::new(),
+        hasher: Default::default(),
         matched: None,
     };
     let error = partial.write(b"bytes").unwrap_err();
@@ -179,7 +181,8 @@ async fn bytes_that_are_here_take_no_room_again() {
         assert_eq!(fs::metadata(&place).unwrap().ino(), inode, "it was written again");
     }
     assert_eq!(read_all(&fixture.store, BlobKey::Raw(known)).await, bytes);
-    assert_eq!(fixture.files().len(), 3, "{:?}", fixture.files());
+    // Three contents, each with its checksums.
+    assert_eq!(fixture.files().len(), 6, "{:?}", fixture.files());
     // A corrupt copy is replaced.
     fs::write(&place, &changed).unwrap();
     let mut writer = fixture.store.writer_again(u64::MAX, 700_000, None).await.unwrap();
@@ -300,13 +303,15 @@ async fn corrupt_content_is_detected_and_repaired_by_writing_it_again() {
     rotten[500] ^= 1;
     fs::write(&path, &rotten).unwrap();
     assert!(!fixture.store.verify(hash).await.unwrap());
-    assert_eq!(fixture.store.load(&BlobKey::Raw(hash), 0).await.unwrap(), rotten);
+    fixture.store.load(&BlobKey::Raw(hash), 0).await.unwrap_err();
+    assert_eq!(fs::read(&path).unwrap(), rotten);
     fixture.write(&bytes).await.unwrap();
     assert!(fixture.store.verify(hash).await.unwrap());
     assert_eq!(fixture.store.load(&BlobKey::Raw(hash), 0).await.unwrap(), bytes);
 }
 
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
 async fn content_that_vanished_or_shrank_counts_as_missing() {
     let fixture = fixture().await;
     let (gone, short) = (
@@ -354,4 +359,34 @@ async fn more_files_than_stay_open_are_read() {
         );
     }
     assert_eq!(lock(&fixture.store.inner.open_files).len(), OPEN_FILES_MAX);
+}
+
+#[tokio::test]
+async fn no_way_of_reading_returns_a_flipped_bit_whatever_became_of_the_checksums() {
+    let (fixture, bytes) = (fixture().await, noise(600_000));
+    for way in ["chunk", "netascii", "sendfile"] {
+        for checksums in [None, Some(&b""[..]), Some(&[7; 12][..])] {
+            for flip in [0, 1] {
+                let (hash, mut stored) = (fixture.write(&bytes).await.unwrap(), bytes.clone());
+                stored[300_000] ^= flip;
+                fs::write(fixture.store.raw_path(&hash), stored).unwrap();
+                if let Some(checksums) = checksums {
+                    fs::write(fixture.store.checksums_path(&hash), checksums).unwrap();
+                }
+                let store = ContentStore::open(fixture.store.inner.dir.clone(), 0)
+                    .await
+                    .unwrap();
+                let is_read = match way {
+                    "chunk" => store.load(&BlobKey::Raw(hash), 1).await.is_ok(),
+                    "netascii" => store.netascii(hash).await.is_ok(),
+                    _ => store.verified_file(hash, 1000..300_001).await.is_ok(),
+                };
+                assert_eq!(
+                    (is_read, store.contains(&hash)),
+                    (flip == 0, flip == 0),
+                    "{way}, {checksums:?}"
+                );
+            }
+        }
+    }
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 
-use super::{CHUNK_BYTES, ContentError, ContentStore, blocking};
+use super::checksums::ContentHasher;
+use super::{BlobKey, CHUNK_BYTES, ContentError, ContentStore, blocking};
 use crate::state::ContentHash;
 
 /// Writes one blob to disk. Dropping it before [`Sealed::commit`] deletes the temporary file, unless the writer is
@@ -33,13 +33,14 @@ pub struct Sealed {
     store: ContentStore,
     temp: TempFile,
     hash: ContentHash,
+    crcs: Vec<u32>,
     size: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct TempContent {
     pub(super) temp: TempFile,
-    pub(super) hasher: Sha256,
+    pub(super) hasher: ContentHasher,
     /// Number of bytes received so far, all identical to the existing content that `temp` is a hard link to. `None` if
     /// `temp` is not such a link.
     pub(super) matched: Option<u64>,
@@ -75,7 +76,7 @@ impl BlobWriter {
         .await?;
         let partial = Some(TempContent {
             temp,
-            hasher: Sha256::new(),
+            hasher: ContentHasher::default(),
             matched,
         });
         Ok(Self {
@@ -145,7 +146,7 @@ impl BlobWriter {
             hasher,
             matched,
         } = self.partial.take().ok_or(ContentError::Abandoned)?;
-        let found = ContentHash(hasher.finalize().into());
+        let (found, crcs) = hasher.finish();
         if let Some(expected) = self.expected
             && expected != found
         {
@@ -166,6 +167,7 @@ impl BlobWriter {
             store: self.store,
             temp,
             hash: found,
+            crcs,
             size: self.size,
         })
     }
@@ -251,6 +253,7 @@ impl Sealed {
             store,
             temp,
             hash,
+            crcs,
             size,
         } = self;
         blocking(move || {
@@ -266,6 +269,7 @@ impl Sealed {
             if is_new && let Some(parent) = shard.parent() {
                 sync_dir(parent)?;
             }
+            store.set_checksums(BlobKey::Raw(hash), crcs);
             store.mark_stored(hash, size);
             Ok((hash, size))
         })
@@ -295,7 +299,7 @@ impl TempContent {
         if length > bytes_max {
             file.set_len(0).map_err(|error| failed("empty", error))?;
         }
-        let (mut hasher, mut size) = (Sha256::new(), 0);
+        let (mut hasher, mut size) = (ContentHasher::default(), 0);
         let mut buffer = vec![0; usize::try_from(CHUNK_BYTES).unwrap_or(usize::MAX)];
         loop {
             match file.read(&mut buffer).map_err(|error| failed("read", error))? {
@@ -346,6 +350,7 @@ impl TempFile {
     }
 
     /// Creates a hard link to `target` and opens it for reading. Returns `None` if either step fails.
+    #[expect(clippy::disallowed_methods, reason = "the file is a second hard link")]
     fn link(target: &Path, path: &Path) -> Option<Self> {
         fs::hard_link(target, path).ok()?;
         let opened = File::open(path);
@@ -376,6 +381,7 @@ impl TempFile {
     }
 
     /// Replaces the hard link with a new file that holds the first `length` bytes of the linked content.
+    #[expect(clippy::disallowed_methods, reason = "the file is a second hard link")]
     fn copy_link_prefix(&mut self, length: u64) -> Result<(), ContentError> {
         let failed = |error| ContentError::io("write", &self.path, error);
         fs::remove_file(&self.path).map_err(failed)?;
@@ -400,6 +406,7 @@ impl TempFile {
 }
 
 impl Drop for TempFile {
+    #[expect(clippy::disallowed_methods, reason = "the content was never acknowledged")]
     fn drop(&mut self) {
         if !self.kept
             && let Err(error) = fs::remove_file(&self.path)

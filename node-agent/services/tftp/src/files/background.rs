@@ -29,6 +29,9 @@ const RETRY_FIRST: Duration = Duration::from_millis(500);
 /// Maximum backoff between two attempts to fetch the same content.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
+/// Missing content raises an alarm once its backoff is this long: after four failed fetches.
+const ALARM_AT_BACKOFF: Duration = Duration::from_secs(4);
+
 /// How often garbage collection runs; short compared with the grace period.
 const COLLECT_EVERY: Duration = Duration::from_secs(10);
 
@@ -91,6 +94,7 @@ impl<G: Group> FilesOf<G> {
         loop {
             let seen = self.inner.group.local(TftpState::content_changed);
             self.fetch_missing(&mut retries).await;
+            self.report_damage(&retries);
             let now = now();
             let next_retry = retries
                 .values()
@@ -106,9 +110,32 @@ impl<G: Group> FilesOf<G> {
             };
             tokio::select! {
                 () = changed => {}
-                () = self.inner.lost.notified() => {}
+                () = self.inner.store.damage_found() => {}
                 () = sleep(next_retry.unwrap_or(RECHECK_EVERY).min(RECHECK_EVERY)) => {}
             }
+        }
+    }
+
+    /// Raises an alarm about damaged or missing files that no other member could replace.
+    fn report_damage(&self, retries: &BTreeMap<ContentHash, Retry>) {
+        let (mut damaged, health) = (self.inner.store.damaged(), self.inner.group.health());
+        let overdue = retries
+            .iter()
+            .filter(|(_, retry)| retry.pause >= ALARM_AT_BACKOFF);
+        damaged.extend(overdue.map(|(content, _)| *content));
+        let alarm = self.inner.group.local(|state| {
+            damaged.first()?;
+            let mut files = state.files().filter(|(_, version)| damaged.contains(&version.content));
+            let (first, count) = (files.next()?.1.content, 1 + files.count());
+            // The alarm is public, and access rules may hide the names.
+            Some(format!(
+                "{count} files are damaged or missing on this member's disk, and no intact copy is reachable: store them again. \
+                 The first has the SHA-256 {first}, which `files ls` shows"
+            ))
+        });
+        match alarm {
+            Some(alarm) => health.trouble("content", alarm),
+            None => health.well("content"),
         }
     }
 
@@ -183,6 +210,8 @@ impl<G: Group> FilesOf<G> {
                 *self.inner.group.leadership().borrow(),
                 Leadership::Follower { leader: None }
             );
+            // The state of a member that is catching up does not reference all content yet.
+            let knows_leader = knows_leader && self.inner.group.is_current();
             let files = self.clone();
             let now = now();
             // A panic in the garbage collector must not stop the other tasks. It is not hidden either: the next pass
@@ -220,6 +249,7 @@ impl<G: Group> FilesOf<G> {
             .list()
             .into_iter()
             .map(|(key, _)| key)
+            .chain(store.damaged().into_iter().map(BlobKey::Raw))
             .filter(|key| !used.contains(key))
             .collect();
         let expired = lock(pins).expired(&idle, now);
@@ -253,39 +283,21 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Rehashes all referenced content at a limited rate. Corrupt content is deleted and fetched again.
+    /// Rehashes all referenced content at a limited rate. Corrupt content is fetched again.
     pub async fn scrub(&self) {
         let referenced: Vec<_> = self.inner.group.local(|state| state.referenced().collect());
         for (content, size) in referenced {
-            if !self.inner.store.contains(&content) {
-                continue;
-            }
-            match self.inner.store.verify(content).await {
-                Ok(true) => {}
-                Ok(false) => self.discard_corrupt(content),
-                Err(error) => {
-                    tracing::error!(
-                        %content, error = error_chain(&error),
-                        "a file's content cannot be read to verify its checksum; check this member's disk"
-                    )
-                }
+            if let Err(error) = self.inner.store.verify(content).await {
+                tracing::error!(
+                    %content, error = error_chain(&error),
+                    "a file's content cannot be read to verify its checksum; check this member's disk"
+                );
             }
             sleep(Duration::from_millis(
                 size.saturating_mul(1000) / SCRUB_BYTES_PER_SECOND,
             ))
             .await;
         }
-    }
-
-    fn discard_corrupt(&self, content: ContentHash) {
-        tracing::error!(%content, "a file's content on disk is corrupt; deleting it and fetching it again from a peer");
-        if let Err(error) = self.inner.store.remove(&BlobKey::Raw(content)) {
-            tracing::error!(
-                %content, error = error_chain(&error),
-                "a file's damaged content could not be deleted; check this member's disk"
-            );
-        }
-        self.inner.lost.notify_one();
     }
 }
 

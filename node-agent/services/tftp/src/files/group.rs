@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use replication::{AskError, Leadership, NodeId, Peer, ProposeError, Replica, ReplyStream};
+use replication::{AskError, Health, Leadership, NodeId, Peer, ProposeError, Replica, ReplyStream};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -28,6 +28,10 @@ pub trait Group: Clone + Send + Sync + 'static {
     /// The newest log format that all members are known to read; 0 if it is unknown.
     fn format(&self) -> u32 {
         0
+    }
+    /// Where this member reports faults.
+    fn health(&self) -> Health {
+        Health::default()
     }
     /// Watches the index of the last entry applied on this member.
     fn applied(&self) -> watch::Receiver<u64>;
@@ -61,6 +65,9 @@ impl Group for Replica<TftpState> {
     }
     fn format(&self) -> u32 {
         self.group_format()
+    }
+    fn health(&self) -> Health {
+        Self::health(self)
     }
     fn applied(&self) -> watch::Receiver<u64> {
         Self::applied(self)

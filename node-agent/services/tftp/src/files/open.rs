@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{Stream, stream};
 
 use super::{FetchError, FilesOf, GetError, Group, Pin};
 use crate::content::{BlobKey, CHUNK_BYTES, ContentError};
@@ -40,6 +41,54 @@ impl<G: Group> FilesOf<G> {
     }
 }
 
+impl<G: Group> Pin<G> {
+    /// Runs `read`. If that finds the content damaged, fetches it from another member and runs `read` again.
+    async fn repairing<T, F>(&self, read: impl Fn() -> F) -> Result<T, ContentError>
+    where
+        F: Future<Output = Result<T, ContentError>>,
+    {
+        let files = FilesOf {
+            inner: self.inner.clone(),
+        };
+        match read().await {
+            Err(ContentError::Missing(_)) if Box::pin(files.ensure(self.hash)).await.is_ok() => read().await,
+            read => read,
+        }
+    }
+
+    /// See [`OpenFileOf::piece`].
+    async fn piece(&self, range: Range<u64>) -> Result<Bytes, ContentError> {
+        let key = BlobKey::Raw(self.hash);
+        let chunk = self
+            .repairing(|| self.inner.store.load(&key, range.start / CHUNK_BYTES))
+            .await?;
+        let within = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let first = within(range.start % CHUNK_BYTES);
+        let end = first
+            .saturating_add(within(range.end - range.start))
+            .min(chunk.len());
+        if first >= end {
+            return Err(ContentError::Missing(self.hash));
+        }
+        Ok(chunk.slice(first..end))
+    }
+
+    /// Streams the content, which has `size` bytes.
+    pub(super) fn stream(
+        self,
+        size: u64,
+    ) -> impl Stream<Item = Result<Bytes, ContentError>> + Send + 'static {
+        stream::try_unfold((self, 0), move |(pin, offset)| async move {
+            if offset >= size {
+                return Ok(None);
+            }
+            let piece = pin.piece(offset..size).await?;
+            let next = offset + piece.len() as u64;
+            Ok(Some((piece, (pin, next))))
+        })
+    }
+}
+
 impl<G: Group> OpenFileOf<G> {
     /// Reads from the start of `range`, up to the end of the range or of the chunk. The range must be non-empty and lie
     /// within the file.
@@ -47,21 +96,22 @@ impl<G: Group> OpenFileOf<G> {
     /// # Errors
     /// When the content cannot be read.
     pub async fn piece(&self, range: Range<u64>) -> Result<Bytes, ContentError> {
-        let key = BlobKey::Raw(self.pin.hash);
-        let chunk = self.pin.inner.store.load(&key, range.start / CHUNK_BYTES).await?;
-        let within = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let first = within(range.start % CHUNK_BYTES);
-        let end = first
-            .saturating_add(within(range.end - range.start))
-            .min(chunk.len());
-        if first >= end {
-            return Err(ContentError::Missing(self.pin.hash));
-        }
-        Ok(chunk.slice(first..end))
+        self.pin.piece(range).await
+    }
+
+    /// Returns the content's file for `sendfile`, after verifying the bytes in `range`.
+    ///
+    /// # Errors
+    /// When no reachable member has intact content.
+    pub async fn verified_file(&self, range: Range<u64>) -> Result<Arc<File>, ContentError> {
+        let Pin { inner, hash } = &self.pin;
+        self.pin
+            .repairing(|| inner.store.verified_file(*hash, range.clone()))
+            .await
     }
 
     /// Returns a handle to the content's file on disk, which stays readable even after that file is deleted. May block
-    /// briefly.
+    /// briefly. Its bytes are not verified.
     ///
     /// # Errors
     /// When the file cannot be opened.

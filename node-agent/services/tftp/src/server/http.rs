@@ -56,7 +56,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long running responses may continue at shutdown. It is long because boot firmware does not resume an interrupted
 /// download. It equals the maximum `drainSeconds`, after which the member exits anyway.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Maximum bytes per `sendfile` call, which may block while the kernel reads them from disk.
+/// How many bytes are verified at a time, and then passed to `sendfile`.
 const SEND_BYTES_MAX: u64 = 1 << 20;
 /// Limit on the unsent bytes that the kernel queues per connection (`tcp_notsent_lowat` in ip-sysctl.rst). Without it,
 /// the kernel queues megabytes for each slow client and sends them while it processes ACKs.
@@ -494,12 +494,7 @@ async fn send_file(
     } = range;
     let mut waiting = head;
     // Small files are sent from memory, in the same write as the response head.
-    let opened = if end - offset > CHUNK_BYTES && connection.socket().is_some() {
-        Some(file.file().map_err(io::Error::other)?)
-    } else {
-        None
-    };
-    if let (Some(socket), Some(opened)) = (connection.socket(), &opened) {
+    if let Some(socket) = connection.socket().filter(|_| end - offset > CHUNK_BYTES) {
         let mut rest = waiting.as_slice();
         while !rest.is_empty() {
             socket.writable().await?;
@@ -509,7 +504,13 @@ async fn send_file(
                 Err(error) => return Err(error),
             }
         }
-        return sendfile_range(socket, opened, offset..end, sent).await;
+        while offset < end {
+            let part = offset..end.min((offset + 1).next_multiple_of(SEND_BYTES_MAX));
+            let verified = file.verified_file(part.clone()).await.map_err(io::Error::other)?;
+            offset = part.end;
+            sendfile_range(socket, &verified, part, sent).await?;
+        }
+        return Ok(());
     }
     while offset < end {
         let chunk = file.piece(offset..end).await.map_err(io::Error::other)?;
@@ -540,7 +541,7 @@ async fn sendfile_range(
     let mut offset = range.start;
     while offset < range.end {
         socket.writable().await?;
-        let count = usize::try_from((range.end - offset).min(SEND_BYTES_MAX)).unwrap_or(usize::MAX);
+        let count = usize::try_from(range.end - offset).unwrap_or(usize::MAX);
         let written = socket.try_io(Interest::WRITABLE, || {
             rustix::fs::sendfile(socket, file, Some(&mut offset), count).map_err(io::Error::from)
         });

@@ -278,7 +278,10 @@ async fn agree(
     });
     let unreadable = |error: String| unreadable(path, &error);
     let store = &context.options.store;
-    if !store.contains(&content) {
+    // The conversion reads the whole content, and may find that it is damaged.
+    if !store.contains(&content)
+        || (*mode == TransferMode::Netascii && store.netascii(content).await.is_err())
+    {
         context
             .options
             .files

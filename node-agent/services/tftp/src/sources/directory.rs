@@ -424,6 +424,7 @@ mod tests {
     }
 
     /// Installs the next version of a ConfigMap the way the kubelet does.
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
     fn swap(root: &Path, version: &str, files: &[(&str, &str)]) {
         let made = root.join(format!("..{version}"));
         fs::create_dir(&made).unwrap();
@@ -445,6 +446,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
     async fn mounted_config_map_is_followed_through_its_swaps() {
         let root = tempfile::tempdir().unwrap();
         let mut directory = Directory::new(root.path(), "boot");
@@ -480,6 +482,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
     async fn links_do_not_lead_outside() {
         let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(outside.path().join("secret"), "secret").unwrap();
@@ -515,6 +518,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
     async fn emptied_directory_is_told_from_one_that_lacks_its_mount() {
         let root = tempfile::tempdir().unwrap();
         let served = root.path().join("served");
