@@ -116,6 +116,7 @@ impl StagedFile {
 }
 
 impl Drop for StagedFile {
+    #[expect(clippy::disallowed_methods, reason = "the temporary file was never committed")]
     fn drop(&mut self) {
         if !self.is_committed {
             fs::remove_file(&self.path).ok();

@@ -18,6 +18,7 @@ use crate::is_disk_full;
 ///
 /// # Errors
 /// When the file cannot be written in either way.
+#[expect(clippy::disallowed_methods, reason = "the temporary file was never committed")]
 pub fn replace(path: &Path, bytes: &[u8], fsync: Fsync) -> io::Result<()> {
     let has_length =
         fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() == bytes.len() as u64);

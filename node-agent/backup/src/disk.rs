@@ -29,6 +29,10 @@ pub(super) async fn write_file(file: &Path, mut chunks: ChunkStream) -> io::Resu
 }
 
 /// Removes a file durably. A file that does not exist counts as removed.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "retention and --remove decide this under the archive's lock"
+)]
 pub(super) fn remove_file(file: &Path) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -48,6 +52,7 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<String>> {
 
 /// Removes the temporary files that killed writers left in `dir`, if `is_ours` accepts the final name. This only frees
 /// space, so errors are ignored.
+#[expect(clippy::disallowed_methods, reason = "a partial file is no backup")]
 pub(super) fn remove_partials(dir: &Path, is_ours: impl Fn(&str) -> bool) {
     for name in list(dir).unwrap_or_default() {
         let parts = name.strip_suffix(PARTIAL).and_then(|name| name.rsplit_once('.'));

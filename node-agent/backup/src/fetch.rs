@@ -53,6 +53,7 @@ pub async fn fetch(from: &ArchivedBackup, file: &Path, purpose: Purpose) -> anyh
 
 /// Removes what [`fetch`] wrote. A [`CONTENT`] folder that existed before the fetch is kept, because it may belong to a
 /// member or an archive.
+#[expect(clippy::disallowed_methods, reason = "the archive has the originals")]
 pub fn discard(file: &Path) {
     std::fs::remove_file(file).ok();
     let beside = file.with_file_name(CONTENT);

@@ -193,6 +193,7 @@ pub fn announce(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Removes the pointer file that [`announce`] wrote.
+#[expect(clippy::disallowed_methods, reason = "a pointer file holds no data")]
 pub fn remove_pointer() {
     // A pointer file that stays behind does no harm: commands that follow it end with a clear error.
     fs::remove_file(pointer(&pointer_dir(), std::process::id())).ok();
@@ -249,6 +250,7 @@ fn announced(base: &Path) -> Vec<(bool, PathBuf)> {
         .collect()
 }
 
+#[expect(clippy::disallowed_methods, reason = "a pointer file holds no data")]
 fn announce_in(base: &Path, dir: &Path) -> anyhow::Result<()> {
     // Clean up stale pointer files: a `local` process that was killed could not remove its own.
     for entry in fs::read_dir(base).into_iter().flatten().flatten() {

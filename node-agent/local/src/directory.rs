@@ -146,6 +146,10 @@ fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
         .with_context(|| format!("writing {}", path.display()))
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the directory is temporary, or a leader has removed its member"
+)]
 pub(super) fn remove_dir(dir: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => {

@@ -170,6 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
     async fn optional_backup_may_be_absent_but_not_unreadable() {
         let dir = tempfile::tempdir().unwrap();
         let place = dir.path().join("archive");

@@ -202,6 +202,10 @@ impl Admin {
     }
 
     /// Removes the uploaded backup after the group was restored from it.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the sender has the original, and the group its data"
+    )]
     pub(super) fn forget_sent_backup(&self) {
         if let Some(file) = &self.sent_backup {
             std::fs::remove_file(file).ok();

@@ -202,6 +202,7 @@ impl CopiedTokens {
     }
 
     /// Writes the copy to disk, unless the file is current.
+    #[expect(clippy::disallowed_methods, reason = "the edge cache's group has the tokens")]
     async fn store(&self) {
         let mut stored = self.0.stored.lock().await;
         let Some(copy) = self.get().filter(|copy| stored.as_ref() != Some(copy)) else {

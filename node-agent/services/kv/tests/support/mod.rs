@@ -352,6 +352,7 @@ impl Group {
     }
 
     /// Stops a member, and leaves on its disk only what is there right now, as a power cut does.
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
     pub(crate) async fn cut_power(&mut self, number: usize) {
         let data = self.data_dir(number);
         let now = self.directory.path().join("now");

@@ -37,6 +37,10 @@ pub(super) enum OutboxFileError {
 
 impl OutboxFile {
     /// Opens the file and recovers its records. A copy of a damaged file is kept with the extension `damaged`.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a hard link replaces the incomplete copy"
+    )]
     pub(super) fn open(path: &Path) -> io::Result<(Self, RecoveredOutbox)> {
         let mut options = OpenOptions::new();
         let mut file = options
