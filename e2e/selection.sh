@@ -15,7 +15,7 @@ named() {
     echo "test(/^($*)/)"
 }
 
-long_e2e=$(named long_boot::)
+long_e2e=$(named long_boot:: damage::long::)
 long_kubernetes=$(named certificates:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
 
 campaigns=$(named adc_churn:: kill_campaign:: kv_faults:: verdict::)

@@ -63,6 +63,8 @@ pub struct GroupOptions {
     /// Election timeouts, in the syntax of the `elections` benchmark. Only an agent that was built for that benchmark
     /// uses them.
     pub time_outs: Option<String>,
+    /// Whether the members run with relaxed durability.
+    pub is_relaxed: bool,
 }
 
 impl Default for GroupOptions {
@@ -80,6 +82,7 @@ impl Default for GroupOptions {
             first_port: None,
             listen: None,
             time_outs: None,
+            is_relaxed: false,
         }
     }
 }
@@ -171,6 +174,9 @@ impl Group {
             }
         };
         command.args(["--replicas", &self.options.replicas.to_string()]);
+        if self.options.is_relaxed {
+            command.args(["--durability", "relaxed"]);
+        }
         let port = self.client_port;
         if let Some(listen) = self.options.listen {
             command.args([&format!("--{service}-listen"), &listen.to_string()]);
@@ -340,7 +346,7 @@ impl Group {
     }
 
     /// Returns the serving leader if all members are up, voting and ready. Otherwise the error says what is missing.
-    fn ready_now(&self) -> anyhow::Result<MemberStatus> {
+    pub fn ready_now(&self) -> anyhow::Result<MemberStatus> {
         let statuses = self.statuses();
         let replicas = usize::from(self.options.replicas);
         for (index, status) in statuses.iter().enumerate() {
@@ -459,7 +465,8 @@ impl Group {
         self.launch()
     }
 
-    fn agent_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
+    /// Prepares `quorate-agent ARGS --dir DIR`.
+    pub fn agent_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new(agent()?);
         // Use a private registry of running groups, so that the test cannot touch a group that the user runs.
         command

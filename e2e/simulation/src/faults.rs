@@ -23,6 +23,8 @@ const HOURS_MS: i64 = 12 * 3_600_000;
 /// The caller abandons a membership step within this many milliseconds, usually in the middle of it.
 const LEAVES_MS_MAX: u64 = 400;
 const TRANSFER_MS: u64 = 15;
+/// How long clients fill the logs of a seed that starts with damage.
+const WRITES_BEFORE_DAMAGE: Duration = Duration::from_secs(1);
 
 /// Injects faults, and ends those that have a duration.
 pub(crate) struct Faults {
@@ -38,6 +40,8 @@ pub(crate) struct Faults {
     staged: Option<Staged>,
     /// A staged fault that starts once the group is healthy.
     wanted: Option<StagedKind>,
+    /// Whether disks are damaged once the group is healthy.
+    wants_damage: bool,
     stall: Option<Stall>,
     count: FaultCounts,
 }
@@ -48,6 +52,7 @@ pub(crate) struct FaultCounts {
     pub(crate) lost_votes: usize,
     pub(crate) restarted_voters: usize,
     pub(crate) stalls: usize,
+    pub(crate) damaged_disks: usize,
 }
 
 /// A stalled member, like a process that gets no CPU time.
@@ -65,6 +70,8 @@ fn ms(rng: &mut StdRng, range: std::ops::Range<u64>) -> Duration {
 impl Faults {
     pub(crate) fn new(world: Arc<World>, rng: &mut StdRng) -> Self {
         Self {
+            // Other faults rarely leave the group healthy, so every third seed starts with damage.
+            wants_damage: world.plan.seed.is_multiple_of(3),
             world,
             rng: StdRng::seed_from_u64(rng.random()),
             next: Duration::ZERO,
@@ -111,6 +118,18 @@ impl Faults {
         if let (Some(scene), None, true) = (self.wanted, &self.staged, at_rest) {
             self.staged = Staged::begin(scene, sim, &self.world, &mut self.rng, now);
             self.wanted = self.wanted.filter(|_| self.staged.is_none());
+        }
+        if self.wants_damage && self.next.is_zero() {
+            self.next = now + WRITES_BEFORE_DAMAGE;
+        }
+        if self.wants_damage
+            && now >= self.next
+            && at_rest
+            && self.staged.is_none()
+            && self.world.whole.swap(false, Ordering::Relaxed)
+        {
+            self.wants_damage = false;
+            self.damage_disks(sim, now);
         }
         if now >= self.next && self.staged.is_none() {
             self.next = now + ms(&mut self.rng, 50..900);
@@ -238,7 +257,7 @@ impl Faults {
         let others: Vec<_> = (0..self.world.machines.len())
             .filter(|other| *other != number)
             .collect();
-        match self.rng.random_range(0..140) {
+        match self.rng.random_range(0..160) {
             0..14 => {
                 event(format!("{name} loses power"));
                 self.crash(sim, number, true, until);
@@ -312,6 +331,12 @@ impl Faults {
                     self.world.wishes.fetch_add(1, Ordering::Relaxed);
                 }
             }
+            130..140 => self.wants_damage = true,
+            140..150 => {
+                for machine in &self.world.machines {
+                    machine.check_states();
+                }
+            }
             _ => self.stall(sim, number, until),
         }
     }
@@ -323,6 +348,38 @@ impl Faults {
         }
         event(format!("{} loses its disk", self.name(number)));
         self.crash_and_empty(sim, number, until);
+    }
+
+    /// Cuts the power of all members, and damages most disks. Only one member loses a whole file, and the others one
+    /// record each, so that every entry almost certainly keeps an intact copy.
+    fn damage_disks(&mut self, sim: &mut Sim<'_>, now: Duration) {
+        let machines = self.world.machines.clone();
+        let worst = self.rng.random_range(0..machines.len());
+        for (number, machine) in machines.iter().enumerate() {
+            let until = now + ms(&mut self.rng, 50..600);
+            self.crash(sim, number, true, until);
+            let file = ["snapshot", "identity.json", "member.json"][self.rng.random_range(0..3)];
+            let path = machine.directory.join(file);
+            let mut bytes = fs::read(&path).unwrap_or_default();
+            let (half, kind) = (bytes.len() / 2, self.rng.random_range(0..4));
+            let (what, done) = match kind {
+                _ if number != worst || half == 0 || kind == 0 => {
+                    if !machine.disk.damage(self.rng.random()) {
+                        continue;
+                    }
+                    ("a bit of the log flips".to_owned(), Ok(()))
+                }
+                1 => (format!("{file} disappears"), fs::remove_file(path)),
+                2 => (format!("{file} is truncated"), fs::write(path, &bytes[..half])),
+                _ => {
+                    bytes[half] ^= 1;
+                    (format!("a bit of {file} flips"), fs::write(path, bytes))
+                }
+            };
+            done.expect("files of a simulation can be changed");
+            event(format!("{} loses power, and {what}", machine.name));
+            self.count.damaged_disks += 1;
+        }
     }
 
     fn crash_and_empty(&mut self, sim: &mut Sim<'_>, number: usize, until: Duration) {

@@ -125,6 +125,7 @@ impl Machine {
                 return Ok(());
             }
         };
+        node.enable_state_checks(String::new());
         let tasks = TaskTracker::new();
         let opened = Front::open(
             self.directory.join("outbox"),
@@ -187,6 +188,20 @@ impl Machine {
     /// Whether the member may serve clients as the leader.
     pub(crate) fn serves(&self) -> bool {
         self.serves.load(Ordering::Relaxed)
+    }
+
+    /// Makes the member compare the members' states, if it leads. A difference ends the simulation.
+    pub(crate) fn check_states(&self) {
+        let job: Job = Box::new(|inside| {
+            Box::pin(async move {
+                inside.node.check_states().await;
+                let alarm = inside.node.health().alarm().unwrap_or_default();
+                assert!(!alarm.contains("states differ"), "{alarm}");
+            })
+        });
+        if let Some(door) = &*lock(&self.door) {
+            door.send(job).ok();
+        }
     }
 
     /// Blocks or unblocks client requests.

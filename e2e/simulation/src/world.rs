@@ -152,8 +152,8 @@ impl std::fmt::Display for Summary {
         write!(
             f,
             "{operations} operations ({unknown} unknown, {never} timed out or refused), {accepted_alone} accepted alone, \
-             {watched} changes watched, {records} records handed out, {entries} entries, {leases} leases ended, {etcd}, {} faults, {} votes lost, {} voters restarted, {} pauses, {lives} lives, snapshot of entry {snapshots}, digest {digest:08x}",
-            faults.faults, faults.lost_votes, faults.restarted_voters, faults.stalls,
+             {watched} changes watched, {records} records handed out, {entries} entries, {leases} leases ended, {etcd}, {} faults, {} votes lost, {} voters restarted, {} pauses, {} disks damaged, {lives} lives, snapshot of entry {snapshots}, digest {digest:08x}",
+            faults.faults, faults.lost_votes, faults.restarted_voters, faults.stalls, faults.damaged_disks,
         )
     }
 }
@@ -312,6 +312,7 @@ fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<FaultCounts>
                 faults.revive(&mut sim, now);
                 if world.whole.load(Ordering::Relaxed) {
                     event("the group is whole");
+                    world.machines.iter().for_each(|machine| machine.check_states());
                     world.stop.store(true, Ordering::Relaxed);
                     until = Some(now + ENDS_WITHIN);
                 } else {
