@@ -224,6 +224,7 @@ fn members(group: &Group, notes: &mut Findings) {
                 } else if group.leader().is_none() && !detail.is_some_and(|detail| detail.ready) {
                     let holds = match status.node_id {
                         Some(_) => format!("holds the data up to entry {}", status.applied_index),
+                        None if detail.is_some_and(|detail| detail.group_id.is_some()) => "has its data in quarantine".to_owned(),
                         None => "has an empty disk".to_owned(),
                     };
                     notes.warning(

@@ -439,6 +439,7 @@ fn lost_disks_name_the_recovery_and_the_last_copy() {
         edit_status(&mut group, name, |status| {
             status.node_id = status.node_id.filter(|_| name == "boot-0");
             let detail = status.detail.as_mut().unwrap();
+            detail.group_id = detail.group_id.take().filter(|_| name == "boot-0");
             (detail.serving, detail.ready) = (false, false);
         });
     }
