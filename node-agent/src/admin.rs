@@ -15,6 +15,7 @@ mod membership;
 pub(crate) mod page;
 mod recovery;
 pub(crate) mod server;
+pub(crate) mod trash;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -195,6 +196,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/v1/status", get(status))
         .merge(membership::routes())
         .merge(files::routes())
+        .merge(trash::routes())
         .merge(devices::routes())
         .merge(hub::routes())
         .merge(backup::routes())

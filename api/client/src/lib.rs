@@ -9,6 +9,7 @@ mod devices;
 pub mod leader;
 mod membership;
 mod transport;
+mod trash;
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -64,5 +64,6 @@ mod tftp_phones;
 mod tftp_planned_transfer;
 mod tftp_sources;
 mod tftp_templates;
+mod tftp_trash;
 mod tftp_upload;
 mod verdict;

@@ -6,6 +6,7 @@
 mod export;
 pub mod import;
 mod removal;
+mod trash;
 
 use std::fs;
 use std::io::Write;
@@ -92,7 +93,7 @@ enum Command {
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
     },
-    /// Remove files.
+    /// Move files to the trash, which keeps them for 7 days.
     Rm {
         /// The files' names in the group.
         #[arg(value_name = "NAME", required_unless_present = "prefix", value_parser = any_bytes())]
@@ -110,6 +111,8 @@ enum Command {
         #[arg(long, default_value = "")]
         prefix: String,
     },
+    #[command(flatten)]
+    Trash(trash::Command),
 }
 
 /// Runs the command against the leader.
@@ -162,24 +165,29 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             let removed = removal::remove_prefix(&leader, &prefix).await?;
             writeln!(out, "{removed} files removed")?;
         }
-        Command::Import { root, prefix } => {
-            let imported = import::import_into(&leader, &root, &prefix, None).await?;
-            for left_out in &imported.left_out {
-                writeln!(std::io::stderr(), "left out: {left_out}")?;
-            }
-            let files = imported.stored + imported.same;
-            writeln!(
-                out,
-                "{files} files, {} bytes, {} unchanged",
-                imported.bytes, imported.same
-            )?;
-            ensure!(
-                imported.failed == 0,
-                "{} files or directories could not be read or stored; the rest is stored",
-                imported.failed
-            );
-        }
+        Command::Import { root, prefix } => import_tree(&leader, &root, &prefix).await?,
+        Command::Trash(command) => trash::run(&leader, command).await?,
     }
+    Ok(())
+}
+
+async fn import_tree(leader: &Leader, root: &Path, prefix: &str) -> anyhow::Result<()> {
+    let imported = import::import_into(leader, root, prefix, None).await?;
+    for left_out in &imported.left_out {
+        writeln!(std::io::stderr(), "left out: {left_out}")?;
+    }
+    let files = imported.stored + imported.same;
+    writeln!(
+        std::io::stdout(),
+        "{files} files, {} bytes, {} unchanged",
+        imported.bytes,
+        imported.same
+    )?;
+    ensure!(
+        imported.failed == 0,
+        "{} files or directories could not be read or stored; the rest is stored",
+        imported.failed
+    );
     Ok(())
 }
 

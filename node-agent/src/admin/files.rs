@@ -25,6 +25,7 @@ use replication::NodeId;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::trash::Trash;
 use super::{Admin, Authorized, ErrorResponse, Reader, Shared, authorize};
 
 /// The content of a file, in chunks. An error ends the stream.
@@ -58,6 +59,10 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     fn missing(&self) -> Vec<String>;
     /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
     fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
+    /// The group's trash; `None` on an edge cache.
+    fn trash(&self) -> Option<&dyn Trash> {
+        None
+    }
 }
 
 /// The query of a put or a delete: `?source=` names the file source that makes the change.
@@ -102,6 +107,9 @@ pub(crate) enum FileError {
     OfAnother(String),
     #[error("this is an edge cache: change files at a member of its group")]
     OfGroup,
+    /// The request does not apply to the group's present state, for this reason.
+    #[error("{0}")]
+    Inapplicable(String),
     /// The body was truncated, or its length differs from the announced one. The text says which.
     #[error("{0}")]
     BodyBroken(String),
@@ -290,7 +298,7 @@ pub(super) fn timed(body: Body) -> ByteStream {
 }
 
 impl Admin {
-    fn files(&self) -> Result<&dyn FileStore, ErrorResponse> {
+    pub(super) fn files(&self) -> Result<&dyn FileStore, ErrorResponse> {
         self.files.as_deref().ok_or_else(|| {
             ErrorResponse::new(
                 StatusCode::NOT_FOUND,
@@ -331,12 +339,12 @@ impl Admin {
         }
     }
 
-    fn file_refusal(&self, error: FileError) -> ErrorResponse {
+    pub(super) fn file_refusal(&self, error: FileError) -> ErrorResponse {
         let status = match &error {
             FileError::NotLeader { leader } => return self.misdirected(*leader),
             FileError::NotFound(_) => StatusCode::NOT_FOUND,
             FileError::InvalidPath(_) | FileError::BodyBroken(_) => StatusCode::BAD_REQUEST,
-            FileError::OfAnother(_) | FileError::OfGroup => StatusCode::CONFLICT,
+            FileError::OfAnother(_) | FileError::OfGroup | FileError::Inapplicable(_) => StatusCode::CONFLICT,
             FileError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,
             FileError::OutcomeUnknown | FileError::Stopping | FileError::Unavailable(_) => {
                 StatusCode::SERVICE_UNAVAILABLE

@@ -38,11 +38,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (config, tftp, registry) = (&effective.config, settings::of(&effective)?, member.registry);
     let (socket, client_address) = passed_socket(&mut member, tftp.listen)?;
     let socket = socket.or_else(|| kept_port(config, tftp));
-    let (store, files) = open_files(tftp, member.data_dir, &replica).await?;
-    if let Some(backup) = &config.restore_from {
-        let content = backup.with_file_name(backup::CONTENT);
-        replica.set_backup_hook(Arc::new(ContentRestorer::new(store.clone(), content)));
-    }
+    let (store, files) = open_files(config, tftp, member.data_dir, &replica).await?;
     let cache = match member.cache {
         Some(terms) => Some(cache::follow(terms, tftp, (&node, &files), config).await?),
         None => None,
@@ -75,10 +71,17 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         member.until,
     ));
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
+    let admin = Adapter::new(
+        files.clone(),
+        replica.clone(),
+        controls,
+        sources.control(),
+        cache.is_some(),
+    );
     let started = Started {
         node,
         config: live,
-        reconfigure: settings::reconfigure(updates, files.clone(), sources.updates(), replica.health()),
+        reconfigure: settings::reconfigure(updates, files, sources.updates(), replica.health()),
         upstream: None,
         serving: Box::pin(async {
             tokio::select! {
@@ -90,7 +93,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
         detail: Arc::new(move || tftp::server::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks: Arc::new(move || lacks(&lacking, &pending)),
-        files: Some(Arc::new(Adapter::new(files, replica, controls, cache.is_some()))),
+        files: Some(Arc::new(admin)),
         devices: None,
         hub: None,
     };
@@ -134,6 +137,7 @@ fn kept_port(config: &AgentConfig, tftp: &TftpConfig) -> Option<UdpSocket> {
 }
 
 async fn open_files(
+    config: &AgentConfig,
     tftp: &TftpConfig,
     data_dir: &Path,
     replica: &Replica<TftpState>,
@@ -142,6 +146,10 @@ async fn open_files(
         .await
         .context("opening the content store")?;
     store.record_repairs_in(replica.repairs());
+    if let Some(backup) = &config.restore_from {
+        let content = backup.with_file_name(backup::CONTENT);
+        replica.set_backup_hook(Arc::new(ContentRestorer::new(store.clone(), content)));
+    }
     let files = Files::new(replica.clone(), store.clone(), settings::file_limits(tftp));
     Ok((store, files))
 }

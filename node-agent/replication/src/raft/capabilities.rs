@@ -17,7 +17,7 @@ use crate::contract::group::NodeId;
 use crate::raft::timers::Timers;
 
 /// The newest format of log entries and snapshots that this build reads.
-pub const LOG_FORMAT: u32 = 6;
+pub const LOG_FORMAT: u32 = 7;
 /// The format that introduced the group's configuration.
 pub(crate) const CONFIG_FORMAT: u32 = 4;
 /// The format assumed for a member that states none.

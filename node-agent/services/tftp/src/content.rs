@@ -384,6 +384,13 @@ impl ContentStore {
         self.open_file(&BlobKey::Raw(*hash))
     }
 
+    /// The free and the total bytes of the store's file system; `None` if it does not tell.
+    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+        let disk = rustix::fs::statvfs(&self.inner.dir).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        (disk.f_blocks > 0).then(|| (bytes(disk.f_bavail), bytes(disk.f_blocks)))
+    }
+
     /// Current size of the chunk cache in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {

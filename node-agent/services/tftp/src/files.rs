@@ -10,6 +10,7 @@ mod cache;
 mod change;
 mod error;
 mod forward;
+mod garbage;
 mod group;
 mod import;
 mod lag;
@@ -26,9 +27,11 @@ mod sharing;
 mod sourced;
 #[cfg(test)]
 mod tests;
+mod trash;
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::error_chain;
@@ -39,10 +42,10 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 
 use crate::content::{BlobWriter, ContentError, ContentStore, Sealed};
 use crate::path::FilePath;
-use crate::state::{Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
+use crate::state::{Actor, Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
 
 pub use cache::{Cache, FileCacheOptions, FileCacheStatus, FileUpstream};
-pub(crate) use change::StagedChange;
+pub(crate) use change::{FILES_PER_ENTRY_MAX, StagedChange};
 pub use error::{GetError, PutError, RemoveError};
 pub(crate) use forward::{DeclineKind, Declined};
 pub use group::Group;
@@ -102,6 +105,8 @@ struct Inner<G: Group> {
     reviewer: Mutex<Option<review::Reviewer<G>>>,
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
+    /// Whether the last garbage collection has kept content only for the trash.
+    has_trash_on_disk: AtomicBool,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
     /// Uploads in progress.
     partials: Mutex<BTreeMap<UploadId, Arc<PartialUpload>>>,
@@ -126,6 +131,8 @@ pub struct ExpectedContent {
 enum PutMode<'a> {
     /// Replaces the file.
     Replace,
+    /// Replaces the file on behalf of a TFTP or HTTP client.
+    Upload,
     /// Keeps the existing file and fails.
     New,
     /// Replaces the file only if it was imported from the named source (a synced directory or URL).
@@ -148,7 +155,15 @@ struct Pin<G: Group> {
 
 impl PutMode<'_> {
     const fn unless_exists(overwrite: bool) -> Self {
-        if overwrite { Self::Replace } else { Self::New }
+        if overwrite { Self::Upload } else { Self::New }
+    }
+
+    fn actor(self) -> Actor {
+        match self {
+            Self::Replace => Actor::Admin,
+            Self::Upload | Self::New => Actor::Upload,
+            Self::Of(source) => Actor::Source(source.to_owned()),
+        }
     }
 }
 
@@ -171,6 +186,7 @@ impl<G: Group> FilesOf<G> {
             reviewer: Mutex::default(),
             lag: Mutex::default(),
             pins: Mutex::default(),
+            has_trash_on_disk: AtomicBool::new(false),
             flights: Mutex::default(),
             partials: Mutex::default(),
             upload_started: Notify::new(),
@@ -269,7 +285,7 @@ impl<G: Group> FilesOf<G> {
         } = self.limits();
         let file = NewFile { path, content, size };
         let command = match mode {
-            PutMode::Replace => Command::Put {
+            PutMode::Replace | PutMode::Upload => Command::Put {
                 files: vec![file],
                 files_max,
                 content_bytes_max,
@@ -287,9 +303,7 @@ impl<G: Group> FilesOf<G> {
             },
         };
         match self
-            .inner
-            .group
-            .propose(command)
+            .propose_by(mode.actor(), command)
             .await
             .map_err(PutError::Propose)?
         {
@@ -309,16 +323,14 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Removes a file. Leader only. Running downloads of the file continue.
+    /// Moves a file to the trash. Leader only. Running downloads of the file continue.
     ///
     /// # Errors
     /// See [`RemoveError`].
     pub async fn remove(&self, path: FilePath) -> Result<(), RemoveError> {
         let command = Command::Remove { path: path.clone() };
         match self
-            .inner
-            .group
-            .propose(command)
+            .propose_by(Actor::Admin, command)
             .await
             .map_err(RemoveError::Propose)?
         {
@@ -491,6 +503,7 @@ impl<G: Group> FilesOf<G> {
         let mut bytes = std::pin::pin!(bytes);
         while let Some(chunk) = bytes.next().await {
             let chunk = chunk.map_err(|error| PutError::Receive(error_chain(&*error.into())))?;
+            self.make_room_to_append(writer.size(), chunk.len()).await;
             writer.write(chunk).await.map_err(stored)?;
         }
         let received = writer.size();

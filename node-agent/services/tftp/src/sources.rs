@@ -3,16 +3,19 @@
 //!
 //! Each source is synced by its own task. Every step is planned from the source and the replicated files, so a new
 //! leader resumes where the old one stopped, and does nothing if the files are in sync. `drift.rs` keeps it from undoing
-//! the old leader's changes if their directories differ.
+//! the old leader's changes if their directories differ, and `contact.rs` from undoing a restore.
 
 mod baseline;
+mod contact;
 mod directory;
 mod drift;
 mod file;
 mod follow;
 mod http;
 mod inotify;
+mod orphans;
 mod plan;
+mod records;
 mod settle;
 mod source;
 mod sync;
@@ -24,27 +27,24 @@ use std::time::Duration;
 
 use prometheus::{IntGaugeVec, Opts, Registry};
 use replication::Replica;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::files::Files;
-use crate::path::FilePath;
 use crate::state::TftpState;
 use follow::{follow, leads};
 pub use http::{HttpFile, download};
+use orphans::Orphans;
+pub use orphans::{DecisionError, SourceControl};
 pub use source::Source;
 use sync::SourceSync;
 
 /// The configured sources of a group.
 pub struct Sources {
     configured: SourceUpdates,
-    external: &'static str,
-    files: Files,
-    replica: Replica<TftpState>,
+    orphans: Orphans,
     same: IntGaugeVec,
     pending: PendingSources,
-    /// Whether all members are known to have the same sources.
-    are_agreed: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// Replaces the sources while they run. Clones control the same sources.
@@ -129,20 +129,31 @@ impl Sources {
         updates.set(configured);
         Ok(Self {
             configured: updates,
-            external,
-            files: files.clone(),
-            replica: replica.clone(),
+            orphans: Orphans {
+                control: SourceControl {
+                    files: files.clone(),
+                    replica: replica.clone(),
+                    configured: watch::Sender::default(),
+                },
+                external,
+                are_agreed: Arc::new(|| true),
+            },
             same,
             pending,
-            are_agreed: Arc::new(|| true),
         })
     }
 
     /// Removes the files of a source that is not configured here only while `are_agreed` returns true. It should do so
     /// when no other member has further sources, whose files a failover would otherwise remove.
     #[must_use]
-    pub fn removing_orphans_if(self, are_agreed: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
-        Self { are_agreed, ..self }
+    pub fn removing_orphans_if(mut self, are_agreed: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
+        self.orphans.are_agreed = are_agreed;
+        self
+    }
+
+    /// Returns the handle for an administrator's decisions.
+    pub fn control(&self) -> SourceControl {
+        self.orphans.control.clone()
     }
 
     /// Returns a live view of the sources whose initial import is unfinished. [`Self::run`] removes each source as it
@@ -160,15 +171,14 @@ impl Sources {
     pub async fn run(self) -> Infallible {
         // A task ends only by a panic, which is logged, or when its source changes. The other tasks continue.
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
-        let mut leadership = self.replica.leadership();
+        let (leadership, mut checks) = (self.orphans.control.replica.leadership(), 0);
         loop {
             if let Some(configured) = self.configured.take() {
                 self.replace(&mut tasks, &mut running, configured);
             }
             let tidy = async {
-                if leadership.wait_for(leads).await.is_ok() && (self.are_agreed)() {
-                    self.remove_orphans(&running).await;
-                }
+                let is_leader = leads(&leadership.borrow());
+                self.orphans.check(is_leader, &mut checks).await;
                 tokio::time::sleep(POLL_INTERVAL).await;
             };
             tokio::select! {
@@ -181,6 +191,18 @@ impl Sources {
     /// Stops the sources that are gone or have changed, and starts the new ones.
     fn replace(&self, tasks: &mut JoinSet<()>, running: &mut Running, configured: BTreeMap<String, Source>) {
         while tasks.try_join_next().is_some() {}
+        self.orphans.control.configured.send_modify(|known| {
+            let definitions = configured
+                .iter()
+                .map(|(name, source)| (name.clone(), source.definition.clone()));
+            known.definitions = definitions.collect();
+            known.stopped.extend(
+                running
+                    .keys()
+                    .filter(|name| !configured.contains_key(*name))
+                    .cloned(),
+            );
+        });
         running.retain(|name, (settings, task)| {
             let stays = configured
                 .get(name)
@@ -193,32 +215,12 @@ impl Sources {
         });
         for (name, source) in configured {
             running.entry(name).or_insert_with_key(|name| {
-                let sync = SourceSync::new(name, &self.files, &self.replica, &self.same);
+                let sync = SourceSync::new(name, &source, &self.orphans, &self.same);
                 (
                     source.settings.clone(),
                     tasks.spawn(follow(source, sync, self.pending.clone())),
                 )
             });
-        }
-    }
-
-    /// Removes the files whose source is not in the configuration.
-    async fn remove_orphans(&self, running: &Running) {
-        let orphans: Vec<(FilePath, String)> = self.replica.local(|state| {
-            let is_gone = |source: &str| source != self.external && !running.contains_key(source);
-            let gone = state.sourced().filter(|(_, _, source)| is_gone(source));
-            gone.map(|(path, _, source)| (path.clone(), source.to_owned()))
-                .collect()
-        });
-        for (path, source) in orphans {
-            match self.files.remove_from(&source, path.clone()).await {
-                Ok(()) => {
-                    tracing::info!(source, %path, "file removed: its source is no longer configured in `sources`");
-                }
-                Err(error) => {
-                    tracing::warn!(source, %path, %error, "could not remove a file whose source is no longer configured");
-                }
-            }
         }
     }
 }

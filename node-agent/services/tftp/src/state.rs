@@ -2,7 +2,8 @@
 //!
 //! The state holds no file data. Files and sessions reference content by SHA-256, and [`crate::content`] stores it on
 //! each member's disk. Content is *referenced* while a file or a live session points to it, so a download keeps its
-//! version when the file is replaced or removed. Any member may delete unreferenced content.
+//! version when the file is replaced or removed. Any member may delete unreferenced content, but keeps that of the
+//! trash while it has room.
 
 mod command;
 mod describe;
@@ -10,8 +11,11 @@ mod folded;
 mod hash;
 mod origin;
 mod session;
+mod snapshot;
+mod source_record;
 #[cfg(test)]
 mod tests;
+mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,15 +27,13 @@ use serde::{Deserialize, Serialize};
 pub use command::{Command, NewFile, Outcome};
 pub use hash::{ContentHash, ParseHashError};
 pub use session::{NewSession, SessionId, SessionKey, SessionRecord, TransferMode};
+pub use source_record::SourceChange;
+pub(crate) use source_record::SourceRecord;
+pub use trash::{Actor, Trashed};
 
 use crate::path::FilePath;
 use folded::Folded;
 use origin::Origins;
-
-/// The version byte of a snapshot in which no file came from a source.
-const SNAPSHOT_VERSION: u8 = 1;
-/// The version byte of a snapshot that also records which source (synced directory or URL) each file came from.
-const SNAPSHOT_VERSION_SOURCED: u8 = 2;
 
 /// The current version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +54,12 @@ pub struct TftpState {
     files: BTreeMap<FilePath, FileVersion>,
     sessions: BTreeMap<SessionId, SessionRecord>,
     origins: Origins,
+    source_records: BTreeMap<String, SourceRecord>,
+    trash: trash::Trash,
+    /// Whether an entry of log format 7 has been applied.
+    is_extended: bool,
+    /// Set only while a [`Command::By`] is being applied.
+    actor: Option<Actor>,
     /// Derived from `files` and `sessions`, as are all fields below except `content_changed` and `files_changed`.
     contents: BTreeMap<ContentHash, Content>,
     content_bytes: u64,
@@ -69,17 +77,6 @@ struct Content {
     files: u32,
     octet_sessions: u32,
     netascii_sessions: u32,
-}
-
-/// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
-#[derive(Serialize, Deserialize)]
-struct Snapshot {
-    /// Every referenced blob with its size. The size cannot be taken from a session, which may record the size after
-    /// netascii conversion.
-    contents: Vec<(ContentHash, u64)>,
-    content_changed: u64,
-    files: Vec<(FilePath, FileVersion)>,
-    sessions: Vec<SessionRecord>,
 }
 
 /// The kind of a reference to content.
@@ -176,6 +173,11 @@ impl TftpState {
         self.files_changed
     }
 
+    /// Whether only members that read log format 7 can hold this state.
+    pub(crate) const fn is_extended(&self) -> bool {
+        self.is_extended
+    }
+
     /// Returns this state with all sessions closed.
     #[must_use]
     pub fn without_sessions(mut self) -> Self {
@@ -218,12 +220,14 @@ impl TftpState {
                 version: at.index,
                 modified_unix_ms: at.unix_ms,
             };
-            self.origins.forget(&path);
             self.folded.insert(&path);
-            if let Some(old) = self.files.insert(path, version) {
+            if let Some(old) = self.files.insert(path.clone(), version) {
+                self.discard(at, &path, old);
                 self.release(at.index, &old.content, Holder::File);
             }
+            self.origins.forget(&path);
         }
+        self.trim_trash(content_bytes_max);
         Outcome::Put {
             version: at.index,
             modified_unix_ms: at.unix_ms,
@@ -235,6 +239,7 @@ impl TftpState {
             return Outcome::NotFound;
         };
         self.files_changed = at.index;
+        self.discard(at, path, old);
         self.origins.forget(path);
         self.folded.remove(path);
         self.release(at.index, &old.content, Holder::File);
@@ -316,6 +321,7 @@ impl TftpState {
         });
         if content.holders() == 0 {
             self.content_bytes = self.content_bytes.saturating_add(content.size);
+            self.trash.note_referenced(&hash, content.size, true);
             self.content_changed = index;
         }
         let count = content.count(holder);
@@ -337,6 +343,7 @@ impl TftpState {
         }
         if content.holders() == 0 {
             self.content_bytes = self.content_bytes.saturating_sub(content.size);
+            self.trash.note_referenced(hash, content.size, false);
             self.contents.remove(hash);
             self.content_changed = index;
         }
@@ -425,6 +432,14 @@ impl State for TftpState {
                 files_max,
                 content_bytes_max,
             } => self.put(at, vec![file], files_max, content_bytes_max),
+            Command::By { actor, command } => self.apply_by(at, actor, *command),
+            Command::Undelete {
+                ids,
+                files_max,
+                content_bytes_max,
+            } => self.undelete(at, &ids, files_max, content_bytes_max),
+            Command::Purge { ids } => self.purge(&ids),
+            Command::Source { source, change } => self.change_source(at, &source, change),
         }
     }
 
@@ -433,73 +448,17 @@ impl State for TftpState {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        let snapshot = Snapshot {
-            contents: self.referenced().collect(),
-            content_changed: self.content_changed,
-            files: self
-                .files
-                .iter()
-                .map(|(path, version)| (path.clone(), *version))
-                .collect(),
-            sessions: self.sessions.values().cloned().collect(),
-        };
-        let origins = self.origins.snapshot();
-        let version = match origins {
-            None => SNAPSHOT_VERSION,
-            Some(_) => SNAPSHOT_VERSION_SOURCED,
-        };
-        let mut bytes = postcard::to_extend(&snapshot, vec![version])
-            .expect("serializing into a Vec cannot fail when all lengths are known");
-        bytes.extend(origins.unwrap_or_default());
-        bytes
+        self.encode()
     }
 
     fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let unreadable = |reason: String| RestoreError { reason };
-        let (sourced, body) = match bytes.split_first() {
-            Some((&SNAPSHOT_VERSION, body)) => (false, body),
-            Some((&SNAPSHOT_VERSION_SOURCED, body)) => (true, body),
-            Some((version, _)) => {
-                return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_SOURCED}"
-                )));
-            }
-            None => return Err(unreadable("TFTP state is empty".to_owned())),
-        };
-        let (snapshot, rest) = postcard::take_from_bytes::<Snapshot>(body)
-            .map_err(|error| unreadable(format!("TFTP state does not decode: {error}")))?;
-        if !sourced && !rest.is_empty() {
-            return Err(unreadable(format!("{} bytes follow the TFTP state", rest.len())));
+        Self::decode(bytes)
+    }
+
+    fn count_from(&mut self, number: u64) {
+        if self.is_extended {
+            self.source_records.clear();
+            self.trash.count_from(number);
         }
-        let sizes: BTreeMap<_, _> = snapshot.contents.iter().copied().collect();
-        let size_of = |hash: &ContentHash| {
-            sizes.get(hash).copied().ok_or_else(|| {
-                unreadable(format!(
-                    "content {hash} is referenced but not listed in the snapshot"
-                ))
-            })
-        };
-        let mut state = Self::default();
-        for (path, version) in snapshot.files {
-            state.hold(0, version.content, size_of(&version.content)?, Holder::File);
-            state.files_changed = state.files_changed.max(version.version);
-            state.files.insert(path, version);
-        }
-        for record in snapshot.sessions {
-            let fixed = &record.fixed;
-            state.hold(
-                0,
-                fixed.content,
-                size_of(&fixed.content)?,
-                Holder::Session(fixed.mode),
-            );
-            state.admit(record);
-        }
-        state.content_changed = snapshot.content_changed;
-        state.files_changed = state.files_changed.max(snapshot.content_changed);
-        if sourced {
-            state.origins = Origins::restore(rest)?;
-        }
-        Ok(state)
     }
 }

@@ -1,5 +1,7 @@
 //! Connects the group's files to the admin API (`/v1/files`).
 
+mod trash;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,10 +13,12 @@ use tftp::files::{ExpectedContent, Files, GetError, PutError, RemoveError};
 use tftp::names::Resolution;
 use tftp::names::map_file::NameRequest;
 use tftp::path::FilePath;
+use tftp::sources::SourceControl;
 use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
 use tftp::{Controls, Preview, TemplateRequest};
 
 use crate::admin::files::{ByteStream, FileError, FileStore};
+use crate::admin::trash::Trash;
 
 /// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
 const PAGE_FILES_MAX: usize = 256;
@@ -26,6 +30,7 @@ pub(super) struct Adapter {
     files: Files,
     replica: Replica<TftpState>,
     controls: Controls,
+    sources: SourceControl,
     /// Whether this process is an edge cache, whose files are read-only.
     is_cache: bool,
 }
@@ -35,12 +40,14 @@ impl Adapter {
         files: Files,
         replica: Replica<TftpState>,
         controls: Controls,
+        sources: SourceControl,
         is_cache: bool,
     ) -> Self {
         Self {
             files,
             replica,
             controls,
+            sources,
             is_cache,
         }
     }
@@ -78,6 +85,13 @@ fn propose_error(error: ProposeError) -> FileError {
     }
 }
 
+const fn read_error(error: &replication::ReadError) -> FileError {
+    match *error {
+        replication::ReadError::NotLeader { leader } => FileError::NotLeader { leader },
+        replication::ReadError::Stopping => FileError::Stopping,
+    }
+}
+
 /// Formats an error and its source chain on one line.
 fn error_chain(error: impl std::error::Error + Send + Sync + 'static) -> String {
     format!("{:#}", anyhow::Error::new(error))
@@ -99,6 +113,10 @@ fn put_error(error: PutError) -> FileError {
 }
 
 impl FileStore for Adapter {
+    fn trash(&self) -> Option<&dyn Trash> {
+        (!self.is_cache).then_some(self)
+    }
+
     fn missing(&self) -> Vec<String> {
         let (missing, files) = (self.files.missing(), self.files.list());
         let files = files
@@ -182,10 +200,7 @@ impl FileStore for Adapter {
             // Use a linearizable read, so that a file that was just uploaded is listed. A follower's copy may be stale,
             // so a follower refuses the request and names the leader.
             let listed = self.replica.read(page);
-            listed.await.map_err(|error| match error {
-                replication::ReadError::NotLeader { leader } => FileError::NotLeader { leader },
-                replication::ReadError::Stopping => FileError::Stopping,
-            })
+            listed.await.map_err(|error| read_error(&error))
         })
     }
 

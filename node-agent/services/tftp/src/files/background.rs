@@ -1,16 +1,15 @@
-//! Background tasks: fetching missing content, garbage collection, netascii conversion for running sessions, and
-//! scrubbing.
+//! Background tasks: fetching missing content, netascii conversion for running sessions, and scrubbing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use base::error_chain;
 use futures::{StreamExt, stream};
-use replication::{Leadership, Shutdown};
+use replication::Shutdown;
 use tokio::time::sleep;
 
-use super::{FilesOf, Group, Inner, lock};
-use crate::content::{BlobKey, ContentError};
+use super::{FilesOf, Group, lock};
+use crate::content::ContentError;
 use crate::state::{ContentHash, TftpState};
 
 /// Maximum number of concurrent background fetches. It is low because client transfers have priority for the disk and
@@ -31,9 +30,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Missing content raises an alarm once its backoff is this long: after four failed fetches.
 const ALARM_AT_BACKOFF: Duration = Duration::from_secs(4);
-
-/// How often garbage collection runs; short compared with the grace period.
-const COLLECT_EVERY: Duration = Duration::from_secs(10);
 
 /// Delay of the first scrub (integrity check of all content) after startup, so that it does not compete with members
 /// catching up.
@@ -60,6 +56,7 @@ impl<G: Group> FilesOf<G> {
             () = self.keep_fetching() => {}
             () = self.keep_converting() => {}
             () = self.keep_collecting() => {}
+            () = self.keep_trash() => {}
             () = self.keep_scrubbing() => {}
             never = self.persist_uploads() => match never {},
         }
@@ -200,78 +197,6 @@ impl<G: Group> FilesOf<G> {
                 () = sleep(RECHECK_EVERY) => {}
             }
             sleep(DEBOUNCE).await;
-        }
-    }
-
-    async fn keep_collecting(&self) {
-        loop {
-            sleep(COLLECT_EVERY).await;
-            let knows_leader = !matches!(
-                *self.inner.group.leadership().borrow(),
-                Leadership::Follower { leader: None }
-            );
-            // The state of a member that is catching up does not reference all content yet.
-            let knows_leader = knows_leader && self.inner.group.is_current();
-            let files = self.clone();
-            let now = now();
-            // A panic in the garbage collector must not stop the other tasks. It is not hidden either: the next pass
-            // will hit the same bug.
-            if tokio::task::spawn_blocking(move || files.collect(knows_leader, now))
-                .await
-                .is_err()
-            {
-                tracing::error!(
-                    "garbage collection of content panicked; unused file data stays on disk until the next \
-                     collection"
-                );
-            }
-        }
-    }
-
-    /// Deletes content that has been unreferenced for [`GRACE`](super::pins::GRACE). Blocks.
-    ///
-    /// Nothing is deleted while there is no leader. For as long as the quorum is lost, this member may hold the content
-    /// of a put whose entry is in the log but not yet committed.
-    pub(super) fn collect(&self, knows_leader: bool, now: Instant) {
-        let Inner {
-            group, store, pins, ..
-        } = &*self.inner;
-        if !knows_leader {
-            lock(pins).restart_grace();
-            return;
-        }
-        let used: BTreeSet<_> = group.local(|state| {
-            let raw = state.referenced().map(|(hash, _)| BlobKey::Raw(hash));
-            raw.chain(state.netascii_contents().map(BlobKey::Netascii))
-                .collect()
-        });
-        let idle: BTreeSet<_> = store
-            .list()
-            .into_iter()
-            .map(|(key, _)| key)
-            .chain(store.damaged().into_iter().map(BlobKey::Raw))
-            .filter(|key| !used.contains(key))
-            .collect();
-        let expired = lock(pins).expired(&idle, now);
-        for key in expired {
-            // Hold the lock until the blob is deleted, so that no task can pin it between the check and the deletion.
-            let pins = lock(pins);
-            let is_used = group.local(|state| match key {
-                BlobKey::Raw(hash) => state.content_size(&hash).is_some(),
-                BlobKey::Netascii(hash) => state.netascii_contents().any(|used| used == hash),
-            });
-            if is_used || !pins.is_still_idle(&key) {
-                continue;
-            }
-            match store.remove(&key) {
-                Ok(()) => tracing::debug!(?key, "deleted unreferenced content"),
-                Err(error) => tracing::warn!(
-                    ?key,
-                    error = error_chain(&error),
-                    "could not delete unreferenced content (data that no file uses); it still takes up disk \
-                         space"
-                ),
-            }
         }
     }
 

@@ -23,7 +23,7 @@ use crate::state::{Command, ContentHash, NewFile, Outcome};
 pub(super) const CHANGE_FORMAT: u32 = 6;
 
 /// Maximum number of files in one log entry. With the longest names, it then has a third of the largest allowed size.
-const FILES_PER_ENTRY_MAX: usize = 10_000;
+pub(crate) const FILES_PER_ENTRY_MAX: usize = 10_000;
 
 /// The files of a change whose content is on this member's disk, but which are not in the log yet.
 pub(crate) struct StagedChange<'a, G: Group> {
@@ -187,8 +187,16 @@ impl<G: Group> FilesOf<G> {
         let Leadership::Follower { leader } = role else {
             return self.commit_change(change).await.map(drop);
         };
-        let leader = leader.ok_or_else(Declined::no_leader)?;
-        let request = encode_request(&Request::ChangeFrom(change));
+        self.request_change(leader, &Request::ChangeFrom(change)).await
+    }
+
+    /// Sends a request to the leader, and waits until this member has applied the resulting entry.
+    pub(super) async fn request_change(
+        &self,
+        leader: Option<NodeId>,
+        request: &Request,
+    ) -> Result<(), Declined> {
+        let (leader, request) = (leader.ok_or_else(Declined::no_leader)?, encode_request(request));
         let mut replies = self.ask(leader, request).await.map_err(failed)?;
         loop {
             match next_response(&mut replies).await.map_err(failed)? {
@@ -240,6 +248,7 @@ impl<G: Group> FilesOf<G> {
             files_max,
             content_bytes_max,
         } = self.limits();
+        let actor = PutMode::Of(&source).actor();
         let command = Command::ChangeFrom {
             source,
             put,
@@ -247,13 +256,7 @@ impl<G: Group> FilesOf<G> {
             files_max,
             content_bytes_max,
         };
-        match self
-            .inner
-            .group
-            .propose(command)
-            .await
-            .map_err(PutError::Propose)?
-        {
+        match self.propose_by(actor, command).await.map_err(PutError::Propose)? {
             Outcome::Put { version, .. } => Ok(version),
             Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }.into()),
             _ => Err(self.too_large().into()),

@@ -360,6 +360,7 @@ impl<G: Group> FilesOf<G> {
         loop {
             let (bytes, is_whole) = partial.unwritten().await;
             let length = bytes.len();
+            self.make_room_to_append(writer.size(), length).await;
             writer.write(bytes).await?;
             writer.flush().await?;
             partial.wrote(length);

@@ -29,7 +29,7 @@ use super::list::{self, List, Listed};
 use super::{FilesOf, Group, Inner, Pin, partial, sharing};
 use crate::content::{BlobKey, BlobWriter, CHUNK_BYTES, ContentError};
 use crate::path::FilePath;
-use crate::state::{ContentHash, FileVersion, TftpState};
+use crate::state::{ContentHash, FileVersion, SourceChange, TftpState};
 
 const REQUEST_VERSION: u8 = 1;
 
@@ -79,6 +79,8 @@ pub(super) enum Request {
     RemoveFrom(String, FilePath),
     /// Commit this change of a file source as one log entry. Only the leader accepts it.
     ChangeFrom(Change),
+    /// Change what the group knows about this file source. Only the leader accepts it.
+    Record(String, SourceChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -253,6 +255,10 @@ impl<G: Group> FilesOf<G> {
                 let files = self.clone();
                 with_keepalives(async move { files.handle_change(change).await })
             }
+            Ok(Request::Record(source, change)) => {
+                let files = self.clone();
+                with_keepalives(async move { files.handle_record(source, change).await })
+            }
             Err(reason) => refused(&reason),
         }
     }
@@ -401,6 +407,7 @@ impl<G: Group> FilesOf<G> {
         if here.is_some() && size.is_none_or(|size| here == Some(size)) {
             return Ok(());
         }
+        self.make_room(size.unwrap_or_default()).await;
         self.fetch(content, size, source).await
     }
 

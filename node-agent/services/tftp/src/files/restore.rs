@@ -61,9 +61,10 @@ impl BackupHook for ContentRestorer {
     }
 
     /// Drops the downloads that were running when the backup was taken, because their clients have given up by now.
+    /// Also drops the trash, whose content is in no backup.
     fn adopt(&self, state: Bytes, _: Option<&str>) -> Result<Bytes, String> {
         let state = TftpState::restore(&state).map_err(|error| error.to_string())?;
-        let state = state.without_sessions();
+        let state = state.without_sessions().without_trash();
         Handle::current().block_on(async {
             for (hash, size) in state.referenced() {
                 self.copy_in(hash, size).await?;

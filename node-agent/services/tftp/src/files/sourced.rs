@@ -5,10 +5,12 @@ use std::error::Error;
 
 use bytes::Bytes;
 use futures::Stream;
+use replication::{Leadership, ProposeError};
 
-use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError};
+use super::peer::{ContentResponse, Request};
+use super::{Declined, ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError};
 use crate::path::FilePath;
-use crate::state::{Command, ContentHash, FileVersion, Outcome};
+use crate::state::{Actor, Command, ContentHash, FileVersion, Outcome, SourceChange};
 
 impl<G: Group> FilesOf<G> {
     /// Like [`FilesOf::put`], on behalf of `source`. The data must have the hash `content`.
@@ -61,10 +63,44 @@ impl<G: Group> FilesOf<G> {
             source: source.to_owned(),
             path: path.clone(),
         };
-        let proposed = self.inner.group.propose(command).await;
+        let proposed = self.propose_by(PutMode::Of(source).actor(), command).await;
         match proposed.map_err(RemoveError::Propose)? {
             Outcome::Removed => Ok(()),
             _ => Err(RemoveError::NotFound(path)),
+        }
+    }
+
+    /// Moves a file of a source that is no longer configured to the trash. Leader only.
+    pub(crate) async fn remove_orphan(&self, source: &str, path: FilePath) -> Result<(), ProposeError> {
+        let (actor, source) = (Actor::DroppedSource(source.to_owned()), source.to_owned());
+        self.propose_by(actor, Command::RemoveFrom { source, path })
+            .await
+            .map(drop)
+    }
+
+    /// Changes what the group knows about a source. Works on any member, if [`FilesOf::is_upgraded`].
+    pub(crate) async fn record(&self, source: &str, change: SourceChange) -> Result<(), Declined> {
+        let (role, source) = (*self.inner.group.leadership().borrow(), source.to_owned());
+        match role {
+            Leadership::Follower { leader } => {
+                self.request_change(leader, &Request::Record(source, change))
+                    .await
+            }
+            Leadership::Leader { .. } => match self.handle_record(source, change).await {
+                ContentResponse::Declined(declined) => Err(declined),
+                _ => Ok(()),
+            },
+        }
+    }
+
+    /// Handles [`Request::Record`] on the leader.
+    pub(super) async fn handle_record(&self, source: String, change: SourceChange) -> ContentResponse {
+        match self.inner.group.propose(Command::Source { source, change }).await {
+            Ok(Outcome::Put { version, .. }) => ContentResponse::Changed { index: version },
+            outcome => {
+                let error = outcome.err().unwrap_or(ProposeError::OutcomeUnknown);
+                ContentResponse::Declined(PutError::Propose(error).into())
+            }
         }
     }
 }

@@ -3,6 +3,7 @@ mod cache;
 mod change;
 mod forward;
 mod partial;
+mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -585,6 +586,7 @@ async fn idle_content_goes_after_its_grace_and_nothing_else() {
         sessions_per_client_max: 1,
     });
     fixture.put("b", b"new").await.unwrap();
+    files.purge(vec![1]).await.unwrap();
     let idle = fixture.plant(1, b"idle").await;
     let pinned = fixture.plant(1, b"pinned").await;
     let pin = files.pin(pinned);

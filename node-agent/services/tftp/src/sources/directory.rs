@@ -30,6 +30,8 @@ pub(super) struct Directory {
     /// The directory's identity when it was last non-empty. An unmounted file system leaves an empty directory with a
     /// different inode, whereas a directory that was emptied keeps its inode.
     filled: Option<FileId>,
+    /// The device and the identity of the directory that the last successful scan read.
+    last: Option<(Option<u64>, String)>,
     /// Duration of the last scan.
     scan_took: Duration,
     /// The entries that the last scan skipped. They are logged again only when this list changes.
@@ -68,6 +70,7 @@ struct Scan {
     skipped: Vec<Skipped>,
     unread: Vec<FilePath>,
     id: Option<FileId>,
+    location: String,
     is_empty: bool,
 }
 
@@ -78,6 +81,7 @@ impl Directory {
             prefix: prefix.to_owned(),
             found: Arc::default(),
             filled: None,
+            last: None,
             scan_took: Duration::ZERO,
             skipped: Vec::new(),
             watch: None,
@@ -186,6 +190,9 @@ impl Directory {
         if !scan.is_empty {
             self.filled = scan.id;
         }
+        let device = scan.id.map(|id| id.0);
+        let previous = self.last.replace((device, scan.location.clone()));
+        let previous = previous.filter(|(former, _)| *former == device && !scan.found.is_empty());
         let first = scan.unread.first();
         self.found = Arc::new(scan.found);
         SourceListing {
@@ -202,6 +209,8 @@ impl Directory {
             }),
             unread: scan.unread,
             uncertainty,
+            location: Some(scan.location),
+            succeeds: previous.map(|(_, location)| location),
         }
     }
 
@@ -252,6 +261,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
         unread,
     } = import(directory)?;
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
+    let location = location(directory)?;
     ensure!(
         id()? == before,
         "the directory {} was mounted or unmounted during the scan for files to import",
@@ -263,6 +273,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
         // An entry without a valid name cannot have been imported, so it need not be reported as unread.
         unread: unread.iter().filter_map(|name| named(name).ok()).collect(),
         id: Some(before),
+        location,
         is_empty,
         ..Scan::default()
     };
@@ -287,6 +298,25 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
         }
     }
     Ok(scan)
+}
+
+/// Identifies a directory across reboots and mounts, which change the device number. The root of each new file system
+/// has the same inode number, but another creation time.
+fn location(directory: &Path) -> io::Result<String> {
+    // Each pod has a directory of its own for the same ConfigMap.
+    if directory.join("..data").is_symlink() {
+        return Ok("ConfigMap".to_owned());
+    }
+    let metadata = std::fs::metadata(directory)?;
+    let created = metadata
+        .created()
+        .ok()
+        .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    Ok(format!(
+        "{}-{}",
+        metadata.ino(),
+        created.unwrap_or_default().as_nanos()
+    ))
 }
 
 impl Scan {

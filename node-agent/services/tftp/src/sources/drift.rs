@@ -122,11 +122,11 @@ impl Drift {
 const UNKNOWN: ContentHash = ContentHash([0; 32]);
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// Parses `a1 b2`: the file `a` in version 1, and `b` in version 2.
-    fn hashes(text: &str) -> Hashes {
+    pub(crate) fn hashes(text: &str) -> Hashes {
         let file = |word: &str| {
             (
                 FilePath::try_new(&word[..1]).unwrap(),
@@ -136,7 +136,7 @@ mod tests {
         text.split_whitespace().map(file).collect()
     }
 
-    fn listing(text: &str) -> SourceListing {
+    pub(crate) fn listing(text: &str) -> SourceListing {
         SourceListing {
             files: hashes(text)
                 .into_iter()

@@ -17,6 +17,10 @@ pub(super) struct SourceListing {
     /// Why files may be missing from `files` although the source still has them, for example because its file
     /// system is not mounted. No file is removed then.
     pub uncertainty: Option<String>,
+    /// The identity of the directory or listing; `None` if it could not be read.
+    pub location: Option<String>,
+    /// The location of the previous scan, if this one is its next release: it took its place on the same file system.
+    pub succeeds: Option<String>,
 }
 
 impl SourceListing {

@@ -18,10 +18,12 @@ pub struct Source {
     pub(super) copies: Copies,
     /// Equal for sources with equal settings.
     pub(super) settings: String,
+    /// The settings that decide which files the source gives, as far as they are the same on all members.
+    pub(super) definition: String,
 }
 
 enum Kind {
-    Directory(Directory),
+    Directory(Box<Directory>),
     Http(Box<Download>),
 }
 
@@ -41,7 +43,7 @@ impl Source {
     #[must_use]
     pub fn directory(directory: &Path, prefix: &str) -> Self {
         Self {
-            kind: Kind::Directory(Directory::new(directory, prefix)),
+            kind: Kind::Directory(Box::new(Directory::new(directory, prefix))),
             member: None,
             // The kubelet switches this link to update a mounted ConfigMap.
             copies: if directory.join("..data").is_symlink() {
@@ -50,6 +52,7 @@ impl Source {
                 Copies::Same
             },
             settings: format!("{:?}", (directory, prefix)),
+            definition: prefix.to_owned(),
         }
     }
 
@@ -62,6 +65,7 @@ impl Source {
             kind: Kind::Http(Box::new(Download::new(file, proxies)?)),
             member: None,
             copies: Copies::Same,
+            definition: format!("{} {}", file.sha256, file.path),
             settings: format!(
                 "{:?}",
                 (file.url, file.sha256, file.path, file.bytes_max, file.ca_file)
@@ -94,7 +98,10 @@ impl Source {
     pub(super) async fn scan(&mut self) -> SourceListing {
         match &mut self.kind {
             Kind::Directory(directory) => directory.scan().await,
-            Kind::Http(download) => download.listing(),
+            Kind::Http(download) => SourceListing {
+                location: Some("URL".to_owned()),
+                ..download.listing()
+            },
         }
     }
 

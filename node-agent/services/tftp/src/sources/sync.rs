@@ -12,7 +12,9 @@ use tokio::time::Instant;
 use super::baseline;
 use super::drift::{Drift, Hashes};
 use super::file::SourceFile;
+use super::orphans::Orphans;
 use super::plan::{Plan, SourceListing, plan};
+use super::records::Records;
 use super::settle::{Readiness, Settling};
 use super::source::{Copies, Source};
 use crate::files::{DeclineKind, ExpectedContent, Files, PutError, StagedChange};
@@ -27,6 +29,7 @@ pub(super) struct SourceSync {
     pub(super) files: Files,
     pub(super) replica: Replica<TftpState>,
     same: IntGaugeVec,
+    records: Records,
     /// Files whose import failed and will be retried.
     failures: BTreeMap<FilePath, Failure>,
     settling: Settling,
@@ -67,11 +70,12 @@ pub(super) enum SyncOutcome {
 }
 
 impl SourceSync {
-    pub(super) fn new(name: &str, files: &Files, replica: &Replica<TftpState>, same: &IntGaugeVec) -> Self {
+    pub(super) fn new(name: &str, source: &Source, orphans: &Orphans, same: &IntGaugeVec) -> Self {
         Self {
             name: name.to_owned(),
-            files: files.clone(),
-            replica: replica.clone(),
+            files: orphans.control.files.clone(),
+            replica: orphans.control.replica.clone(),
+            records: Records::new(name, source, orphans),
             same: same.clone(),
             failures: BTreeMap::new(),
             settling: Settling::default(),
@@ -116,10 +120,14 @@ impl SourceSync {
         loop {
             let changes = self.replica.local(TftpState::files_changed);
             if seen != Some(changes) && self.replica.is_caught_up() {
-                differing = self.compare(listing, &self.group_files()).await;
+                let group = self.records.compare(listing);
+                differing = self.compare(listing, &group).await;
                 self.replica
                     .local(|state| differing.retain(|path| !self.has_other_owner(state, path)));
                 seen = Some(changes);
+            }
+            if self.baseline_file.is_some() {
+                self.records.flush().await;
             }
             let trouble = listing.trouble.clone().or_else(|| outdated(differing.iter()));
             self.differs_since = trouble
@@ -141,14 +149,19 @@ impl SourceSync {
 
     /// On the leader: removes from `plan` the steps that would undo another member's changes. Returns the alarm about
     /// them.
-    async fn hold_back(&mut self, listing: &SourceListing, plan: &mut Plan) -> Option<String> {
+    async fn hold_back(
+        &mut self,
+        listing: &SourceListing,
+        plan: &mut Plan,
+        is_accepted: bool,
+    ) -> Option<String> {
         self.drift.as_ref()?;
         let group = self.group_files();
         self.compare(listing, &group).await;
         let is_overdue = self.is_lag_overdue();
         let drift = self.drift.as_mut()?;
         drift.decide(listing, &group);
-        if is_overdue {
+        if is_overdue || is_accepted {
             drift.release();
         }
         plan.put.retain(|(path, _)| !drift.holds(path));
@@ -182,8 +195,9 @@ impl SourceSync {
     pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
         let listing = source.scan().await;
         self.seen = self.replica.local(TftpState::files_changed);
-        let mut plan = self.plan(&listing);
-        let outdated = self.hold_back(&listing, &mut plan).await;
+        let (mut plan, is_accepted) = self.plan(&listing);
+        self.records.flush().await;
+        let outdated = self.hold_back(&listing, &mut plan, is_accepted).await;
         self.failures
             .retain(|path, _| plan.put.binary_search_by(|(listed, _)| listed.cmp(path)).is_ok());
         let outcome = match self
@@ -199,9 +213,19 @@ impl SourceSync {
         }
         self.compare(&listing, &self.group_files()).await;
         self.log_conflicts(&plan.conflicts);
-        let outdated = outdated.map(|why| format!("file source `{}`: {why}", self.name));
+        let outdated = outdated.or_else(|| self.records.alarm()).map(|why| {
+            format!("file source `{0}`: {why}. `quorate-agent files accept {0}` makes the group follow it instead", self.name)
+        });
         let trouble = self.trouble(&listing, plan.unverified).or(outdated);
-        self.report(matches!(outcome, SyncOutcome::Done) && trouble.is_none() && self.failures.is_empty());
+        let is_done = matches!(outcome, SyncOutcome::Done);
+        let is_same = is_done && trouble.is_none() && self.failures.is_empty();
+        if is_done && is_accepted {
+            self.records.use_up_acceptance().await;
+        }
+        self.records
+            .note_sync(is_same && listing.uncertainty.is_none(), &plan.conflicts);
+        self.records.flush().await;
+        self.report(is_same);
         let part = self.health_key();
         match trouble {
             Some(trouble) => self.replica.health().trouble(part, trouble),
@@ -267,9 +291,10 @@ impl SourceSync {
 
     /// Waits until a sync is needed although the source is unchanged: the group's files have changed since the last
     /// scan, or a failed import is due for a retry.
-    pub(super) async fn wait_for_work(&self) {
+    pub(super) async fn wait_for_work(&mut self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+            self.records.flush().await;
             let is_due = |failure: &Failure| failure.again_at <= Instant::now();
             if self.replica.local(TftpState::files_changed) != self.seen
                 || self.is_lag_overdue()
@@ -283,6 +308,7 @@ impl SourceSync {
     /// Clears the source's metric and health report on this member, after its duty has changed.
     pub(super) fn reset(&mut self) {
         self.drift.iter_mut().for_each(Drift::step_down);
+        self.records.reset();
         self.differs_since = None;
         self.failures.clear();
         self.settling = Settling::default();
@@ -308,10 +334,20 @@ impl SourceSync {
         state.lookup(path).is_some() && state.origin(path) != Some(&self.name)
     }
 
-    fn plan(&self, listing: &SourceListing) -> Plan {
-        let own = self.group_files();
-        self.replica
-            .local(|state| plan(listing, &own, |path| self.has_other_owner(state, path)))
+    /// Plans a sync that spares the files which the source has not seen. Also returns whether an administrator has
+    /// accepted all differences.
+    fn plan(&mut self, listing: &SourceListing) -> (Plan, bool) {
+        let own = self.records.compare(listing);
+        let mut plan = self
+            .replica
+            .local(|state| plan(listing, &own, |path| self.has_other_owner(state, path)));
+        let is_accepted = self.records.is_accepted();
+        if is_accepted {
+            self.records.contact.release();
+        }
+        plan.put.retain(|(path, _)| !self.records.contact.holds(path));
+        plan.remove.retain(|path| !self.records.contact.holds(path));
+        (plan, is_accepted)
     }
 
     fn is_backing_off(&self, path: &FilePath, content: ContentHash) -> bool {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ContentHash, NewSession, SessionId};
+use super::{Actor, ContentHash, NewSession, SessionId, SourceChange};
 use crate::path::FilePath;
 
 /// A command in the Raft log. The encoding is stored on disk, so only append variants and fields.
@@ -94,6 +94,35 @@ pub enum Command {
         files_max: u32,
         /// Maximum total size of all content, in bytes.
         content_bytes_max: u64,
+    },
+    /// Applies a command, and moves the files that it removes or overwrites to the trash. This and the following
+    /// variants need log format 7.
+    By {
+        /// What makes the change.
+        actor: Actor,
+        /// The command; never another `By`.
+        command: Box<Command>,
+    },
+    /// Makes versions in the trash the current ones, all or none. A quorum must already have their content.
+    Undelete {
+        /// The IDs of the versions.
+        ids: Vec<u64>,
+        /// Maximum number of files in the group.
+        files_max: u32,
+        /// Maximum total size of all content, in bytes.
+        content_bytes_max: u64,
+    },
+    /// Removes versions from the trash. Unknown ones are ignored.
+    Purge {
+        /// The IDs of the versions.
+        ids: Vec<u64>,
+    },
+    /// Changes what the group knows about a source.
+    Source {
+        /// The source's name.
+        source: String,
+        /// The change.
+        change: SourceChange,
     },
 }
 

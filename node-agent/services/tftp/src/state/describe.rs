@@ -25,6 +25,14 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
             let changes = put.chain(remove);
             EntrySummary::of(changes.map(|(what, path)| (what, Some(format!("{path} from {source}")))))
         }
+        Command::By { command, .. } => describe(command),
+        Command::Undelete { ids, .. } => {
+            EntrySummary::of(ids.iter().map(|_| ("file undeleted", None::<&str>)))
+        }
+        Command::Purge { ids } => {
+            EntrySummary::of(ids.iter().map(|_| ("file purged from the trash", None::<&str>)))
+        }
+        Command::Source { source, .. } => EntrySummary::of([("state of a source recorded", Some(source))]),
         Command::Remove { path } => EntrySummary::of([("file removed", Some(path))]),
         Command::RemoveFrom { source, path } => EntrySummary::of([(
             "file removed from its source",

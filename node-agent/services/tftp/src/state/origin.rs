@@ -9,7 +9,7 @@ use crate::path::FilePath;
 
 /// Maps each file that came from a source to that source's name. Files that clients have put have no entry.
 #[derive(Debug, Default)]
-pub(super) struct Origins(BTreeMap<FilePath, String>);
+pub(super) struct Origins(pub(super) BTreeMap<FilePath, String>);
 
 impl Origins {
     /// Forgets which source the file came from, because the file was put or removed.

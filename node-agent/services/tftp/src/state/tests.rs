@@ -1,8 +1,11 @@
+mod trash;
+
 use std::net::SocketAddr;
 
 use expect_test::{Expect, expect};
 use proptest::prelude::*;
 
+use super::snapshot::{SNAPSHOT_VERSION, SNAPSHOT_VERSION_SOURCED};
 use super::*;
 
 fn at(index: u64) -> LogTime {

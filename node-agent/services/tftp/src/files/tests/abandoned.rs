@@ -63,7 +63,7 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
             fixture
                 .files
                 .values()
-                .for_each(|files| files.collect(true, later));
+                .for_each(|files| drop(files.collect(true, later)));
             let is_named = !fixture.files[&1].list().is_empty();
             unfinished(&fixture) == 0
                 && (is_named

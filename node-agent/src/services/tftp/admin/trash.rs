@@ -1,0 +1,60 @@
+//! Connects the group's trash and its sources to the admin API.
+
+use futures::future::BoxFuture;
+use operator_api::admin::trash::{TrashQuery, TrashedFile, Undeleted, VERSIONS_MAX};
+use tftp::sources::DecisionError;
+
+use super::{Adapter, propose_error, put_error, read_error};
+use crate::admin::files::FileError;
+use crate::admin::trash::{Decision, Trash};
+
+impl Trash for Adapter {
+    fn page(&self, query: TrashQuery) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>> {
+        Box::pin(async move {
+            let page = self.replica.read(|state| {
+                let versions = state.trash_after(query.after);
+                let versions = versions.filter(|(_, old)| old.path.as_str().starts_with(&query.prefix));
+                let versions = versions.take(VERSIONS_MAX).map(|(id, old)| TrashedFile {
+                    id,
+                    path: old.path.as_str().to_owned(),
+                    size: old.file.size,
+                    sha256: old.file.content.to_string(),
+                    unix_ms: old.unix_ms,
+                    is_overwritten: old.is_overwritten,
+                    by: old.by.to_string(),
+                });
+                versions.collect()
+            });
+            page.await.map_err(|error| read_error(&error))
+        })
+    }
+
+    fn undelete(&self, ids: Vec<u64>) -> BoxFuture<'_, Result<Undeleted, FileError>> {
+        Box::pin(async move {
+            let lost = self.files.undelete(&ids).await.map_err(put_error)?;
+            Ok(Undeleted { lost })
+        })
+    }
+
+    fn purge(&self, ids: Vec<u64>) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async move { self.files.purge(ids).await.map_err(propose_error) })
+    }
+
+    fn decide(&self, source: String, decision: Decision) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async move {
+            // A follower may have other sources, so it must not refuse the request on its own.
+            self.replica
+                .read(|_| ())
+                .await
+                .map_err(|error| read_error(&error))?;
+            let decided = match decision {
+                Decision::Accept => self.sources.accept(&source).await,
+                Decision::Keep => self.sources.keep(&source).await,
+            };
+            decided.map_err(|error| match error {
+                DecisionError::Propose(error) => propose_error(error),
+                other => FileError::Inapplicable(other.to_string()),
+            })
+        })
+    }
+}
