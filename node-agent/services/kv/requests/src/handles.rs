@@ -174,7 +174,7 @@ pub fn start(
         leases: Leases::new(barrier.clone(), renewals),
         users,
         locks: Arc::new(locks),
-        sessions: Sessions::new(barrier, proposer, parts.numbers),
+        sessions: Sessions::new(replica.clone(), barrier, proposer, parts.numbers),
         cluster: Cluster::new(
             replica.clone(),
             authenticator.clone(),

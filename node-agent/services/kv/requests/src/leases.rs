@@ -22,8 +22,8 @@ pub const ETCD_IDS_ABOVE: u64 = 1 << 40;
 /// The list of a lease's keys ends once its keys and values reach this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// The number above which the group with this UUID chooses lease IDs. A client may keep a lease of a store that was then
-/// rebuilt empty, and must not renew another client's lease under that ID.
+/// The number above which the group with this UUID chooses lease and session IDs. A client may keep a lease of a store
+/// that was then rebuilt empty, and must not renew another client's lease under that ID.
 ///
 /// The last 46 bits of a group's UUID are random. The result has at most 14 digits, which JavaScript and Lua keep exact.
 /// It stays below the Unix time in microseconds, from which a restored group counts.

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use kv_api::Ticket;
-use kv_store::{Change, KvState, Outcome};
+use kv_store::{KvState, Outcome};
+use replication::Replica;
 
 use crate::consensus::sequence::SequenceTracker;
-use crate::consensus::session::WriteIdentity;
+use crate::consensus::session::{WriteIdentity, opening};
 use crate::reads::ReadBarrier;
 use crate::writes::proposer::Proposer;
 use crate::{RequestError, Requester};
 
 /// Serves the session operations of clients.
 pub struct Sessions {
+    replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
     proposer: Arc<Proposer>,
     numbers: Arc<SequenceTracker>,
@@ -20,11 +22,13 @@ pub struct Sessions {
 
 impl Sessions {
     pub(crate) const fn new(
+        replica: Replica<KvState>,
         barrier: Arc<ReadBarrier>,
         proposer: Arc<Proposer>,
         numbers: Arc<SequenceTracker>,
     ) -> Self {
         Self {
+            replica,
             barrier,
             proposer,
             numbers,
@@ -43,7 +47,7 @@ impl Sessions {
             first: true,
             owner: requester.owner(),
         };
-        let open = Change::Open { member: None };
+        let open = opening(&self.replica, None);
         match self
             .proposer
             .commit_as(&identity, &open, requester.deadline)

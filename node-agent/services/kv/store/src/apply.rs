@@ -100,6 +100,10 @@ impl KvState {
             Change::Open { member } => Outcome::Opened {
                 session: self.sessions.open(member, owner, at.unix_ms),
             },
+            Change::OpenAbove { member, above } => {
+                self.sessions.count_from(above);
+                self.apply_change(at, owner, Change::Open { member })
+            }
             Change::Cancel => Outcome::Cancelled,
             Change::Merge { member, remembered } => {
                 let unowned = remembered.into_iter().map(|write| (Owner::NONE, write));

@@ -194,6 +194,13 @@ pub enum Change {
         /// The change; never a `By`, a `Guarded` or another `AsUser`.
         change: Box<Change>,
     },
+    /// Like [`Change::Open`], with an ID from the group's own range. Requires log format 7.
+    OpenAbove {
+        /// The member that opens the session; `None` for a client's session.
+        member: Option<NodeId>,
+        /// The IDs of this and all later sessions are greater.
+        above: u64,
+    },
 }
 
 impl Change {

@@ -44,7 +44,7 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::SetFor { key, .. } => ("put with a TTL or lease", Some(key)),
         Change::Delete { key } => ("delete", Some(key)),
         Change::Swap { key, .. } | Change::SwapFor { key, .. } => ("swap", Some(key)),
-        Change::Open { .. } => ("open a session", None),
+        Change::Open { .. } | Change::OpenAbove { .. } => ("open a session", None),
         Change::Cancel => ("cancel a request", None),
         Change::Merge { .. } | Change::MergeFor { .. } => ("merge offline writes", None),
         Change::Extract { server, .. } => ("extract log lines", Some(server)),

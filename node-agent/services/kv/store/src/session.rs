@@ -82,6 +82,14 @@ pub(crate) enum Admission {
     Settled(Outcome),
 }
 
+impl KvState {
+    /// The number above which the next session gets its ID; 0 in a new store.
+    #[must_use]
+    pub const fn last_session(&self) -> u64 {
+        self.sessions.last
+    }
+}
+
 impl Sessions {
     /// Makes the IDs of all later sessions greater than `number`.
     pub(crate) fn count_from(&mut self, number: u64) {

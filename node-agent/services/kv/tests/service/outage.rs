@@ -67,3 +67,14 @@ async fn lease_of_a_lost_store_is_unknown_in_the_one_that_replaces_it() {
         assert_eq!(rebuilt.ask_leader("GET", &path, "").await.valid(), is_known);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sessions_of_two_stores_have_ids_far_apart() {
+    let (lost, rebuilt) = tokio::join!(Group::of_three(), Group::of_three());
+    let open = async |group: &Group| {
+        group.ask_leader("POST", "/v1/sessions", "").await.json["session"]
+            .as_u64()
+            .unwrap()
+    };
+    assert!(open(&lost).await.abs_diff(open(&rebuilt).await) > 1000);
+}

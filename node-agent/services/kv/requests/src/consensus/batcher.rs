@@ -287,7 +287,7 @@ pub(crate) fn size(change: &Change) -> usize {
         Change::RemoveJournal { journal } => journal.len(),
         Change::Transact(transaction) => transaction.bytes(),
         Change::Txn(txn) => txn.bytes(),
-        Change::Open { .. }
+        Change::Open { .. } | Change::OpenAbove { .. }
         | Change::Cancel
         | Change::Grant { .. }
         | Change::KeepAlive { .. }

@@ -2,10 +2,11 @@
 //! retry the write without applying it twice.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv_api::Ticket;
 use kv_store::{Change, KvState, Outcome, Owner, RequestId};
-use replication::Replica;
+use replication::{Leadership, NodeId, Replica};
 use tokio::sync::{Notify, watch};
 
 use super::batcher::{Batcher, PendingRequest, Proposal};
@@ -13,6 +14,37 @@ use super::leader::wait_before_retry;
 use super::sequence::{SequenceNumber, SequenceTracker};
 use crate::Requester;
 use crate::deadline::{Deadline, reached};
+
+/// The log format that introduced [`Change::OpenAbove`].
+const RANGE_FORMAT: u32 = 7;
+/// A new group checks this often, at this interval, whether all members have reported that format.
+const FORMAT_CHECKS_MAX: u32 = 50;
+const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The change that opens a session. Its ID is from this group's range, so that a store that was rebuilt empty does not
+/// take an old client's request for the retry of another client's.
+pub(crate) fn opening(replica: &Replica<KvState>, member: Option<NodeId>) -> Change {
+    let above = crate::leases::ids_above(replica.group());
+    match replica.local(KvState::last_session) < above && replica.group_format() >= RANGE_FORMAT {
+        true => Change::OpenAbove { member, above },
+        false => Change::Open { member },
+    }
+}
+
+/// Before a group's first session, waits for the members' formats. They arrive with the first leader's heartbeats.
+async fn await_formats(replica: &Replica<KvState>) {
+    let mut checks = 0;
+    while checks < FORMAT_CHECKS_MAX
+        && replica.local(KvState::last_session) == 0
+        && replica.group_format() < RANGE_FORMAT
+    {
+        checks += u32::from(!matches!(
+            *replica.leadership().borrow(),
+            Leadership::Follower { leader: None }
+        ));
+        tokio::time::sleep(FORMAT_CHECK_INTERVAL).await;
+    }
+}
 
 /// The session and sequence number that identify a write.
 #[derive(Debug)]
@@ -137,7 +169,8 @@ impl MemberSession {
         loop {
             let member = self.replica.id();
             if member != 0 && self.numbers.session() == 0 {
-                let open = Change::Open { member: Some(member) };
+                await_formats(&self.replica).await;
+                let open = opening(&self.replica, Some(member));
                 if let Ok(Outcome::Opened { session }) = self.batcher.propose_internal(open).await {
                     self.numbers.begin(session);
                     self.opened.send_replace(session);

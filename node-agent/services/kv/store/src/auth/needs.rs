@@ -60,6 +60,7 @@ impl Change {
             // Except for `Auth`, only members propose these changes; no client API builds them.
             Self::Auth(_)
             | Self::Open { .. }
+            | Self::OpenAbove { .. }
             | Self::Cancel
             | Self::Merge { .. }
             | Self::MergeFor { .. }
