@@ -11,6 +11,7 @@ mod config;
 pub(crate) mod devices;
 pub(crate) mod files;
 pub(crate) mod hub;
+mod keys;
 mod membership;
 pub(crate) mod page;
 mod recovery;
@@ -176,8 +177,8 @@ pub(crate) struct Admin {
     /// `None` on an edge cache.
     pub monitor: Option<Monitor>,
     pub metrics: Arc<Metrics>,
-    /// The admin token. Without one, all changes are refused.
-    pub token: Option<String>,
+    /// Returns the valid admin tokens: several during a rotation. Without any, all changes are refused.
+    pub tokens: Box<dyn Fn() -> Vec<String> + Send + Sync>,
     pub phase: watch::Receiver<Phase>,
 }
 
@@ -202,6 +203,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .merge(backup::routes())
         .merge(recovery::routes())
         .merge(config::routes())
+        .merge(keys::routes())
         .fallback(async || {
             ErrorResponse::new(
                 StatusCode::NOT_FOUND,
@@ -520,7 +522,7 @@ impl FromRequestParts<Arc<Admin>> for Authorized {
     type Rejection = ErrorResponse;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, ErrorResponse> {
-        authorize(admin.token.as_deref(), &parts.headers)
+        authorize(&(admin.tokens)(), &parts.headers)
     }
 }
 
@@ -537,7 +539,7 @@ impl FromRequestParts<Arc<Admin>> for Reader {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, Infallible> {
-        if authorize(admin.token.as_deref(), &parts.headers).is_ok() {
+        if authorize(&(admin.tokens)(), &parts.headers).is_ok() {
             return Ok(Self::Authorized);
         }
         let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
@@ -546,13 +548,13 @@ impl FromRequestParts<Arc<Admin>> for Reader {
     }
 }
 
-fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, ErrorResponse> {
-    let Some(token) = token else {
+fn authorize(tokens: &[String], headers: &HeaderMap) -> Result<Authorized, ErrorResponse> {
+    if tokens.is_empty() {
         return Err(ErrorResponse::new(
             StatusCode::FORBIDDEN,
             "this member accepts no changes: its configuration names no tokenFile",
         ));
-    };
+    }
     let carried = headers
         .get(header::AUTHORIZATION)
         .map(HeaderValue::as_bytes)
@@ -567,7 +569,10 @@ fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, Err
         ));
     };
     // Compare in constant time, so that timing does not reveal a correct prefix.
-    if bool::from(carried.ct_eq(token.as_bytes())) {
+    if tokens
+        .iter()
+        .any(|token| bool::from(carried.ct_eq(token.as_bytes())))
+    {
         Ok(Authorized)
     } else {
         Err(ErrorResponse::new(

@@ -76,12 +76,12 @@ impl Discovery {
     pub(crate) async fn follow_members(
         self,
         live: LiveConfig,
-        token: String,
+        secret: Secret,
         node: Node,
         registry: Registry,
     ) {
         let mut changed = node.watch();
-        let seeds = loop {
+        let seeds: Vec<_> = loop {
             let status = node.status();
             if status.node_id.is_some() && !status.members.is_empty() {
                 let others = status.members.into_iter();
@@ -92,7 +92,6 @@ impl Discovery {
                 return;
             }
         };
-        let (seeds, secret): (Vec<_>, _) = (seeds, Secret::new(token));
         let mut told = String::new();
         while let Err(error) = self
             .begin(&live.effective().config, seeds.clone(), secret.clone(), &registry)

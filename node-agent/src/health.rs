@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use crate::admin::Lacks;
 use crate::discovery::Discovery;
 use crate::group_config::LiveConfig;
+use crate::keys::{KeyReport, PeerKeys};
 pub(crate) use backups::Backups;
 pub(crate) use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
 
@@ -50,11 +51,19 @@ struct Shared {
     recent: Mutex<own::Recent>,
 }
 
+/// What members exchange. Older versions ignore `keys`.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+struct Report {
+    #[serde(flatten)]
+    member: MemberReport,
+    keys: Option<KeyReport>,
+}
+
 /// What this member knows of another.
 #[derive(Debug, Clone)]
 enum Peer {
     /// Its last report, and the number of fetches that have failed since.
-    Reported(Box<MemberReport>, u32),
+    Reported(Box<Report>, u32),
     /// It runs a version without reports.
     Older,
     Unreachable(String),
@@ -78,10 +87,29 @@ impl Monitor {
     pub(crate) fn reports(&self) -> Vec<MemberReport> {
         let peers = lock(&self.0.peers);
         let reports = peers.values().filter_map(|peer| match peer {
-            Peer::Reported(report, _) => Some((**report).clone()),
+            Peer::Reported(report, _) => Some(report.member.clone()),
             Peer::Older | Peer::Unreachable(_) => None,
         });
         reports.collect()
+    }
+
+    /// The credentials of the other members.
+    pub(crate) fn peer_keys(&self) -> Vec<PeerKeys> {
+        let (status, peers) = (self.0.observed.node.status(), lock(&self.0.peers));
+        let others = status
+            .members
+            .into_iter()
+            .filter(|member| Some(member.id) != status.node_id);
+        let others = others.map(|member| PeerKeys {
+            name: member.name,
+            is_voter: member.voter,
+            is_reachable: !matches!(peers.get(&member.id), Some(Peer::Unreachable(_))),
+            report: match peers.get(&member.id) {
+                Some(Peer::Reported(report, _)) => report.keys.clone(),
+                _ => None,
+            },
+        });
+        others.collect()
     }
 
     pub(crate) fn backups(&self) -> &Backups {
@@ -115,9 +143,13 @@ impl Monitor {
             are_sources_agreed
                 .send_replace(is_same_everywhere || differences::are_sources_agreed(&own, &others));
             own.verdict = own.leads.then(|| Verdict::judge(&own, &others, unix_seconds()));
+            let report = Report {
+                member: own,
+                keys: observed.config.keys().report(),
+            };
             observed
                 .node
-                .publish_report(serde_json::to_vec(&own).unwrap_or_default().into());
+                .publish_report(serde_json::to_vec(&report).unwrap_or_default().into());
             sleep(REPORT_INTERVAL).await;
         }
     }

@@ -10,7 +10,6 @@ mod describe;
 mod leadership;
 mod moves;
 mod removal;
-mod secret;
 mod shell;
 
 use std::path::{Path, PathBuf};
@@ -32,13 +31,13 @@ use crate::admin::Lacks;
 use crate::config;
 use crate::discovery::Discovery;
 use crate::group_config::LiveConfig;
+use crate::keys::secret::{self, Secret};
 use advertise::AdvertiseAddress;
 pub(crate) use advertise::seen_by_others;
 use cache::Role;
 pub(crate) use cache::{Cache, news};
 use leadership::LeadershipSettings;
 pub(crate) use leadership::{HOOK_TIMEOUT, Hooks};
-use secret::Secret;
 
 /// Options of `quorate-agent run` for a member that finds its group through seeds. A `--config` file has the same
 /// fields, in camel case.
@@ -304,6 +303,7 @@ impl Machine {
             "{:?}",
             (
                 &self.seeds,
+                &self.secret.file,
                 self.remove_after,
                 *candidacy == Candidacy::Witness,
                 check_command,
@@ -317,9 +317,12 @@ impl Machine {
         self.leadership.hooks.clone()
     }
 
-    /// Writes the keys derived from the secret. The data directory must already be locked.
-    pub(crate) fn write_keys(&self, data_dir: &Path) -> anyhow::Result<()> {
-        self.secret.write(&secret::Files::in_dir(data_dir))
+    pub(crate) fn secret(&self) -> Secret {
+        self.secret.clone()
+    }
+
+    pub(crate) fn seeds(&self) -> Vec<String> {
+        self.seeds.addresses().to_vec()
     }
 
     /// Starts the member's background tasks. They join the group, request promotion to voter once the member has caught
@@ -337,7 +340,12 @@ impl Machine {
             tasks.spawn(cache.describe(line, config.clone()));
             return Ok(tasks);
         }
-        let (seeds, secret) = (self.seeds.addresses().to_vec(), self.secret.of_gossip());
+        let (seeds, secret) = (
+            self.seeds(),
+            live.keys()
+                .of_gossip()
+                .context("the secret gives no key for gossip")?,
+        );
         if seeds.len() == 2 {
             tracing::warn!(
                 "a group of two machines stops when either one does: add a third member, or a witness (--role witness)"

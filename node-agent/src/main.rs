@@ -17,6 +17,7 @@ mod config;
 mod discovery;
 mod group_config;
 mod health;
+mod keys;
 mod kubernetes;
 mod machine;
 mod memory;
@@ -80,7 +81,9 @@ enum Command {
     /// Back up a running group of any service to a file or an archive; list or remove backups.
     Backup(cli::backup::Args),
     /// Restore a backup or an etcd snapshot as a new group on this machine, or verify it.
-    Restore(local::restore::RestoreArgs),
+    Restore(keys::command::RestoreArgs),
+    /// Confirm a changed secret or admin token that the group does not put into force by itself, when an alarm asks for it.
+    AcceptSecret(keys::command::AcceptArgs),
     /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
     Recover(cli::recover::Args),
     /// Internal: run as the template-rendering worker process of a TFTP member.
@@ -158,7 +161,8 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Kv(args) => cli::kv::run(args).await,
         Command::Backup(args) => cli::backup::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Recover(args) => cli::recover::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Restore(args) => local::restore::run(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Restore(args) => keys::command::restore(args).await.map(|()| ExitCode::SUCCESS),
+        Command::AcceptSecret(args) => keys::command::accept(args).await.map(|()| ExitCode::SUCCESS),
     }
 }
 

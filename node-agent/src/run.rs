@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::admin::{self, Admin, Archived, Phase};
 use crate::config::DataDir;
 use crate::group_config::{LiveConfig, Part, Setup};
+use crate::keys::{CredentialFiles, Keys};
 use crate::kubernetes::Route;
 use crate::machine::{self, Cache, Machine};
 use crate::services::{self, Replaced, Started};
@@ -61,15 +62,17 @@ impl Args {
     }
 
     fn setup(&self, own: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Setup> {
+        let part = match machine.map(Machine::candidacy) {
+            _ if own.cache.is_some() => Part::Cache,
+            Some(Candidacy::Witness) => Part::Witness,
+            _ => Part::Member,
+        };
+        let files = CredentialFiles::of(own, machine.map(Machine::secret));
         Ok(Setup {
             own: own.clone(),
             file: self.config.clone(),
-            token: token(own, machine)?,
-            part: match machine.map(Machine::candidacy) {
-                _ if own.cache.is_some() => Part::Cache,
-                Some(Candidacy::Witness) => Part::Witness,
-                _ => Part::Member,
-            },
+            keys: Keys::open(files, part == Part::Witness)?,
+            part,
             // A custom resource, or the options of `local`, describe the new group.
             restores_config: !(self.at_bootstrap.restore_without_config
                 || own.kubernetes.is_some()
@@ -302,7 +305,7 @@ impl Member {
 /// Collects what the admin port shows or changes.
 fn admin_of(
     started: &Started,
-    Setup { own, token, part, .. }: Setup,
+    Setup { own, keys, part, .. }: Setup,
     background: &BackgroundTasks,
     (metrics, archived, phase): (Arc<Metrics>, Option<Arc<Archived>>, watch::Receiver<Phase>),
 ) -> Admin {
@@ -325,7 +328,7 @@ fn admin_of(
         config: Some(started.config.clone()),
         monitor: background.monitor(),
         metrics,
-        token,
+        tokens: Box::new(move || keys.tokens()),
         phase,
     }
 }
@@ -336,13 +339,6 @@ fn archived(config: &AgentConfig, node: &Node, has_seeds: bool) -> Option<Arc<Ar
     let archived = Arc::new(Archived::new(from, config.restore_from.clone()?, has_seeds));
     node.fetch_backup_with(archived.clone());
     Some(archived)
-}
-
-/// The admin token, if there is one. On a plain machine, it is derived from the secret.
-fn token(config: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Option<String>> {
-    machine.map_or(Ok(()), |machine| machine.write_keys(&config.data_dir))?;
-    let file = config.token_file.as_deref();
-    file.map(base::read_token).transpose().context("field tokenFile")
 }
 
 /// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.

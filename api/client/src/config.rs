@@ -1,8 +1,8 @@
-//! Requests about the group's configuration and its backups' age.
+//! Requests about the group's configuration, its keys and its backups' age.
 
 use hyper::Method;
 use operator_api::admin::RecordBackup;
-use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown};
+use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown, KeysStatus};
 
 use crate::{AdminClient, Body, ClientError, MESSAGE_BYTES_MAX};
 
@@ -30,6 +30,21 @@ impl AdminClient {
                 .await
         };
         self.within(self.timeouts.membership, applied).await
+    }
+
+    /// `GET /v1/keys`, to any member.
+    pub async fn keys(&self) -> Result<KeysStatus, ClientError> {
+        self.get(&["v1", "keys"], MESSAGE_BYTES_MAX).await
+    }
+
+    /// `POST /v1/keys/accept`, to the leader: puts the secret or admin token in the members' files into force.
+    pub async fn accept_secret(&self) -> Result<(), ClientError> {
+        self.within(
+            self.timeouts.membership,
+            self.post(&["v1", "keys", "accept"], &()),
+        )
+        .await
+        .map(drop)
     }
 
     /// `POST /v1/backup/record`, to any member.

@@ -1,4 +1,4 @@
-//! Bodies of `/v1/config`. All of its routes need the group's token.
+//! Bodies of `/v1/config` and `/v1/keys`. All of their routes need the group's token.
 
 use serde::{Deserialize, Serialize};
 
@@ -71,4 +71,12 @@ pub struct ConfigRevision {
     pub comment: String,
     /// The options that it changed.
     pub changed: Vec<String>,
+}
+
+/// The response to `GET /v1/keys`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KeysStatus {
+    /// Whether the member's newest secret or admin token is not in force yet, or the previous one still is.
+    pub is_rotating: bool,
 }

@@ -22,7 +22,7 @@ const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
 const SOME: u64 = 30;
 
 /// Runs `kubectl quorate` in the namespace.
-fn quorate(space: &Namespace<'_>, arguments: &[&str]) -> Output {
+pub(super) fn quorate(space: &Namespace<'_>, arguments: &[&str]) -> Output {
     let program = release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap();
     let mut command = Command::new(program);
     command.args(["--namespace", space.name()]).args(arguments);
@@ -30,7 +30,7 @@ fn quorate(space: &Namespace<'_>, arguments: &[&str]) -> Output {
 }
 
 /// The output of a command that succeeded.
-fn said(output: &Output) -> String {
+pub(super) fn said(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout)

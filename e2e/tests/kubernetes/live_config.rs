@@ -11,13 +11,16 @@ use serde_json::{Value, json};
 
 use super::kv_access::keep;
 
-fn manifest(kind: &str, name: &str, spec: Value) -> String {
+pub(super) fn manifest(kind: &str, name: &str, spec: Value) -> String {
     json!({"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec})
         .to_string()
 }
 
 /// Makes a change, and waits until all members run it. Fails if a pod was replaced or restarted.
-fn live(resource: &Resource<'_>, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub(super) fn live(
+    resource: &Resource<'_>,
+    change: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     resource.await_settled()?;
     let processes = || {
         let of_pod = |pod: &Value| {

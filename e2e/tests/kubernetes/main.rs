@@ -31,6 +31,7 @@ mod network_policy;
 mod pod_monitor;
 mod refusals;
 mod resources;
+mod rotation;
 mod runbooks;
 mod samples;
 mod scale;

@@ -49,6 +49,7 @@ mod machines;
 mod membership_under_load;
 mod pause;
 mod rolled_back;
+mod rotation;
 mod silent_gap;
 mod stored_config;
 mod stored_data;

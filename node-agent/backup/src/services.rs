@@ -17,10 +17,21 @@ pub fn verify_state(service: ServiceKind, backup: &Backup) -> anyhow::Result<()>
         #[cfg(feature = "kv")]
         ServiceKind::Kv => decode::<kv::state::KvState>(backup).map(drop),
         #[cfg(feature = "adc")]
-        ServiceKind::Adc => decode::<adc::state::AdcState>(backup).map(drop),
+        ServiceKind::Adc => verify_hub(backup),
         #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]
         other => anyhow::bail!(other.missing_feature()),
     }
+}
+
+/// Also decrypts the passwords, as a hub with a new key would.
+#[cfg(feature = "adc")]
+fn verify_hub(backup: &Backup) -> anyhow::Result<()> {
+    use replication::BackupHook as _;
+    let state = decode::<adc::state::AdcState>(backup)?.snapshot();
+    let hub = adc::server::BackupKey::new(Some(adc::server::PasswordKey([0; 32])));
+    hub.adopt(state.into(), backup.header.secret.as_deref())
+        .map(drop)
+        .map_err(anyhow::Error::msg)
 }
 
 fn decode<S: State>(backup: &Backup) -> anyhow::Result<S> {

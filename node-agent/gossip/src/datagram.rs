@@ -46,7 +46,8 @@ impl Token {
 
 /// Signs outgoing datagrams and verifies incoming ones.
 pub(crate) struct Authenticator {
-    key: hmac::Key,
+    secret: Secret,
+    group: String,
     own: Token,
     /// Sequence number of the last datagram sent. At 100 datagrams a second, 32 bits last for more than a year.
     number: u32,
@@ -83,18 +84,25 @@ pub(crate) enum Rejection {
 
 impl Authenticator {
     pub(crate) fn new(secret: &Secret, group: &str, own: Token) -> Self {
-        let key = hkdf::Salt::new(hkdf::HKDF_SHA256, LABEL).extract(&secret.0);
-        let info = [group.as_bytes()];
-        let key = key
-            .expand(&info, hmac::HMAC_SHA256)
-            .expect("the length of one hash is never too long")
-            .into();
         Self {
-            key,
+            secret: secret.clone(),
+            group: group.to_owned(),
             own,
             number: 0,
             senders: BTreeMap::new(),
         }
+    }
+
+    /// Derives the key each time, because the secret may rotate. That costs microseconds, a few times a second.
+    fn sign(&self, secret: &[u8], bytes: &[u8]) -> hmac::Tag {
+        let (key, info) = (
+            hkdf::Salt::new(hkdf::HKDF_SHA256, LABEL).extract(secret),
+            [self.group.as_bytes()],
+        );
+        let key = key
+            .expand(&info, hmac::HMAC_SHA256)
+            .expect("the length of one hash is never too long");
+        hmac::sign(&key.into(), bytes)
     }
 
     /// Builds a signed datagram for the member with the token `to`.
@@ -106,7 +114,7 @@ impl Authenticator {
             datagram.extend(number.to_le_bytes());
         }
         datagram.extend(body);
-        let code = hmac::sign(&self.key, &datagram);
+        let code = self.sign(&self.secret.all()[0], &datagram);
         datagram.extend(&code.as_ref()[..CODE_BYTES]);
         datagram
     }
@@ -116,8 +124,9 @@ impl Authenticator {
             return Err(Rejection::Foreign);
         }
         let (signed, code) = datagram.split_at(datagram.len() - CODE_BYTES);
-        let expected = hmac::sign(&self.key, signed);
-        if !bool::from(expected.as_ref()[..CODE_BYTES].ct_eq(code)) {
+        let has_signed =
+            |secret: &Vec<u8>| bool::from(self.sign(secret, signed).as_ref()[..CODE_BYTES].ct_eq(code));
+        if !self.secret.all().iter().any(has_signed) {
             return Err(Rejection::Unauthenticated);
         }
         let (header, body) = signed.split_at(HEADER_BYTES);

@@ -28,7 +28,7 @@ pub(crate) async fn start(
     if !is_name(&options.name) {
         return Err(StartError::Name(options.name));
     }
-    if options.secret.0.is_empty() {
+    if options.secret.all()[0].is_empty() {
         return Err(StartError::EmptySecret);
     }
     let runtime = tokio::runtime::Builder::new_current_thread()

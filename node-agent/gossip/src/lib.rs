@@ -61,14 +61,25 @@ pub struct Options {
     pub group: String,
 }
 
-/// The shared secret that authenticates a group's gossip.
+/// The shared secret that authenticates a group's gossip. Clones rotate together.
 #[derive(Clone)]
-pub struct Secret(Arc<[u8]>);
+pub struct Secret(watch::Sender<Arc<[Vec<u8>]>>);
 
 impl Secret {
     /// Creates a secret from unguessable bytes, such as 32 random ones.
     pub fn new(bytes: impl AsRef<[u8]>) -> Self {
-        Self(bytes.as_ref().into())
+        Self(watch::Sender::new(Arc::new([bytes.as_ref().to_vec()])))
+    }
+
+    /// Signs with `own` from now on, and also accepts datagrams that are signed with one of the `others`.
+    pub fn rotate<'a>(&self, own: &'a [u8], others: impl IntoIterator<Item = &'a [u8]>) {
+        self.0
+            .send_replace([own].into_iter().chain(others).map(Vec::from).collect());
+    }
+
+    /// The secret to sign with, followed by the others.
+    fn all(&self) -> Arc<[Vec<u8>]> {
+        self.0.borrow().clone()
     }
 }
 

@@ -45,10 +45,18 @@ pub struct RestoreArgs {
 
 /// Runs the command. Without `--check` or `--trial`, the restored group runs until Ctrl-C.
 pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
+    run_with(args, &|_| Ok(())).await
+}
+
+/// A further test of a backup, for `--check` and `--trial`.
+pub type Verify<'a> = &'a (dyn Fn(&Backup) -> anyhow::Result<()> + Sync);
+
+/// Like [`run`], with a further test.
+pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<()> {
     if let (Some(file), false) = (args.file.clone(), args.drop_users) {
         let backup = backup::load(&file)?;
         backup::verify_contents_beside(&backup, &file).await?;
-        return restore_from(args, backup, file).await;
+        return restore_from(args, backup, file, verify).await;
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
     let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join("restored")).as_deref())?;
@@ -58,7 +66,7 @@ pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,
             None => fetch(&args, &file).await?,
         }
-        restore_from(args, backup::load(&file)?, file).await
+        restore_from(args, backup::load(&file)?, file, verify).await
     };
     let outcome = outcome.await;
     directory.remove().and(outcome)
@@ -82,11 +90,19 @@ async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn restore_from(mut args: RestoreArgs, backup: Backup, file: PathBuf) -> anyhow::Result<()> {
+async fn restore_from(
+    mut args: RestoreArgs,
+    backup: Backup,
+    file: PathBuf,
+    verify: Verify<'_>,
+) -> anyhow::Result<()> {
     let service = backup::service_of(&backup.header)?;
     cli::services::require(service)?;
     if args.check {
         backup::verify_state(service, &backup).context("decoding the backup's state")?;
+    }
+    if args.check || args.trial {
+        verify(&backup)?;
     }
     writeln!(std::io::stdout(), "{}", backup::describe(&backup.header))?;
     // Free the memory of a converted etcd snapshot: the group may run for days.

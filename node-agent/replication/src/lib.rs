@@ -35,7 +35,9 @@ mod transport;
 
 #[doc(hidden)]
 pub use compat::*;
-pub use contract::config::{CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, KeepsConfig};
+pub use contract::config::{
+    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, KeepsConfig, KeyChange,
+};
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
 pub use contract::group::{
@@ -63,6 +65,7 @@ pub use storage::backup::{
     Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, ReadBackup,
     RestoreFrom, TakenBackup,
 };
+pub use storage::data_dir::has_trace_of_group;
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};
 pub use storage::replacement::SET_ASIDE_DIR;
 pub use storage::space::no_space_for_first_start;

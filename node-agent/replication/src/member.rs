@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::contract::config::KeepsConfig;
+use crate::contract::config::{ConfigVersion, ExportConfig, KeepsConfig};
 use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
@@ -111,6 +111,7 @@ pub(crate) struct Member {
     backup_hook: OnceLock<Arc<dyn BackupHook>>,
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
     pub(crate) keeps_config: OnceLock<KeepsConfig>,
+    pub(crate) export_config: OnceLock<ExportConfig>,
     /// The health report that other members fetch; empty until the first is published.
     pub(crate) report: watch::Sender<Bytes>,
     inbox: mpsc::Sender<PeerMessage>,
@@ -123,6 +124,22 @@ pub(crate) struct Member {
 }
 
 impl Member {
+    /// A version of the configuration as an edge cache or a backup gets it; `None` if this member cannot decrypt it.
+    pub(crate) fn exported(&self, version: &ConfigVersion) -> Option<ConfigVersion> {
+        let bytes = match self.export_config.get() {
+            _ if version.version == 0 => version.bytes.clone(),
+            Some(export) => export(&version.bytes)?,
+            None => self
+                .applied
+                .config()
+                .borrow()
+                .keys()
+                .is_empty()
+                .then(|| version.bytes.clone())?,
+        };
+        Some(ConfigVersion { bytes, ..*version })
+    }
+
     /// Creates a member that has not joined a group. `runtime` is the one on which Raft runs.
     pub(crate) fn new(
         options: NodeOptions,
@@ -168,6 +185,7 @@ impl Member {
             backup_hook: OnceLock::new(),
             backup_source: OnceLock::new(),
             keeps_config: OnceLock::new(),
+            export_config: OnceLock::new(),
             report: watch::Sender::default(),
             inbox,
             inbox_receiver: Mutex::new(Some(inbox_receiver)),

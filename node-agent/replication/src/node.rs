@@ -2,6 +2,7 @@
 //! servers.
 
 mod bootstrap_server;
+mod certificates;
 mod config;
 mod edge_cache;
 mod integrity;

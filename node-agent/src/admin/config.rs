@@ -31,7 +31,7 @@ struct Parameters {
     version: Option<u64>,
 }
 
-fn live(admin: &Admin) -> Result<LiveConfig, ErrorResponse> {
+pub(super) fn live(admin: &Admin) -> Result<LiveConfig, ErrorResponse> {
     admin
         .config
         .clone()

@@ -322,7 +322,7 @@ impl Setup {
             read_backup: ::backup::read,
             sent_backup: None,
             metrics: Arc::new(Metrics::new(ServiceKind::Tftp, "tftp-0").unwrap()),
-            token: self.token,
+            tokens: Box::new(move || Vec::from_iter(self.token.clone())),
             phase,
         };
         (admin, node, sender)

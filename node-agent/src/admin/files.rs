@@ -259,7 +259,7 @@ async fn put(
     let lent = Arc::clone(&body);
     let lent = stream::poll_fn(move |context| lock(&lent).poll_next_unpin(context)).boxed();
     let stored = async {
-        authorize(admin.token.as_deref(), &headers)?;
+        authorize(&(admin.tokens)(), &headers)?;
         admin
             .files()?
             .put(path, source(terms)?, length, lent)

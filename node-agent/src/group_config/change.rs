@@ -6,9 +6,9 @@ use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, Co
 use operator_api::config::group::{GroupConfig, STORED};
 use replication::{ConfigError, ConfigVersion};
 
-use super::cipher::Version;
 use super::effective::{Effective, Part};
 use super::live::LiveConfig;
+use super::version::Version;
 use crate::run::addresses;
 use crate::services;
 
@@ -91,13 +91,16 @@ impl LiveConfig {
             .context("validating")
             .flatten()
             .map_err(ChangeError::Invalid)?;
-        let Some((sealed, changed)) = prepared else {
+        let Some(next) = prepared else {
             return Ok(ConfigApplied {
                 version: follows,
                 is_new: false,
                 changed: Vec::new(),
             });
         };
+        self.keys().create_data_keys(self.node()).await;
+        let keys = self.keys().of_config().context("this member has no tokenFile");
+        let (sealed, changed) = (next.seal(&keys.map_err(ChangeError::Invalid)?), next.changed);
         let version = self
             .0
             .node
@@ -110,12 +113,12 @@ impl LiveConfig {
         })
     }
 
-    /// Returns the encrypted version and the options that it changes; `None` if it would change nothing.
+    /// Returns the next version; `None` if it would change nothing.
     fn prepare(
         &self,
         newest: Option<&ConfigVersion>,
         request: ApplyConfig,
-    ) -> anyhow::Result<Option<(Vec<u8>, Vec<String>)>> {
+    ) -> anyhow::Result<Option<Version>> {
         let ApplyConfig { config, comment, .. } = request;
         ensure!(
             comment.len() <= ApplyConfig::COMMENT_BYTES_MAX,
@@ -148,13 +151,12 @@ impl LiveConfig {
         if stored.as_ref() == Some(&config) || is_same_as_files {
             return Ok(None);
         }
-        let cipher = self.0.cipher.as_ref().context("this member has no tokenFile")?;
         let version = Version {
             config,
             comment: base::printable(&comment),
-            changed: changed.clone(),
+            changed,
         };
-        Ok(Some((cipher.seal(&version), changed)))
+        Ok(Some(version))
     }
 
     /// Completes `config` with the files that it keeps from `current`, and checks that this member could run it.

@@ -16,9 +16,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::cipher::{Cipher, FORMER_TOKEN_FILE, Unreadable, Version};
 use super::effective::{Effective, Part};
 use super::startup::Hints;
+use super::version::Version;
+use crate::keys::{Keys, Unreadable};
 use crate::services;
 
 /// Puts a configuration into force in the service. On an error, nothing has changed.
@@ -37,7 +38,7 @@ pub(crate) struct Setup {
     pub(crate) own: AgentConfig,
     /// The file that it was read from, if any.
     pub(crate) file: Option<PathBuf>,
-    pub(crate) token: Option<String>,
+    pub(crate) keys: Keys,
     pub(crate) part: Part,
     /// Whether a group that is restored here keeps the configuration in its backup.
     pub(crate) restores_config: bool,
@@ -50,10 +51,7 @@ pub(crate) struct LiveConfig(pub(super) Arc<Shared>);
 pub(super) struct Shared {
     pub(super) node: Node,
     pub(super) part: Part,
-    /// `None` if the member has no admin token.
-    pub(super) cipher: Option<Cipher>,
-    /// The keys from before the group's secret was rotated.
-    former_cipher: Option<Cipher>,
+    keys: Keys,
     file: Option<PathBuf>,
     pub(super) own: watch::Sender<Arc<AgentConfig>>,
     effective: watch::Sender<Arc<Effective>>,
@@ -79,17 +77,11 @@ impl LiveConfig {
     /// Determines the configuration with which to start the service, from the log that `node` has replayed. `timing`
     /// is the one with which the node was started.
     pub(crate) fn start(setup: Setup, node: &Node, timing: operator_api::config::Timing) -> Self {
-        let former_token = setup
-            .own
-            .token_file
-            .as_ref()
-            .map(|file| file.with_file_name(FORMER_TOKEN_FILE));
-        let former_token = former_token.and_then(|file| base::read_token(&file).ok());
+        setup.keys.attach(node);
         let live = Self(Arc::new(Shared {
             node: node.clone(),
             part: setup.part,
-            cipher: setup.token.as_deref().map(Cipher::new),
-            former_cipher: former_token.as_deref().map(Cipher::new),
+            keys: setup.keys.clone(),
             file: setup.file,
             effective: watch::Sender::new(Arc::new(Effective::own(setup.own.clone()))),
             own: watch::Sender::new(Arc::new(setup.own.clone())),
@@ -110,11 +102,17 @@ impl LiveConfig {
         });
         first.config.timing = timing;
         live.0.effective.send_replace(Arc::new(first));
-        let (cipher, keeps) = (setup.token.as_deref().map(Cipher::new), setup.restores_config);
-        node.restore_config_if(Arc::new(move |newest| {
-            keeps_restored(newest, cipher.as_ref(), keeps)
-        }));
+        let (keys, keeps) = (setup.keys, setup.restores_config);
+        node.restore_config_if(Arc::new(move |newest| keeps_restored(newest, &keys, keeps)));
         live
+    }
+
+    pub(crate) fn keys(&self) -> &Keys {
+        &self.0.keys
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        &self.0.node
     }
 
     /// The configuration in force.
@@ -176,7 +174,6 @@ impl LiveConfig {
                 has_failed
             });
             is_due = step.await.unwrap_or(true);
-            self.encrypt_again().await;
             tokio::select! {
                 Ok(()) = history.changed() => {}
                 Ok(()) = own.changed() => is_due = true,
@@ -259,43 +256,14 @@ impl LiveConfig {
     }
 
     pub(super) fn open(&self, version: &ConfigVersion) -> anyhow::Result<Version> {
-        let cipher = self
-            .0
-            .cipher
-            .as_ref()
+        let keys = self
+            .keys()
+            .of_config()
             .context("this member has no tokenFile to decrypt it with")?;
-        let opened = cipher.open(&version.bytes);
-        let opened = opened.or_else(|error| {
-            self.0
-                .former_cipher
-                .as_ref()
-                .map_or(Err(error), |former| former.open(&version.bytes))
-        });
-        opened.map_err(|error| anyhow!("{error}; run `quorate-agent config apply` to replace it"))
-    }
-
-    /// On the leader, after a rotation of the group's secret: stores the configuration again under the new key, which
-    /// is the only one that new machines have.
-    async fn encrypt_again(&self) {
-        let (Some(cipher), Some(former)) = (&self.0.cipher, &self.0.former_cipher) else {
-            return;
-        };
-        let newest = self.0.node.config().borrow().newest().cloned();
-        let Some(newest) = newest.filter(|_| self.0.part != Part::Cache && self.0.node.lease().is_valid())
-        else {
-            return;
-        };
-        if let Ok(mut version) = former.open(&newest.bytes) {
-            (version.comment, version.changed) = ("encrypted with the new secret".to_owned(), Vec::new());
-            if let Err(error) = self
-                .0
-                .node
-                .change_config(newest.version, cipher.seal(&version).into())
-                .await
-            {
-                warn!(%error, "cannot encrypt the group's configuration with the new secret; retrying");
-            }
-        }
+        let opened = Version::open(&keys, &version.bytes);
+        opened.map_err(|error| {
+            anyhow!("{error}; undo that change, or run `quorate-agent config apply` to replace it")
+        })
     }
 
     /// Reads the member's own files. If it runs from them, updates their digests. Otherwise raises an alarm if they
@@ -319,12 +287,12 @@ impl LiveConfig {
             None => self.0.node.health().well(IGNORED_HEALTH_PART),
         }
         let compares = self
-            .0
-            .cipher
-            .as_ref()
+            .keys()
+            .of_config()
             .filter(|_| group.is_none() && self.0.part == Part::Member);
-        let digests =
-            compares.and_then(|cipher| Some(digests(cipher, self.effective().exported(false).ok()?)));
+        let digests = compares
+            .as_ref()
+            .and_then(|_| Some(digests(self.keys(), self.effective().exported(false).ok()?)));
         // A file that is being replaced may be unreadable for a moment, so keep the last digests then.
         if digests.is_some() || compares.is_none() {
             self.0.state.send_modify(|state| state.digests = digests);
@@ -368,7 +336,7 @@ impl LiveConfig {
 }
 
 /// Digests the options that must be the same on all members.
-fn digests(cipher: &Cipher, mut group: GroupConfig) -> BTreeMap<String, String> {
+fn digests(keys: &Keys, mut group: GroupConfig) -> BTreeMap<String, String> {
     // Members on one machine need their own ports, and each machine may keep a source's files in another place.
     group.options.remove("service.http.listen");
     let sources = group
@@ -387,19 +355,21 @@ fn digests(cipher: &Cipher, mut group: GroupConfig) -> BTreeMap<String, String> 
             .files
             .get(&option)
             .map_or_else(|| value.to_string(), |text| text.replace("\r\n", "\n"));
-        (option, cipher.digest(text.trim_end()))
+        (option, keys.digest(text.trim_end()))
     };
     group.options.into_iter().map(digest).collect()
 }
 
-fn keeps_restored(newest: &ConfigVersion, cipher: Option<&Cipher>, keeps: bool) -> Result<bool, String> {
+fn keeps_restored(newest: &ConfigVersion, keys: &Keys, keeps: bool) -> Result<bool, String> {
     if !keeps {
         warn!(
             "the group's configuration in the backup is not restored: the members run from their own files"
         );
         return Ok(false);
     }
-    match cipher.map_or(Err(Unreadable::OtherKey), |cipher| cipher.open(&newest.bytes)) {
+    match keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
+        Version::open(&keys, &newest.bytes)
+    }) {
         Ok(_) => Ok(true),
         Err(why) => Err(format!(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \

@@ -16,6 +16,7 @@ use crate::admin::Lacks;
 use crate::discovery::Discovery;
 use crate::group_config::{LiveConfig, Part, Reconfigure, Setup};
 use crate::health::{Backups, Monitor, Observed};
+use crate::keys::rotation::{self, Surroundings};
 use crate::kubernetes::{Route, Routing};
 use crate::machine::Machine;
 use crate::memory;
@@ -98,13 +99,14 @@ impl BackgroundTasks {
         });
         let routing = Routing::start(config, start.route, (&node, &discovery), registry)
             .context("publishing the leader in Kubernetes")?;
+        let rotation = rotation(start.setup, &node, start.machine.as_ref(), monitor.clone());
         let mut tasks = JoinSet::new();
         if let Some(machine) = start.machine {
             tasks = machine.start(&live, (&node, lacks), &discovery, registry).await?;
-        } else if let Some(token) = start.setup.token.clone().filter(|_| part != Part::Cache) {
+        } else if let Some(secret) = live.keys().of_gossip().filter(|_| part != Part::Cache) {
             tasks.spawn(discovery.clone().follow_members(
                 live.clone(),
-                token,
+                secret,
                 node.clone(),
                 registry.clone(),
             ));
@@ -118,6 +120,7 @@ impl BackgroundTasks {
             let cache = node.clone();
             tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }
+        tasks.spawn(rotation);
         let probing = node.clone();
         tasks.spawn(async move { probing.end_when_replaced().await });
         tasks.spawn(memory::give_back(node.clone()));
@@ -160,6 +163,22 @@ impl BackgroundTasks {
         self.discovery.leave().await;
         self.tasks.shutdown().await;
     }
+}
+
+fn rotation(
+    setup: &Setup,
+    node: &Node,
+    machine: Option<&Machine>,
+    monitor: Option<Monitor>,
+) -> impl Future<Output = ()> + use<> {
+    let around = Surroundings {
+        node: node.clone(),
+        peers: Box::new(move || monitor.as_ref().map(Monitor::peer_keys).unwrap_or_default()),
+        seeds: machine.map(Machine::seeds).unwrap_or_default(),
+        is_cache: setup.part == Part::Cache,
+        is_pod: setup.own.kubernetes.is_some(),
+    };
+    rotation::follow(setup.keys.clone(), around)
 }
 
 /// Waits until Kubernetes routes no client to this pod, not even through a Service that selects all members. Until then

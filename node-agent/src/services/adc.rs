@@ -2,14 +2,14 @@
 //! of the status.
 
 mod admin;
+mod passwords;
 mod set;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use adc::message::are_addresses;
-use adc::server::{BackupKey, Extras, HubAdmin, LiveSettings, PasswordKey, StatusCounters, Tls};
+use adc::server::{BackupKey, Extras, HubAdmin, LiveSettings, StatusCounters, Tls};
 use adc::session::bot::ban_target;
 use adc::session::{About, Hybrid, Policy, Rate, Rates, Settings};
 use adc::state::{BanTarget, Class, Limits};
@@ -32,33 +32,31 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (node, replica, config) = start_node::<Adc>(member.setup).await?;
     let effective = config.effective();
     let adc = of(&effective)?;
-    let password_key = adc.password_key_file.as_deref().map(read_key).transpose();
-    let password_key = password_key.context("adc option passwordKeyFile")?;
+    let vault = passwords::vault(config.keys());
     let (first, users) = live_settings(Inputs::all(&effective))?;
-    replica.set_backup_hook(Arc::new(BackupKey::new(password_key.clone())));
+    replica.set_backup_hook(Arc::new(BackupKey::with_vault(vault.clone())));
     let (socket, client_address) = client_socket(&mut member, adc)?;
     let metrics = Metrics::register(member.registry).context("registering metrics")?;
-    let hub = watch::Sender::new(HubAdmin::new(
-        replica.clone(),
-        first.limits,
-        password_key.as_ref(),
-    ));
+    let hub =
+        watch::Sender::new(HubAdmin::new(replica.clone(), first.limits, None).with_vault(vault.clone()));
     let options = Options {
         listen: client_address,
         socket,
-        ..options(adc, first.clone(), password_key, metrics.clone())
+        ..options(adc, first.clone(), metrics.clone())
     };
     let (settings, users) = (watch::Sender::new(Arc::new(first)), watch::Sender::new(users));
     let (may_open, is_allowed) = oneshot::channel();
     let follow_users =
         admin::follow_users_file(hub.subscribe(), replica.health(), users.subscribe(), may_open);
+    let resealing = passwords::keep_resealing(hub.borrow().clone(), config.keys().clone());
+    let follow_users = async { tokio::join!(follow_users, resealing).0 };
     let (stop, live) = (member.until.clone(), settings.subscribe());
     let mut extras = Extras::default();
     let virtual_ips = watch::Sender::new(virtual_ips_of(&effective));
     extras.virtual_ips = virtual_ips.subscribe();
     let policy = watch::Sender::new(Arc::new(policy_of(adc)?));
     extras.policy = policy.subscribe();
-    extras.configure = Some(set::configure(config.clone()));
+    (extras.configure, extras.vault) = (Some(set::configure(config.clone())), vault);
     let (own_certificate, ports) = (extras.own_certificate.subscribe(), options.ports());
     let served = serve(Adc::serve_with_extras(
         options,
@@ -157,12 +155,7 @@ fn of(effective: &Effective) -> anyhow::Result<&AdcConfig> {
     }
 }
 
-fn options(
-    adc: &AdcConfig,
-    live: LiveSettings,
-    password_key: Option<PasswordKey>,
-    metrics: Metrics,
-) -> Options {
+fn options(adc: &AdcConfig, live: LiveSettings, metrics: Metrics) -> Options {
     Options {
         listen: adc.listen,
         socket: None,
@@ -177,7 +170,7 @@ fn options(
         slow_reader_max: live.slow_reader_max,
         keep_alive: live.keep_alive,
         history_lines_on_join: live.history_lines_on_join,
-        password_key,
+        password_key: None,
         proxies: live.proxies,
         tls: live.tls,
         threads: adc.limits.threads.into(),
@@ -270,18 +263,6 @@ fn networks(option: &str, networks: &[String]) -> anyhow::Result<Vec<BanTarget>>
         )),
     };
     networks.iter().map(network).collect()
-}
-
-fn read_key(file: &Path) -> anyhow::Result<PasswordKey> {
-    let text = base::read_text(file).with_context(|| format!("reading {}", file.display()))?;
-    let bytes = hex::decode(text.trim_ascii()).ok();
-    let key = bytes.and_then(|bytes| bytes.try_into().ok());
-    key.map(PasswordKey).ok_or_else(|| {
-        anyhow!(
-            "{} does not hold 64 hexadecimal digits, as `openssl rand -hex 32` prints them",
-            file.display()
-        )
-    })
 }
 
 fn limits(adc: &AdcConfig) -> Limits {

@@ -12,6 +12,7 @@ mod port_forward;
 mod recover;
 mod restore;
 mod retry;
+mod rotate_token;
 mod tree;
 mod view;
 
@@ -73,6 +74,11 @@ enum Command {
         /// The pod that should become leader; by default the leader chooses one.
         #[arg(long, value_name = "POD")]
         to: Option<String>,
+    },
+    /// Replace the admin token with a random one, without restarting a pod. It takes up to four minutes.
+    RotateToken {
+        /// Name of the resource.
+        name: String,
     },
     /// Pause reconciliation of a resource, so that the operator changes nothing.
     Pause {
@@ -158,6 +164,7 @@ async fn main() -> anyhow::Result<ExitCode> {
             let output = commands::transfer(&client, &select(vec![name]), to.as_deref()).await?;
             print(&format!("{output}\n"));
         }
+        Command::RotateToken { name } => rotate_token::rotate(&client, &select(vec![name]), print).await?,
         Command::Pause { name } => print(&commands::pause(&client, &select(vec![name]), true).await?),
         Command::Resume { name } => print(&commands::pause(&client, &select(vec![name]), false).await?),
         Command::Backup { name, file } => {

@@ -75,7 +75,10 @@ pub(super) async fn reconcile<K: Group>(
         work.apply(memory, &mut secret).await
     };
     plan.wait_for_certificates(certificates::waits_for(&group, memory));
-    memory.secret = Some((secret.token, secret.initialization.clone()));
+    // A member may have refused the token because it was rotated, so the Secret is read again after any error.
+    memory.secret = outcome
+        .is_ok()
+        .then(|| (secret.token, secret.initialization.clone()));
     let stands = lasting(&mut memory.progress, plan.progress.clone(), Instant::now());
     if requeue::is_stalled(&plan.progress, stands) {
         // A Secret may have been deleted, so the next reconcile rereads the token and the certificates.

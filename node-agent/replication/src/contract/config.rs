@@ -15,6 +15,9 @@ const VERSIONS_MAX: usize = 20;
 /// Maximum total size of the history, in bytes. Every snapshot and backup holds all of it.
 pub(crate) const HISTORY_BYTES_MAX: usize = 4 * CONFIG_BYTES_MAX;
 
+/// Maximum size of the wrapped data keys, in bytes.
+pub(crate) const KEYS_BYTES_MAX: usize = 48 << 10;
+
 /// One version of a group's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigVersion {
@@ -26,9 +29,31 @@ pub struct ConfigVersion {
     pub bytes: Bytes,
 }
 
-/// The newest versions of a group's configuration, oldest first. Clones share them.
+/// The newest versions of a group's configuration, oldest first, and the group's wrapped data keys. Clones share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ConfigHistory(Arc<[ConfigVersion]>);
+pub struct ConfigHistory {
+    versions: Arc<[ConfigVersion]>,
+    keys: Arc<[u8]>,
+}
+
+/// A change of how the group's data is encrypted. It is stored on disk, so only append variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum KeyChange {
+    /// Replaces the wrapped data keys, which may have up to 48 KiB.
+    Keys {
+        /// The keys that must still be stored.
+        former: Bytes,
+        /// The keys to store.
+        next: Bytes,
+    },
+    /// Replaces the bytes of the version with the same number, time and length. It is no new version.
+    Version(ConfigVersion),
+}
+
+/// Encrypts a version for a reader that lacks the group's data keys: an edge cache, or a restore. It returns `None` if
+/// this member cannot decrypt the version.
+pub type ExportConfig = Arc<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
 
 /// Why a new version was not stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,20 +79,47 @@ pub enum ConfigError {
 pub type KeepsConfig = Arc<dyn Fn(&ConfigVersion) -> Result<bool, String> + Send + Sync>;
 
 impl ConfigHistory {
-    pub(crate) fn new(versions: Vec<ConfigVersion>) -> Self {
-        Self(versions.into())
+    pub(crate) fn new(versions: Vec<ConfigVersion>, keys: &[u8]) -> Self {
+        Self {
+            versions: versions.into(),
+            keys: keys.into(),
+        }
+    }
+
+    /// The group's wrapped data keys; empty if it has none.
+    #[must_use]
+    pub fn keys(&self) -> &[u8] {
+        &self.keys
+    }
+
+    /// The history after `change`; `None` if the change is outdated or too large.
+    pub(crate) fn rekeyed(&self, change: KeyChange) -> Option<Self> {
+        let mut versions = self.versions.to_vec();
+        match change {
+            KeyChange::Keys { former, next } => {
+                (former == self.keys() && next.len() <= KEYS_BYTES_MAX).then(|| Self::new(versions, &next))
+            }
+            KeyChange::Version(next) => {
+                let identity = |one: &ConfigVersion| (one.version, one.unix_ms, one.bytes.len());
+                let at = versions
+                    .iter()
+                    .rposition(|stored| identity(stored) == identity(&next))?;
+                versions[at] = next;
+                Some(Self::new(versions, self.keys()))
+            }
+        }
     }
 
     /// The versions, oldest first: at most 20, and fewer if they are large.
     #[must_use]
     pub fn versions(&self) -> &[ConfigVersion] {
-        &self.0
+        &self.versions
     }
 
     /// The version in force; `None` if the group has no configuration.
     #[must_use]
     pub fn newest(&self) -> Option<&ConfigVersion> {
-        self.0.last().filter(|newest| newest.version > 0)
+        self.versions.last().filter(|newest| newest.version > 0)
     }
 
     /// The number of the version in force; 0 if there is none.
@@ -87,14 +139,14 @@ impl ConfigHistory {
             bytes <= HISTORY_BYTES_MAX
         };
         let kept = self
-            .0
+            .versions
             .iter()
             .rev()
             .take(VERSIONS_MAX - 1)
             .take_while(fits)
             .count();
-        let older = self.0[self.0.len() - kept..].iter().cloned();
-        Ok(Self(older.chain([next]).collect()))
+        let older = self.versions[self.versions.len() - kept..].iter().cloned();
+        Ok(Self::new(older.chain([next]).collect(), self.keys()))
     }
 }
 
@@ -120,6 +172,20 @@ mod tests {
             |history: ConfigHistory| Vec::from_iter(history.versions().iter().map(|one| one.version));
         assert_eq!(numbers(after(25, 1)), Vec::from_iter(6..=25));
         assert_eq!(numbers(after(6, CONFIG_BYTES_MAX)), [3, 4, 5, 6]);
+    }
+
+    #[test]
+    fn keys_outlast_new_versions_and_an_outdated_change_cannot_replace_them() {
+        let first = KeyChange::Keys {
+            former: Bytes::new(),
+            next: "keys".into(),
+        };
+        let history = after(1, 1)
+            .rekeyed(first.clone())
+            .unwrap()
+            .with(1, ConfigVersion::default())
+            .unwrap();
+        assert_eq!((history.keys(), history.rekeyed(first)), (&b"keys"[..], None));
     }
 
     #[test]

@@ -65,6 +65,14 @@ fn read(
                 (None, EntrySummary::of([("new leader", Some(leader))]))
             }
             EntryPayload::Membership(membership) => (None, members(&membership)),
+            EntryPayload::Normal(proposal)
+                if codec::decode_keys(&proposal).map_err(unreadable)?.is_some() =>
+            {
+                (
+                    None,
+                    EntrySummary::of([("change of encryption keys", None::<&str>)]),
+                )
+            }
             EntryPayload::Normal(proposal) => match codec::decode_config(&proposal).map_err(unreadable)? {
                 Some((_, next)) => {
                     let version = Some(format!("version {}", next.version));

@@ -162,7 +162,8 @@ pub(crate) fn hash_state(
 }
 
 fn hash(view: &StateView) -> io::Result<StateHash> {
-    let config = postcard::to_allocvec(view.config.versions()).map_err(io::Error::other)?;
+    let config =
+        postcard::to_allocvec(&(view.config.versions(), view.config.keys())).map_err(io::Error::other)?;
     let mut hasher = Hasher(Sha256::new_with_prefix(config));
     (view.state)(&mut hasher)?;
     Ok(StateHash {

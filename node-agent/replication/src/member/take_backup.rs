@@ -6,6 +6,7 @@ use std::time::Duration;
 use base::blocking;
 use tokio::time::timeout;
 
+use crate::contract::config::ConfigHistory;
 use crate::contract::errors::MembershipError;
 use crate::member::Member;
 use crate::storage::backup::{BackupHeader, TakenBackup};
@@ -39,29 +40,51 @@ pub(crate) async fn backup(
             )));
         }
     }
-    let (applied, name) = (member.applied.clone(), member.options.name.clone());
-    let secret = member.backup_hook().and_then(|backup_hook| backup_hook.secret());
+    let member = member.clone();
     let take = move || {
-        let view = applied.view();
+        let view = member.applied.view();
+        let config = exported(&member, &view.config).map_err(std::io::Error::other)?;
+        let (state, secret) = match member.backup_hook() {
+            Some(hook) => hook.export(view.state).map_err(std::io::Error::other)?,
+            None => (view.state, None),
+        };
         let header = BackupHeader {
             format: BackupHeader::FORMAT,
             service,
             group_id,
-            member: name,
+            member: member.options.name.clone(),
             index: view.meta.last_log_id.map_or(0, |id| id.index),
             unix_ms: view.clock_ms,
             secret,
         };
-        TakenBackup::with_config(header, view.config, view.state)
+        TakenBackup::with_config(header, config, state)
     };
     let taken = blocking(take)
         .await
         .flatten()
-        .map_err(|error| MembershipError::Invalid(format!("cannot serialise the backup: {error}")))?;
+        .map_err(|error| MembershipError::Invalid(format!("cannot take the backup: {error}")))?;
     if taken.length() > STATE_BYTES_MAX {
         return Err(MembershipError::Invalid(
             "the state is too large for a backup".to_owned(),
         ));
     }
     Ok(taken)
+}
+
+/// The configuration for a backup. The data keys stay behind, so a backup opens nothing that the group writes later.
+fn exported(member: &Member, config: &ConfigHistory) -> Result<ConfigHistory, &'static str> {
+    if !config.keys().is_empty()
+        && config
+            .newest()
+            .is_some_and(|newest| member.exported(newest).is_none())
+    {
+        return Err(
+            "this member cannot decrypt the group's configuration: see its alarm, or try another member",
+        );
+    }
+    let versions = config
+        .versions()
+        .iter()
+        .map(|version| member.exported(version).unwrap_or_else(|| version.clone()));
+    Ok(ConfigHistory::new(versions.collect(), &[]))
 }

@@ -199,6 +199,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
 /// it could then give an edge cache an outdated one.
 async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::ConfigVersion, Status> {
     let mut history = member.applied.config();
+    let keys = history.borrow().keys().to_vec();
     while member.is_caught_up() && !member.stop.is_cancelled() {
         let newest = history.borrow_and_update().newest().cloned().unwrap_or_default();
         // A member counts as caught up while it lags by three seconds, so it may still have the previous version.
@@ -206,7 +207,11 @@ async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::Confi
         if newest.version < known.0 && !member.lease.is_valid() {
             break;
         }
-        if (newest.version, newest.unix_ms) != known {
+        // After a rotation, an edge cache that has only the new token needs the version again.
+        if (newest.version, newest.unix_ms) != known || history.borrow().keys() != keys {
+            let Some(newest) = member.exported(&newest) else {
+                break;
+            };
             return Ok(proto::ConfigVersion {
                 version: newest.version,
                 unix_ms: newest.unix_ms,

@@ -9,11 +9,13 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::Node;
-use crate::contract::config::{CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, KeepsConfig};
+use crate::contract::config::{
+    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, KeepsConfig, KeyChange,
+};
 use crate::contract::errors::ProposeError;
 use crate::edge::upstream::UpstreamLink;
 use crate::member::commit::commit;
-use crate::raft::capabilities::CONFIG_FORMAT;
+use crate::raft::capabilities::{CONFIG_FORMAT, KEYS_FORMAT};
 use crate::storage::codec;
 
 /// Initial and maximum delay before an edge cache watches its group's configuration again. The delay doubles while
@@ -56,6 +58,28 @@ impl Node {
         stored.map_err(ConfigError::Propose)?
     }
 
+    /// Commits a change of the group's encryption. Returns `false` if it was outdated or too large, and changed
+    /// nothing. Only the leader can call this.
+    ///
+    /// # Errors
+    /// [`ConfigError::Unsupported`] and [`ConfigError::Propose`].
+    pub async fn change_keys(&self, change: &KeyChange) -> Result<bool, ConfigError> {
+        let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
+        let running = self.member.running().ok_or(not_joined)?;
+        let has_keys = !self.config().borrow().keys().is_empty();
+        if !has_keys && running.group_format() < KEYS_FORMAT {
+            return Err(ConfigError::Unsupported);
+        }
+        commit(&self.member, running, codec::keys_proposal(change))
+            .await
+            .map_err(ConfigError::Propose)
+    }
+
+    /// Sets how the configuration leaves this member. By default it is unchanged. Only the first call has an effect.
+    pub fn export_config_with(&self, export: ExportConfig) {
+        self.member.export_config.get_or_init(|| export);
+    }
+
     /// Sets who decides whether a restored group keeps the configuration in its backup. By default it does. Call it
     /// before the group is bootstrapped. Only the first call has an effect.
     pub fn restore_config_if(&self, keeps: KeepsConfig) {
@@ -79,7 +103,11 @@ impl Node {
     }
 
     async fn copy_config_from(&self, upstream: &UpstreamLink, attempt: usize) -> Result<Infallible, String> {
-        let known = self.config().borrow().newest().cloned().unwrap_or_default();
+        let known = self.config().borrow().newest().cloned();
+        // A version that was stored under a former token must be fetched again.
+        let known = known
+            .and_then(|known| self.member.exported(&known))
+            .unwrap_or_default();
         let mut versions = upstream.watch_config(&known, attempt).await?;
         loop {
             let next = versions.next().await?;

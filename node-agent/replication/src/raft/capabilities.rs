@@ -20,6 +20,8 @@ use crate::raft::timers::Timers;
 pub const LOG_FORMAT: u32 = 7;
 /// The format that introduced the group's configuration.
 pub(crate) const CONFIG_FORMAT: u32 = 4;
+/// The format that introduced the group's data keys.
+pub(crate) const KEYS_FORMAT: u32 = 7;
 /// The format assumed for a member that states none.
 pub(crate) const UNSTATED_FORMAT: u32 = 2;
 

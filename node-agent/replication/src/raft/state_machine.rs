@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::contract::config::{ConfigHistory, ConfigVersion};
+use crate::contract::config::{ConfigHistory, ConfigVersion, KeyChange};
 use crate::contract::observer::{Observation, ObserverSlot};
 use crate::contract::repairs::{Repaired, Repairs};
 use crate::contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
@@ -112,6 +112,7 @@ enum Change<C> {
     Command(LogTime, C),
     /// A version of the group's configuration, and the version that it replaces.
     Config(u64, ConfigVersion),
+    Keys(KeyChange),
 }
 
 impl<S: State> Applied<S> {
@@ -302,6 +303,9 @@ impl<S: State> VersionedState<S> {
         {
             return Ok(Change::Config(follows, next));
         }
+        if let Some(change) = codec::decode_keys(proposal).map_err(|error| unreadable(error.to_string()))? {
+            return Ok(Change::Keys(change));
+        }
         let (stamp, command) =
             codec::decode_command(proposal.payload()).map_err(|error| unreadable(error.to_string()))?;
         let command = postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
@@ -324,6 +328,12 @@ impl<S: State> VersionedState<S> {
             Change::Command(at, command) => {
                 self.clock_ms = at.unix_ms;
                 Reply(Some(Box::new(self.state.apply(at, command))))
+            }
+            Change::Keys(change) => {
+                let changed = self.config.borrow().rekeyed(change);
+                Reply(Some(Box::new(
+                    changed.map(|config| self.config.send_replace(config)).is_some(),
+                )))
             }
             Change::Config(follows, next) => {
                 let changed = self.config.borrow().with(follows, next);

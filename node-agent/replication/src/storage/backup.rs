@@ -61,6 +61,13 @@ pub trait BackupHook: Send + Sync {
     /// # Errors
     /// When they could not read it. The message says what is missing.
     fn adopt(&self, state: Bytes, secret: Option<&str>) -> Result<Bytes, String>;
+    /// Prepares a captured state for a backup, and returns it with the secret to store beside it.
+    ///
+    /// # Errors
+    /// When the backup could not be restored. The message says why.
+    fn export(&self, state: Frozen) -> Result<(Frozen, Option<String>), String> {
+        Ok((state, self.secret()))
+    }
 }
 
 impl BackupHeader {

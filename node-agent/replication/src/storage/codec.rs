@@ -7,6 +7,7 @@
 //! | 0x01 | stamp u64 LE (ms since the epoch) | command  the service's command (postcard)
 //! | 0x02 | membership (postcard, MembershipV1)          voters and addresses
 //! | 0x03 | (replaced version, ConfigVersion) (postcard)  the group's configuration; since log format 4
+//! | 0x04 | KeyChange (postcard)                          the group's data keys; since log format 7
 //! ```
 //! The first byte is the kind. A kind is never reused; a new format gets a new one. The golden bytes are in the tests.
 
@@ -16,7 +17,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
-use crate::contract::config::ConfigVersion;
+use crate::contract::config::{ConfigVersion, KeyChange};
 use crate::contract::group::NodeId;
 use crate::storage::types::{LeaderId, LogId, MemberNode, Membership, Proposal, Vote};
 
@@ -24,6 +25,7 @@ const KIND_BLANK: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 const KIND_CONFIG: u8 = 3;
+const KIND_KEYS: u8 = 4;
 /// Length of the kind and the time stamp.
 const COMMAND_HEADER_BYTES: usize = 9;
 
@@ -93,6 +95,26 @@ pub(crate) fn decode_config(proposal: &Proposal) -> Result<Option<(u64, ConfigVe
     decoded.map_err(|error| PayloadUnreadable(format!("configuration: {error}")))
 }
 
+pub(crate) fn keys_proposal(change: &KeyChange) -> Proposal {
+    let bytes = postcard::to_extend(change, vec![KIND_KEYS]);
+    Proposal::from_payload(
+        bytes
+            .expect("numbers and bytes in memory always serialise")
+            .into(),
+    )
+}
+
+/// The inverse of [`keys_proposal`]; `None` for another kind of entry.
+pub(crate) fn decode_keys(proposal: &Proposal) -> Result<Option<KeyChange>, PayloadUnreadable> {
+    let change = proposal
+        .payload()
+        .strip_prefix(&[KIND_KEYS])
+        .map(postcard::from_bytes);
+    change
+        .transpose()
+        .map_err(|error| PayloadUnreadable(format!("data keys: {error}")))
+}
+
 /// Encodes an entry's payload. The bytes of a command are shared, not copied.
 pub(crate) fn encode(payload: &Payload) -> Bytes {
     match payload {
@@ -113,7 +135,7 @@ pub(crate) fn decode(payload: &Bytes) -> Result<Payload, PayloadUnreadable> {
         Some(&KIND_COMMAND) if payload.len() >= COMMAND_HEADER_BYTES => {
             Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone())))
         }
-        Some(&KIND_CONFIG) => Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone()))),
+        Some(&(KIND_CONFIG | KIND_KEYS)) => Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone()))),
         Some(&KIND_MEMBERSHIP) => Ok(EntryPayload::Membership(decode_membership(&payload[1..])?)),
         kind => Err(PayloadUnreadable(format!(
             "{} bytes of kind {kind:?}",
@@ -249,6 +271,17 @@ mod tests {
         for bytes in [&[][..], &[9], &[1, 2], &[2, 255], &[0, 1]] {
             assert!(decode(&Bytes::copy_from_slice(bytes)).is_err(), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn an_entry_with_keys_has_these_bytes() {
+        let change = KeyChange::Keys {
+            former: "a".into(),
+            next: "bc".into(),
+        };
+        let proposal = keys_proposal(&change);
+        assert_eq!(&proposal.payload()[..], b"\x04\x00\x01a\x02bc");
+        assert_eq!(decode_keys(&proposal), Ok(Some(change)));
     }
 
     #[test]

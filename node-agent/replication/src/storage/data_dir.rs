@@ -70,6 +70,15 @@ pub(crate) enum RecoveryStep {
 /// Prefix of the names of the files that mark a data directory as being in quarantine.
 pub(crate) const QUARANTINE: &str = "quarantine.";
 
+/// Whether `data_dir` holds any of a group's data, even if that is damaged or in quarantine.
+#[must_use]
+pub fn has_trace_of_group(data_dir: &Path) -> bool {
+    let traces = ["identity.json", "member.json", "log", "snapshot", "quarantined"];
+    traces
+        .iter()
+        .any(|name| data_dir.join(name).try_exists().unwrap_or(true))
+}
+
 /// The data directory of one member.
 ///
 /// ```text

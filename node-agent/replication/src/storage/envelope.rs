@@ -7,7 +7,8 @@
 //! ```
 //!
 //! In a group with a configuration, the state starts with its history: a length of 4 bytes, then a list of
-//! `ConfigVersion` (postcard). Snapshots and backups announce that with their format version 2.
+//! `ConfigVersion` (postcard). Snapshots and backups announce that with their format version 2. In a snapshot of version
+//! 3, the group's wrapped data keys follow that list, within the same length.
 //!
 //! Numbers are little-endian. A state may have gigabytes, so it is streamed in chunks and never buffered as a whole.
 
@@ -18,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::contract::config::{ConfigHistory, HISTORY_BYTES_MAX};
+use crate::contract::config::{ConfigHistory, HISTORY_BYTES_MAX, KEYS_BYTES_MAX};
 use crate::contract::state::Frozen;
 
 const PREFIX_BYTES: usize = 16;
@@ -28,7 +29,7 @@ const CRC_END: usize = 12;
 /// The largest header that is read, in bytes; ours have a few hundred.
 const HEADER_BYTES_MAX: usize = 64 << 10;
 /// The largest configuration history that is read, in bytes, with room for its numbers and lengths.
-const CONFIG_SECTION_BYTES_MAX: usize = HISTORY_BYTES_MAX + 4096;
+const CONFIG_SECTION_BYTES_MAX: usize = HISTORY_BYTES_MAX + KEYS_BYTES_MAX + 4096;
 /// How much of a file is read or written at once.
 pub(crate) const PART_BYTES: usize = 256 << 10;
 /// A file is fsynced each time it has grown by this many bytes. Syncing gigabytes at the end would stall the WAL, which
@@ -74,13 +75,20 @@ impl StateBytes {
         let mut section = vec![0; length];
         reader.read_exact(&mut section)?;
         drop(reader);
-        let versions = postcard::from_bytes(&section).map_err(|error| invalid(error.to_string()))?;
-        self.config = ConfigHistory::new(versions);
+        let (versions, keys) =
+            postcard::take_from_bytes(&section).map_err(|error| invalid(error.to_string()))?;
+        self.config = ConfigHistory::new(versions, keys);
         match &mut self.location {
             StateLocation::Memory(bytes) => *bytes = bytes.slice(4 + length..),
             StateLocation::File { from, .. } => *from += 4 + length as u64,
         }
         Ok(self)
+    }
+
+    /// The group's configuration that is stored with the state.
+    #[must_use]
+    pub const fn config(&self) -> &ConfigHistory {
+        &self.config
     }
 
     /// Returns a reader that starts at the first byte.
@@ -107,7 +115,8 @@ impl<T: Into<Bytes>> From<T> for StateBytes {
 
 /// Puts the group's configuration before a service's state.
 fn with_config(config: &ConfigHistory, state: &Frozen, to: &mut dyn Write) -> io::Result<()> {
-    let section = postcard::to_allocvec(config.versions()).map_err(io::Error::other)?;
+    let mut section = postcard::to_allocvec(config.versions()).map_err(io::Error::other)?;
+    section.extend(config.keys());
     let length = u32::try_from(section.len()).map_err(io::Error::other)?;
     to.write_all(&length.to_le_bytes())?;
     to.write_all(&section)?;
@@ -304,8 +313,8 @@ impl Content<'_> {
         to.write_all(&header_length.to_le_bytes())?;
         to.write_all(self.header)?;
         let mut to = KeepsError { to, error: None };
-        let written = match self.config.versions() {
-            [] => (self.state)(&mut to),
+        let written = match (self.config.versions(), self.config.keys()) {
+            ([], []) => (self.state)(&mut to),
             _ => with_config(self.config, self.state, &mut to),
         };
         written.map_err(|error| to.error.unwrap_or(error))

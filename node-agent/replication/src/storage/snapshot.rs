@@ -7,7 +7,8 @@
 //!                         |<------------------- the crc covers this ------------------------------->|
 //! ```
 //!
-//! With the mark `QRSNAP02`, the state starts with the group's configuration; see `envelope.rs`.
+//! With the mark `QRSNAP02`, the state starts with the group's configuration, and with `QRSNAP03` also with its data
+//! keys; see `envelope.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -35,6 +36,7 @@ use crate::storage::types::{
 
 const MAGIC: &[u8; 8] = b"QRSNAP01";
 const MAGIC_WITH_CONFIG: &[u8; 8] = b"QRSNAP02";
+const MAGIC_WITH_KEYS: &[u8; 8] = b"QRSNAP03";
 const PREFIX_BYTES: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -119,7 +121,7 @@ impl StateView {
 impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
     pub(crate) fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
-        let has_config = check.begins_with(MAGIC_WITH_CONFIG);
+        let has_config = check.begins_with(MAGIC_WITH_CONFIG) || check.begins_with(MAGIC_WITH_KEYS);
         if !has_config && !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
@@ -352,9 +354,13 @@ impl SnapshotFile {
 
     fn write_staged(&self, view: &StateView) -> io::Result<SnapshotData> {
         let (staged, file) = self.create()?;
-        let (header, has_config) = (view.header(), !view.config.versions().is_empty());
+        let (header, has_config) = (view.header(), view.config != ConfigHistory::default());
         let content = Content {
-            mark: if has_config { MAGIC_WITH_CONFIG } else { MAGIC },
+            mark: match (view.config.versions(), view.config.keys()) {
+                ([], []) => MAGIC,
+                (_, []) => MAGIC_WITH_CONFIG,
+                _ => MAGIC_WITH_KEYS,
+            },
             header: &header,
             config: &view.config,
             state: &view.state,

@@ -36,6 +36,8 @@ pub(crate) struct Connection {
     stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     from: TcpConnectInfo,
     silence: Pin<Box<Sleep>>,
+    /// The certificates that authenticated the peer, and their generation at that time.
+    trusted_by: Option<(u64, Certificates)>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -83,6 +85,9 @@ async fn open(
         local_addr: stream.local_addr().ok(),
         remote_addr: stream.peer_addr().ok(),
     };
+    let trusted_by = certificates
+        .clone()
+        .map(|certificates| (certificates.generation(), certificates));
     let stream = match certificates {
         None => Either::Left(stream),
         Some(certificates) => {
@@ -100,6 +105,7 @@ async fn open(
         stream,
         from,
         silence: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)),
+        trusted_by,
         _slot: slot,
     })
 }
@@ -118,6 +124,13 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self
+            .trusted_by
+            .as_ref()
+            .is_some_and(|(generation, certificates)| *generation != certificates.generation())
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if read.is_ready() {
             let deadline = Instant::now() + IDLE_TIMEOUT;

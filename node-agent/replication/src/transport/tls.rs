@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::Reloadable;
 use base::pem::{certificate_refused, certificates, private_key};
@@ -14,6 +15,7 @@ use rustls::pki_types::ServerName;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{info, warn};
 
@@ -25,6 +27,10 @@ use crate::platform::TcpStream;
 #[derive(Clone)]
 pub(crate) struct Certificates {
     reloadable: Reloadable<Arc<PeerTlsConfig>>,
+    /// Takes precedence over the files while a secret is being rotated.
+    replacement: watch::Sender<Option<Arc<PeerTlsConfig>>>,
+    /// Counts how often all incoming connections had to authenticate again.
+    generation: Arc<AtomicU64>,
     /// Whether to also accept and open plaintext connections.
     pub(crate) are_optional: bool,
 }
@@ -59,21 +65,51 @@ impl Certificates {
         });
         let certificates = Self {
             reloadable,
+            replacement: watch::Sender::new(None),
+            generation: Arc::default(),
             are_optional: files.optional,
         };
         Ok((certificates, watch))
     }
 
+    fn current(&self) -> Arc<PeerTlsConfig> {
+        let replacement = self.replacement.borrow().clone();
+        replacement.unwrap_or_else(|| self.reloadable.read(Arc::clone))
+    }
+
+    /// Other certificates for the same server name. `pem` holds the CAs, the certificate and the key.
+    pub(crate) fn with(&self, pem: [&str; 3]) -> Result<Self, String> {
+        let config = tls_config(&pem.map(Vec::from), &self.current().name)?;
+        Ok(Self {
+            replacement: watch::Sender::new(Some(Arc::new(config))),
+            ..self.clone()
+        })
+    }
+
+    /// Makes new connections use `other` instead of the files.
+    pub(crate) fn replace(&self, other: &Self) {
+        self.replacement.send_replace(Some(other.current()));
+    }
+
+    /// Incoming connections that began at an earlier generation must close.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn end_generation(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
     /// Performs the TLS handshake on an outgoing connection.
     pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let tls_config = self.reloadable.read(Arc::clone);
+        let tls_config = self.current();
         let hello = tls_config.connector.connect(tls_config.name.clone(), stream);
         hello.await.map(TlsStream::from)
     }
 
     /// Performs the TLS handshake on an incoming connection.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let tls_config = self.reloadable.read(Arc::clone);
+        let tls_config = self.current();
         tls_config.acceptor.accept(stream).await.map(TlsStream::from)
     }
 

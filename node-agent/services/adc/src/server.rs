@@ -178,11 +178,11 @@ impl Adc {
             workers,
             from_workers,
             live: live.clone(),
+            vault: extras
+                .vault
+                .clone()
+                .or_else(|| Some(Arc::new(Vault::new(&options.password_key.as_ref()?.0)))),
             extras,
-            vault: options
-                .password_key
-                .as_ref()
-                .map(|key| Arc::new(Vault::new(&key.0))),
             counters,
             ready,
             tasks: TaskTracker::new(),

@@ -193,6 +193,31 @@ impl AdcState {
         Ok(())
     }
 
+    /// Like [`AdcState::reseal`], but keeps each ciphertext for which `reseal` returns `None`.
+    pub(crate) fn reseal_some(
+        &mut self,
+        mut reseal: impl FnMut(&str, &SealedPassword) -> Option<SealedPassword>,
+    ) {
+        let Ok(()) = self.reseal::<std::convert::Infallible>(|name, sealed| {
+            Ok(reseal(name, sealed).unwrap_or_else(|| sealed.clone()))
+        });
+    }
+
+    /// Every ciphertext, with the name that it was sealed for.
+    pub(crate) fn sealed(&self) -> impl Iterator<Item = (&str, &SealedPassword)> {
+        let overridden = self.extension.iter().flat_map(|extension| &extension.overridden);
+        let passwords = self
+            .accounts
+            .iter()
+            .chain(overridden)
+            .map(|(folded, account)| (folded.as_str(), &account.password));
+        passwords.chain(
+            self.own_certificates()
+                .iter()
+                .map(|own| (OwnCertificate::SEALED_AS, &own.key)),
+        )
+    }
+
     /// Folded nicks of the accounts that come from the file of registered users.
     pub fn listed(&self) -> impl ExactSizeIterator<Item = &str> {
         self.listed.iter().map(String::as_str)
@@ -471,6 +496,10 @@ impl State for AdcState {
             }
             Command::Expire => self.expire(at),
             Command::KeepVisits { for_ms } => self.keep_visits(for_ms),
+            Command::Reseal(pairs) => {
+                let next: BTreeMap<_, _> = pairs.iter().map(|(former, next)| (&former.0, next)).collect();
+                self.reseal_some(|_, sealed| next.get(&sealed.0).copied().cloned());
+            }
             Command::AddCertificate(certificate) => self.extend().add_certificate(certificate),
             Command::Order { by, order, limits } => {
                 return Outcome::Ordered(self.order(at, &by, Class::Owner, order, limits));

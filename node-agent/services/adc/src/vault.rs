@@ -1,13 +1,14 @@
 //! Encrypts passwords at rest. Pure.
 //!
 //! ADC authenticates by hashing the password with a challenge, so the hub needs the password itself and cannot store a
-//! one-way hash. The log and snapshots hold it encrypted with ChaCha20-Poly1305 under the group's key. Every member
-//! gets that key from a file (a Secret, in pods), never from the log. The nick is the associated data, so a password
-//! does not decrypt under another nick.
+//! one-way hash. The log and snapshots hold it encrypted with ChaCha20-Poly1305 under the group's data key. The nick is
+//! the associated data, so a password does not decrypt under another nick.
 //!
 //! ```text
 //! | nonce, 12 bytes | encrypted password | tag, 16 bytes |
 //! ```
+
+use std::sync::Arc;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
@@ -20,7 +21,24 @@ pub const KEY_BYTES: usize = 32;
 pub type NonceBytes = [u8; NONCE_LEN];
 
 /// Encrypts and decrypts passwords.
-pub struct Vault(LessSafeKey);
+pub struct Vault(Box<dyn Fn() -> VaultKeys + Send + Sync>);
+
+/// The keys of a vault at one moment.
+#[derive(Clone)]
+pub struct VaultKeys {
+    /// The key that encrypts.
+    pub current: [u8; KEY_BYTES],
+    /// Further keys that decrypt.
+    pub others: Arc<[[u8; KEY_BYTES]]>,
+    /// Whether the group has a newer key, which this member cannot unwrap. Nothing should be encrypted then.
+    pub is_locked: bool,
+}
+
+fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
+    LessSafeKey::new(
+        UnboundKey::new(&CHACHA20_POLY1305, key).expect("the key has the length of the algorithm's keys"),
+    )
+}
 
 /// An encrypted password that cannot be read: it has another key, belongs to another nick, or is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -31,9 +49,22 @@ impl Vault {
     /// A vault with that key.
     #[must_use]
     pub fn new(key: &[u8; KEY_BYTES]) -> Self {
-        let key =
-            UnboundKey::new(&CHACHA20_POLY1305, key).expect("the key has the length of the algorithm's keys");
-        Self(LessSafeKey::new(key))
+        let keys = VaultKeys {
+            current: *key,
+            others: Arc::default(),
+            is_locked: false,
+        };
+        Self::with_keys(move || keys.clone())
+    }
+
+    /// A vault whose keys may change. It calls `keys` at each use.
+    #[must_use]
+    pub fn with_keys(keys: impl Fn() -> VaultKeys + Send + Sync + 'static) -> Self {
+        Self(Box::new(keys))
+    }
+
+    pub(crate) fn keys(&self) -> VaultKeys {
+        self.0()
     }
 
     /// Encrypts a password for a folded nick.
@@ -41,7 +72,7 @@ impl Vault {
     pub fn seal(&self, folded_nick: &str, password: &str, nonce: NonceBytes) -> SealedPassword {
         let mut sealed = password.as_bytes().to_vec();
         let aad = Aad::from(folded_nick.as_bytes());
-        self.0
+        cipher(&self.keys().current)
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
             .expect("a password is far shorter than the longest message");
         SealedPassword([&nonce[..], &sealed].concat())
@@ -52,15 +83,17 @@ impl Vault {
     /// # Errors
     /// When the key or the nick is another one, or the bytes are damaged.
     pub fn open(&self, folded_nick: &str, sealed: &SealedPassword) -> Result<String, SealBroken> {
-        let (nonce, sealed) = sealed.0.split_at_checked(NONCE_LEN).ok_or(SealBroken)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealBroken)?;
-        let mut opened = sealed.to_vec();
-        let aad = Aad::from(folded_nick.as_bytes());
-        let opened = self
-            .0
-            .open_in_place(nonce, aad, &mut opened)
-            .map_err(|_| SealBroken)?;
-        String::from_utf8(opened.to_vec()).map_err(|_| SealBroken)
+        let ((nonce, sealed), keys) = (sealed.0.split_first_chunk().ok_or(SealBroken)?, self.keys());
+        let open = |key| {
+            let (mut opened, aad) = (sealed.to_vec(), Aad::from(folded_nick.as_bytes()));
+            let opened = cipher(key).open_in_place(Nonce::assume_unique_for_key(*nonce), aad, &mut opened);
+            String::from_utf8(opened.ok()?.to_vec()).ok()
+        };
+        [&keys.current]
+            .into_iter()
+            .chain(keys.others.iter())
+            .find_map(open)
+            .ok_or(SealBroken)
     }
 }
 

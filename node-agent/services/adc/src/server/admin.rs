@@ -91,6 +91,46 @@ impl HubAdmin {
         }
     }
 
+    /// A handle for the same hub that encrypts with `vault`.
+    #[must_use]
+    pub fn with_vault(self, vault: Option<Arc<Vault>>) -> Self {
+        Self { vault, ..self }
+    }
+
+    /// Encrypts with the vault's current key what is stored under its other keys. Leader only, and only if all members
+    /// read log format 7.
+    ///
+    /// # Errors
+    /// When a log entry was not committed. A retry continues from there.
+    pub async fn reseal(&self) -> Result<(), ProposeError> {
+        let Some(vault) = self.vault.as_ref().filter(|vault| !vault.keys().is_locked) else {
+            return Ok(());
+        };
+        let current = Vault::new(&vault.keys().current);
+        let stored: Vec<_> = self.read(|state| {
+            state
+                .sealed()
+                .map(|(name, sealed)| (name.to_owned(), sealed.clone()))
+                .collect()
+        });
+        for part in stored.chunks(BULK_ACCOUNTS_MAX) {
+            let outdated = part
+                .iter()
+                .filter(|(name, sealed)| current.open(name, sealed).is_err());
+            let pairs = Vec::from_iter(outdated.filter_map(|(name, sealed)| {
+                Some((
+                    sealed.clone(),
+                    current.seal(name, &vault.open(name, sealed).ok()?, rand::random()),
+                ))
+            }));
+            if !pairs.is_empty() {
+                self.replica.propose(Command::Reseal(pairs)).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
     /// A handle for the same hub that enforces other limits.
     #[must_use]
     pub fn with_limits(&self, limits: Limits) -> Self {
@@ -164,6 +204,11 @@ impl HubAdmin {
         let vault = self.vault.as_ref().ok_or(HubAdminError::Invalid(
             "accounts are disabled: the configuration names no passwordKeyFile",
         ))?;
+        if vault.keys().is_locked {
+            return Err(HubAdminError::Invalid(
+                "this member cannot unwrap the key of the passwords: see `status`",
+            ));
+        }
         Ok(vault.seal(&folded(nick, &self.limits), password, rand::random()))
     }
 

@@ -1,29 +1,63 @@
-//! Stores the password key in backups. A hub that is restored from a backup re-encrypts the passwords with its own key.
+//! Encrypts the passwords in each backup with a key of that backup, and with the new hub's key on restore.
 //!
-//! The key must be in the backup because a disaster may also destroy the Secret that holds it. Since the new hub has a
-//! different key, an old backup cannot decrypt what is on the new hub's disks.
+//! The key must be in the backup because a disaster may also destroy the Secret that holds the hub's. It opens nothing
+//! on the disks of either hub.
+
+use std::sync::Arc;
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
-use replication::State as _;
+use replication::{Frozen, State as _};
 
 use super::PasswordKey;
 use crate::state::AdcState;
 use crate::vault::Vault;
 
-/// Adds this hub's password key to backups, and re-encrypts passwords on restore.
-pub struct BackupKey(Option<PasswordKey>);
+/// Re-encrypts a hub's passwords for a backup, and on restore.
+pub struct BackupKey(Option<Arc<Vault>>);
 
 impl BackupKey {
     /// Takes the key of the configuration.
     #[must_use]
-    pub const fn new(key: Option<PasswordKey>) -> Self {
-        Self(key)
+    pub fn new(key: Option<PasswordKey>) -> Self {
+        Self(key.map(|key| Arc::new(Vault::new(&key.0))))
     }
+
+    /// Like [`BackupKey::new`], for a hub whose keys may change.
+    #[must_use]
+    pub const fn with_vault(vault: Option<Arc<Vault>>) -> Self {
+        Self(vault)
+    }
+}
+
+/// Moves what `from` can decrypt to the key of `to`. Returns the number of accounts whose passwords it cannot.
+fn reseal(state: &mut AdcState, from: &Vault, to: &Vault) -> usize {
+    let accounts = state.sealed().take(state.accounts().len());
+    let unreadable = accounts
+        .filter(|(nick, sealed)| from.open(nick, sealed).is_err())
+        .count();
+    state.reseal_some(|name, sealed| Some(to.seal(name, &from.open(name, sealed).ok()?, rand::random())));
+    unreadable
 }
 
 impl replication::BackupHook for BackupKey {
     fn secret(&self) -> Option<String> {
-        self.0.as_ref().map(|key| HEXLOWER.encode(&key.0))
+        self.0
+            .as_ref()
+            .map(|vault| HEXLOWER.encode(&vault.keys().current))
+    }
+
+    fn export(&self, state: Frozen) -> Result<(Frozen, Option<String>), String> {
+        let Some(own) = &self.0 else {
+            return Ok((state, None));
+        };
+        let (mut bytes, key) = (Vec::new(), rand::random());
+        state(&mut bytes).map_err(|error| error.to_string())?;
+        let mut state = AdcState::restore(&bytes).map_err(|error| error.to_string())?;
+        let unreadable = reseal(&mut state, own, &Vault::new(&key));
+        if own.keys().is_locked || (unreadable > 0 && unreadable == state.accounts().len()) {
+            return Err("this member cannot decrypt the passwords: give it the secret or passwordKeyFile that they were stored with".to_owned());
+        }
+        Ok((state.freeze(), Some(HEXLOWER.encode(&key))))
     }
 
     fn adopt(&self, bytes: bytes::Bytes, secret: Option<&str>) -> Result<bytes::Bytes, String> {
@@ -40,25 +74,30 @@ impl replication::BackupHook for BackupKey {
             ));
         };
         let old = match secret {
-            None => own.0,
+            None => own.keys().current,
             Some(text) => HEXLOWER_PERMISSIVE
                 .decode(text.as_bytes())
                 .ok()
                 .and_then(|bytes| bytes.try_into().ok())
                 .ok_or("the key of its passwords does not have 64 hexadecimal digits")?,
         };
-        let (old, new) = (Vault::new(&old), Vault::new(&own.0));
-        let resealed = state.reseal(|nick, sealed| {
-            let password = old.open(nick, sealed)?;
-            Ok::<_, crate::vault::SealBroken>(new.seal(nick, &password, rand::random()))
-        });
-        resealed.map_err(|_| match secret {
-            None => {
-                "the key of its passwords is not in it, and this hub has another one: give it the old hub's \
-                 passwordKeyFile"
+        match (reseal(&mut state, &Vault::new(&old), own), secret) {
+            (0, _) => {}
+            // Earlier versions lost passwords when the secret changed. That must not keep the rest from being restored.
+            (unreadable, _) if unreadable < accounts => {
+                tracing::warn!(
+                    unreadable,
+                    "some passwords in the backup cannot be decrypted: their accounts need new ones"
+                );
             }
-            Some(_) => "its passwords cannot be decrypted with the key that it contains",
-        })?;
+            (_, None) => {
+                return Err("the key of its passwords is not in it, and this hub has another one: give it the old hub's \
+                    passwordKeyFile".to_owned());
+            }
+            (_, Some(_)) => {
+                return Err("its passwords cannot be decrypted with the key that it contains".to_owned());
+            }
+        }
         Ok(state.snapshot().into())
     }
 }
@@ -121,6 +160,30 @@ mod tests {
         // A backup without a key can be restored by a hub that has the same key.
         let adopted = keeper(Some(1)).adopt(state(1), None).unwrap();
         assert_eq!(password(&adopted, 1).as_deref(), Some("geheim"));
+    }
+
+    #[test]
+    fn backup_has_a_key_of_its_own_and_is_refused_if_it_could_not_be_restored() {
+        let export = |key| keeper(Some(key)).export(AdcState::restore(&state(1)).unwrap().freeze());
+        assert!(export(2).err().unwrap().contains("cannot decrypt"));
+        let ((frozen, secret), mut bytes) = (export(1).unwrap(), Vec::new());
+        assert_ne!(secret, keeper(Some(1)).secret());
+        frozen(&mut bytes).unwrap();
+        let adopted = keeper(Some(2)).adopt(bytes.into(), secret.as_deref()).unwrap();
+        assert_eq!(password(&adopted, 2).as_deref(), Some("geheim"));
+    }
+
+    #[test]
+    fn resealing_does_not_undo_a_password_change() {
+        let sealed = |key, text| Vault::new(&[key; 32]).seal("op", text, [7; 12]);
+        for (read, key) in [("former", 1), ("geheim", 2)] {
+            let mut hub = AdcState::restore(&state(1)).unwrap();
+            hub.apply(
+                LogTime::default(),
+                Command::Reseal(vec![(sealed(1, read), sealed(2, read))]),
+            );
+            assert_eq!(password(&hub.snapshot().into(), key).as_deref(), Some("geheim"));
+        }
     }
 
     #[test]

@@ -74,6 +74,8 @@ pub struct Extras {
     pub own_certificate: watch::Sender<Option<Tls>>,
     /// Carries out `+set` on the leader. Without it the command is refused.
     pub configure: Option<Configure>,
+    /// Encrypts passwords instead of the fixed key in the options.
+    pub vault: Option<Arc<crate::vault::Vault>>,
 }
 
 impl Default for Extras {
@@ -83,6 +85,7 @@ impl Default for Extras {
             policy: watch::channel(Arc::default()).1,
             own_certificate: watch::Sender::new(None),
             configure: None,
+            vault: None,
         }
     }
 }

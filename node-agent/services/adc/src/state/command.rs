@@ -60,6 +60,9 @@ pub enum Command {
     },
     /// Stores a certificate that the leader has made. Needs [`super::EXTENDED_FORMAT`].
     AddCertificate(OwnCertificate),
+    /// Replaces each first ciphertext, where it is still stored, with the second, which has the same password or
+    /// private key under a newer data key. Needs log format 7.
+    Reseal(Vec<(super::SealedPassword, super::SealedPassword)>),
 }
 
 /// A client event that a member proposes as part of a batch.

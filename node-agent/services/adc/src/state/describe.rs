@@ -13,6 +13,7 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
         Command::Expire => plain("expiry of sessions, bans and mutes"),
         Command::Order { .. } => plain("order of an operator"),
         Command::KeepVisits { .. } => plain("retention of the login history"),
+        Command::Reseal(_) => plain("passwords encrypted with a new key"),
         Command::AddCertificate(_) => plain("the hub's own certificate"),
         Command::Batch { events, .. } => {
             EntrySummary::of(events.iter().map(|event| (what(event), None::<&str>)))

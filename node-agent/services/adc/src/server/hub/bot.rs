@@ -214,6 +214,9 @@ impl Hub {
         }
         let vault = self.vault.as_ref();
         let vault = vault.ok_or("This hub cannot register users: it has no passwordKeyFile.")?;
+        if vault.keys().is_locked {
+            return Err("This hub cannot store passwords at the moment.");
+        }
         Ok(vault.seal(&folded(nick, &self.limits), password, rand::random()))
     }
 

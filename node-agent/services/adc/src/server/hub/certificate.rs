@@ -12,6 +12,8 @@ use crate::state::{Command, OwnCertificate};
 pub(super) struct OwnTls {
     /// The certificates in the directory when `tls` was chosen.
     seen: Vec<OwnCertificate>,
+    /// The vault's key at that time.
+    key: Option<[u8; crate::vault::KEY_BYTES]>,
     /// The first of them that this member can decrypt.
     tls: Option<Tls>,
     shown: watch::Sender<Option<Tls>>,
@@ -21,6 +23,7 @@ impl OwnTls {
     pub(super) const fn new(shown: watch::Sender<Option<Tls>>) -> Self {
         Self {
             seen: Vec::new(),
+            key: None,
             tls: None,
             shown,
         }
@@ -36,9 +39,11 @@ impl Hub {
     /// Adopts a certificate that the directory has gained.
     pub(super) fn follow_certificate(&mut self) {
         let Some(vault) = &self.vault else { return };
+        let key = Some(vault.keys().current);
+        let has_new_key = std::mem::replace(&mut self.certificate.key, key) != key;
         let changed = self.replica.local(|state| {
             let stored = state.own_certificates();
-            (stored != self.certificate.seen).then(|| stored.to_vec())
+            (has_new_key || stored != self.certificate.seen).then(|| stored.to_vec())
         });
         let Some(stored) = changed else { return };
         let tls = stored.iter().find_map(|own| Tls::open(own, vault));
@@ -56,7 +61,7 @@ impl Hub {
         let Some(vault) = self
             .vault
             .as_ref()
-            .filter(|_| is_needed && self.maintenance.may_extend())
+            .filter(|vault| is_needed && !vault.keys().is_locked && self.maintenance.may_extend())
         else {
             return;
         };

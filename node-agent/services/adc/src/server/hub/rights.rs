@@ -7,6 +7,7 @@ use super::super::id_map::IdMap;
 use super::{Client, Hub};
 use crate::message::Sid;
 use crate::state::{AdcState, Departure, Event, LinkId, SealedPassword};
+use crate::vault::Vault;
 
 /// The message that a user gets before it is disconnected.
 const LOST: &str = "Your account was changed: please log in again.";
@@ -40,9 +41,20 @@ impl Rights {
 
     /// Whether the account's password has changed since the user logged in. `false` if the user's login password is
     /// unknown.
-    fn has_old_password(&self, link: LinkId, password: &SealedPassword) -> bool {
-        let known = self.passwords.get(&link);
-        known.is_some_and(|known| !known.contains(password))
+    fn has_old_password(
+        &self,
+        link: LinkId,
+        nick: &str,
+        password: &SealedPassword,
+        vault: Option<&Vault>,
+    ) -> bool {
+        // A new data key changes the ciphertext of an unchanged password.
+        let open = |sealed| vault?.open(nick, sealed).ok();
+        let is_same =
+            |known| known == password || open(known).is_some_and(|text| Some(text) == open(password));
+        self.passwords
+            .get(&link)
+            .is_some_and(|known| !known.iter().any(is_same))
     }
 }
 
@@ -65,7 +77,13 @@ impl Hub {
                 let Some(user) = state.user(*sid) else { continue };
                 let account = state.account(&user.folded_nick);
                 let is_changed = account.is_some_and(|account| {
-                    user.class == account.class && self.rights.has_old_password(*link, &account.password)
+                    user.class == account.class
+                        && self.rights.has_old_password(
+                            *link,
+                            &user.folded_nick,
+                            &account.password,
+                            self.vault.as_deref(),
+                        )
                 });
                 if is_changed || state.has_lost_rights(user) {
                     lost.push((*link, *sid));

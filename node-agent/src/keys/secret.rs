@@ -1,5 +1,5 @@
-//! Derives keys from the secret that a group's machines share: the CA for mTLS between members, the admin token, and
-//! the key of a hub's passwords.
+//! Derives keys from the secret that a group's machines share: the CA for mTLS between members, the admin token, the
+//! key of gossip, and the key that wraps the data keys of a hub's passwords.
 //!
 //! Every member derives the same CA and issues its own certificate, so no member depends on another for one. The
 //! certificates never expire: a renewal would need the same secret, and an expiry date would lock out a machine whose
@@ -19,26 +19,45 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use crate::group_config::FORMER_TOKEN_FILE;
+/// The files, beside the admin token's and the password key's, with those from before the last rotation. They only decrypt.
+pub(super) const FORMER_TOKEN_FILE: &str = "former-token";
+pub(super) const FORMER_PASSWORD_KEY_FILE: &str = "former-password-key";
+
+/// Everything that is derived from one secret. The keys are in hexadecimal.
+#[derive(Clone)]
+pub(super) struct Derived {
+    pub(super) token: String,
+    pub(super) password_key: String,
+    pub(super) gossip_key: String,
+    /// The CA, this member's certificate and its key.
+    pub(super) pem: [String; 3],
+}
 
 /// The group's secret, from which keys are derived with HKDF (RFC 5869).
-pub(super) struct Secret(Prk);
+#[derive(Clone)]
+pub(crate) struct Secret {
+    key: Prk,
+    /// The file that it was read from.
+    pub(crate) file: PathBuf,
+}
 
 /// Paths of the keys derived from the secret.
-pub(super) struct Files {
-    pub(super) token: PathBuf,
-    pub(super) password_key: PathBuf,
+pub(crate) struct Files {
+    pub(crate) token: PathBuf,
+    pub(crate) password_key: PathBuf,
+    gossip_key: PathBuf,
     ca: PathBuf,
     certificate: PathBuf,
     key: PathBuf,
 }
 
 impl Files {
-    pub(super) fn in_dir(data_dir: &Path) -> Self {
+    pub(crate) fn in_dir(data_dir: &Path) -> Self {
         let file = |name: &str| data_dir.join("keys").join(name);
         Self {
             token: file("token"),
             password_key: file("password-key"),
+            gossip_key: file("gossip-key"),
             ca: file("authority.pem"),
             certificate: file("certificate.pem"),
             key: file("key.pem"),
@@ -58,7 +77,50 @@ impl Files {
         read(&self.ca).trim() == ca.trim() && certificate.windows(public.len()).any(|bytes| bytes == public)
     }
 
-    pub(super) fn peer_tls(&self) -> PeerTls {
+    /// Reads the keys of the secret that was last in force; `None` if they are missing, damaged, or the `wanted` ones.
+    pub(super) fn read_other_than(&self, wanted: &Derived) -> Option<Derived> {
+        let read = |path| Some(fs::read_to_string(path).ok()?.trim().to_owned());
+        let stored = Derived {
+            token: read(&self.token)?,
+            password_key: read(&self.password_key)?,
+            // Commit 693aa96 does not write this file.
+            gossip_key: read(&self.gossip_key)
+                .filter(|key| hex::decode(key).is_ok_and(|key| key.len() == KEY_BYTES))
+                .unwrap_or_else(|| wanted.gossip_key.clone()),
+            pem: [read(&self.ca)?, read(&self.certificate)?, read(&self.key)?],
+        };
+        // If only one of the two differs, a file is damaged, or a crash has interrupted their replacement.
+        let is_other = stored.token != wanted.token && stored.pem[0] != wanted.pem[0];
+        (is_other && self.has_certificate_of(&stored.pem[0])).then_some(stored)
+    }
+
+    /// Writes the keys and this member's certificate. Files that are up to date are not rewritten, so that a member can
+    /// start on a full disk.
+    pub(super) fn write(&self, keys: &Derived) -> anyhow::Result<()> {
+        for (file, former_file, key) in [
+            (&self.token, FORMER_TOKEN_FILE, &keys.token),
+            (&self.password_key, FORMER_PASSWORD_KEY_FILE, &keys.password_key),
+        ] {
+            // With relaxed durability, a power cut can undo the rotation's log entry.
+            if let Some(former) = base::read_token(file).ok().filter(|former| former != key) {
+                write(&file.with_file_name(former_file), &former)?;
+            }
+            write(file, key)?;
+        }
+        // Only a restart during a rotation reads this file, so an upgrade on a full disk does without it.
+        write(&self.gossip_key, &keys.gossip_key).ok();
+        let [ca, certificate, key] = &keys.pem;
+        if self.has_certificate_of(ca) {
+            return Ok(());
+        }
+        write(&self.key, key)?;
+        write(&self.certificate, certificate)?;
+        // Write the CA last: the next start compares it to decide whether the certificate was made from the current
+        // secret.
+        write(&self.ca, ca)
+    }
+
+    pub(crate) fn peer_tls(&self) -> PeerTls {
         PeerTls {
             ca_file: self.ca.clone(),
             cert_file: self.certificate.clone(),
@@ -80,7 +142,7 @@ impl KeyType for Length {
 
 impl Secret {
     /// Reads the secret: the text of the file, without white space around it.
-    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let text =
             base::read_text(path).with_context(|| format!("reading the secret file {}", path.display()))?;
         let secret = text.trim_ascii();
@@ -91,22 +153,25 @@ impl Secret {
             path.display(),
             secret.len()
         );
-        Ok(Self(Salt::new(HKDF_SHA256, SALT).extract(secret)))
+        Ok(Self {
+            key: Salt::new(HKDF_SHA256, SALT).extract(secret),
+            file: path.to_owned(),
+        })
     }
 
     /// Derives the key for one purpose. Knowing one key reveals nothing about the others.
     fn key(&self, purpose: &str) -> [u8; KEY_BYTES] {
         let mut key = [0; KEY_BYTES];
-        self.0
+        self.key
             .expand(&[purpose.as_bytes()], Length)
             .and_then(|bytes| bytes.fill(&mut key))
             .expect("one block of the hash is enough for a key");
         key
     }
 
-    /// The secret of the members' gossip.
-    pub(super) fn of_gossip(&self) -> gossip::Secret {
-        gossip::Secret::new(self.key("gossip"))
+    /// The admin token.
+    pub(super) fn token(&self) -> String {
+        hex::encode(self.key("token"))
     }
 
     /// Creates the PEM files for mTLS: the CA, which is the same on every machine, and this member's certificate and
@@ -126,30 +191,16 @@ impl Secret {
         Ok([trusted, shown, own.serialize_pem()])
     }
 
-    /// Writes the keys and this member's certificate. Files that are up to date are not rewritten, so that a member can
-    /// start on a full disk.
-    pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
-        let made = self.certificates();
-        let [ca, certificate, key] =
-            made.map_err(|error| anyhow!("cannot generate the member's certificate: {error}"))?;
-        let token = hex::encode(self.key("token"));
-        // The group's configuration is still encrypted with the former token.
-        if let Some(former) = base::read_token(&files.token)
-            .ok()
-            .filter(|former| *former != token)
-        {
-            write(&files.token.with_file_name(FORMER_TOKEN_FILE), &former)?;
-        }
-        write(&files.token, &token)?;
-        write(&files.password_key, &hex::encode(self.key("passwords")))?;
-        if files.has_certificate_of(&ca) {
-            return Ok(());
-        }
-        write(&files.key, &key)?;
-        write(&files.certificate, &certificate)?;
-        // Write the CA last: the next start compares it to decide whether the certificate was made from the current
-        // secret.
-        write(&files.ca, &ca)
+    pub(super) fn derive(&self) -> anyhow::Result<Derived> {
+        let pem = self
+            .certificates()
+            .map_err(|error| anyhow!("cannot generate the member's certificate: {error}"))?;
+        Ok(Derived {
+            token: self.token(),
+            password_key: hex::encode(self.key("passwords")),
+            gossip_key: hex::encode(self.key("gossip")),
+            pem: pem.map(|text| text.trim().to_owned()),
+        })
     }
 }
 
@@ -219,7 +270,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::in_dir(dir.path());
         let start = |text: &str| {
-            secret(text).unwrap().write(&files).unwrap();
+            files.write(&secret(text).unwrap().derive().unwrap()).unwrap();
             fs::read(&files.certificate).unwrap()
         };
         let first = start(GOOD);
