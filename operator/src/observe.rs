@@ -209,6 +209,7 @@ pub(crate) async fn observe(
         answers.entry(name.clone()).or_insert(None);
     }
     Observed {
+        has_old_volumes: false,
         pods,
         stateful_set,
         caches: caches(group, stores),

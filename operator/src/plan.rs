@@ -117,6 +117,8 @@ pub(crate) struct Observed {
     pub answers: BTreeMap<String, Option<MemberStatus>>,
     /// Identity that the leader allocated for a new member, until it is sent to that member.
     pub offer: Option<Offer>,
+    /// Whether volumes of a deleted resource may hold a group that the bootstrap marker does not know.
+    pub has_old_volumes: bool,
 }
 
 impl Observed {
@@ -263,10 +265,8 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
         return plan;
     }
     let wanted = group.names.members(group.replicas);
-    let step = if is_too_early(group, observed) {
-        Step::Wait {
-            why: "waiting for a majority of the members to start".to_owned(),
-        }
+    let step = if let Some(why) = why_too_early(group, observed) {
+        Step::Wait { why: why.to_owned() }
     } else {
         let members = membership::Observed {
             initialization: observed.initialization.clone(),
@@ -305,14 +305,23 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     }
 }
 
-/// Whether too few members have responded to bootstrap the group safely.
+/// What to wait for while too few members have responded to bootstrap the group safely.
 ///
 /// A missing bootstrap marker may have been lost, so only the members' disks show whether a group already exists. A
-/// majority of empty disks proves that none does. Without this check, a group that lost its marker and one disk could
-/// be bootstrapped twice.
-fn is_too_early(group: &Validated, observed: &Observed) -> bool {
-    let answered = observed.answers.values().flatten().count();
-    observed.initialization == Initialization::Never && answered <= group.replicas_usize() / 2
+/// majority of empty disks proves that none can run. A deleted resource's volume may still hold the last copy of one.
+fn why_too_early(group: &Validated, observed: &Observed) -> Option<&'static str> {
+    let answered = Vec::from_iter(observed.answers.values().flatten());
+    let may_hide_group = observed.has_old_volumes && answered.iter().all(|status| status.node_id.is_none());
+    match answered.len() {
+        _ if observed.initialization != Initialization::Never => None,
+        count if count <= group.replicas_usize() / 2 => {
+            Some("waiting for a majority of the members to start")
+        }
+        count if count < group.replicas_usize() && may_hide_group => {
+            Some("waiting for all members to start, because their volumes may hold a deleted resource's data")
+        }
+        _ => None,
+    }
 }
 
 /// The `replicas` value that the StatefulSet should have now. Scaling up takes effect at once. Scaling down waits until

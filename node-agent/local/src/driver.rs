@@ -269,7 +269,14 @@ impl Driver {
             answers: polled,
             offer: self.offer.clone(),
         };
-        let step = plan(&observed, &self.wanted);
+        let silent = observed.answers.iter().find(|(_, status)| status.is_none());
+        let step = match (plan(&observed, &self.wanted), silent) {
+            // If the bootstrap marker was lost, a member that is still starting may hold the group's data.
+            (Step::Initialize { .. }, Some((name, _))) => Step::Wait {
+                why: format!("waiting for {name} to start"),
+            },
+            (step, _) => step,
+        };
         let is_serving = serving_leader(&observed).is_some();
         self.note.clear();
         match &step {

@@ -45,8 +45,8 @@ pub(super) async fn reconcile<K: Group>(
             return Ok(None);
         }
     };
-    let mut secret = match preflight::run(resource, context, memory, &group).await? {
-        Preflight::Passed(secret) => secret,
+    let (mut secret, has_old_volumes) = match preflight::run(resource, context, memory, &group).await? {
+        Preflight::Passed(secret, has_old_volumes) => (secret, has_old_volumes),
         Preflight::Blocked(again_after) => return Ok(Some(again_after)),
     };
     let former = former(resource, memory);
@@ -56,6 +56,7 @@ pub(super) async fn reconcile<K: Group>(
     let (members, initialization) = (&context.shared.members, secret.initialization.clone());
     let offer = memory.offer.clone();
     let mut observed = observe::observe(&group, &context.stores, members, initialization, offer).await;
+    observed.has_old_volumes = has_old_volumes;
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
     let (group, mut plan, turn) = decide(context, group, &observed, former.as_ref());
     let outcome = if group.is_paused {

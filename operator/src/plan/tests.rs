@@ -51,6 +51,7 @@ impl World {
         let mut world = Self {
             service,
             observed: Observed {
+                has_old_volumes: false,
                 pods: BTreeMap::new(),
                 stateful_set: Some(StatefulSet {
                     uid: "set".to_owned(),
@@ -247,6 +248,16 @@ fn bootstrap_waits_for_a_majority_of_empty_disks() {
     world.silence(1);
     world.check("initialize boot-0, 3 pods, moving Initializing");
     world.silence(2);
+    world.check("nothing, 3 pods, moving Starting");
+}
+
+#[test]
+fn bootstrap_waits_for_every_member_if_a_deleted_resource_left_volumes() {
+    let mut world = World::new(3);
+    (world.observed.initialization, world.observed.has_old_volumes) = (Initialization::Never, true);
+    (0..3).for_each(|ordinal| world.add_empty(ordinal));
+    world.check("initialize boot-0, 3 pods, moving Initializing");
+    world.silence(1);
     world.check("nothing, 3 pods, moving Starting");
 }
 

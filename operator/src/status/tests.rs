@@ -47,6 +47,7 @@ fn observed() -> Observed {
         ..Pod::default()
     };
     Observed {
+        has_old_volumes: false,
         pods: BTreeMap::from([("boot-0".to_owned(), pod)]),
         stateful_set: None,
         caches: BTreeMap::new(),

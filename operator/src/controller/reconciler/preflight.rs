@@ -19,8 +19,8 @@ use crate::validate::Validated;
 
 /// The result of a reconcile's preflight checks.
 pub(super) enum Preflight {
-    /// The reconcile can proceed, with the group's Secret.
-    Passed(GroupSecret),
+    /// The reconcile can proceed, with the group's Secret, and whether a deleted resource has left volumes.
+    Passed(GroupSecret, bool),
     /// The reconcile is blocked; requeue after this delay.
     Blocked(Duration),
 }
@@ -61,8 +61,9 @@ pub(super) async fn run<K: Group>(
             block(resource, context, memory, ("OldVolumes", &why), true).await?;
             return Ok(Preflight::Blocked(requeue::STALLED));
         }
+        return Ok(Preflight::Passed(secret, !old.is_empty()));
     }
-    Ok(Preflight::Passed(secret))
+    Ok(Preflight::Passed(secret, false))
 }
 
 /// The group's Secret. It is read in every reconcile until the group exists, and cached after that.
