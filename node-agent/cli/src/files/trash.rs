@@ -132,7 +132,7 @@ async fn undelete(leader: &Leader, filter: &Filter) -> anyhow::Result<String> {
     let undeleted = versions.len() - lost;
     ensure!(
         lost == 0,
-        "{undeleted} files undeleted, but no reachable member has the content of {lost} more: the trash gives way when a disk fills"
+        "{undeleted} files undeleted, but no reachable member has an intact copy of {lost} more: the trash gives way when a disk fills"
     );
     Ok(format!("{undeleted} files undeleted"))
 }

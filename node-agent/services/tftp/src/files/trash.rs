@@ -57,7 +57,7 @@ impl<G: Group> FilesOf<G> {
                 .local(|state| state.trashed(id).map(NewFile::from));
             pins.extend(file.as_ref().map(|file| self.pin(file.content)));
             match file {
-                Some(file) if self.obtain(file.content, Some(file.size), None).await.is_ok() => {
+                Some(file) if self.obtain_intact(&file).await => {
                     ids.push(id);
                     files.push(file);
                 }
@@ -88,6 +88,13 @@ impl<G: Group> FilesOf<G> {
             Outcome::NotFound => Err(PutError::Propose(ProposeError::OutcomeUnknown)),
             _ => Err(self.too_large()),
         }
+    }
+
+    /// Returns whether this member has, or could fetch, an intact copy. The scrub does not read the trash.
+    async fn obtain_intact(&self, file: &NewFile) -> bool {
+        let store = &self.inner.store;
+        let is_checked = !store.contains(&file.content) || store.verify(file.content).await.is_ok();
+        is_checked && self.obtain(file.content, Some(file.size), None).await.is_ok()
     }
 
     /// Removes these versions from the trash. Garbage collection then deletes their content. Leader only.

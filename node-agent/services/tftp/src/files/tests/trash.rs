@@ -60,3 +60,13 @@ async fn group_with_an_older_member_writes_no_entry_of_the_trash() {
     assert_eq!(*lock(&fixture.net.index), 2);
     assert!(!lock(&fixture.net.members[&1].state).is_extended());
 }
+
+#[tokio::test]
+async fn undelete_of_a_damaged_version_keeps_the_current_one() {
+    let fixture = fixture(1).await;
+    let old = fixture.put("a", b"old").await.unwrap().content.to_string();
+    let current = fixture.put("a", b"new").await.unwrap().content;
+    std::fs::write(fixture.dir.path().join("1").join(&old[..2]).join(&old), "odd").unwrap();
+    assert_eq!(fixture.files[&1].undelete(&[1]).await.unwrap(), [1]);
+    assert_eq!(fixture.net.members[&1].has("a"), Some(current));
+}
