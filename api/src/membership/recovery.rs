@@ -162,8 +162,8 @@ impl<'a> Quorum<'a> {
                     .iter()
                     .filter_map(|status| quarantine_report(status));
                 Err(format!(
-                    "no reachable member has intact data:\n  {}\nTo accept that loss, make sure that no other member \
-                     runs, and add --force. The damaged files are kept",
+                    "these members have no intact data:\n  {}\nKeep every member running that still has a disk: the \
+                     salvage reads from all that it reaches. To accept that loss, add --force. The damaged files are kept",
                     Vec::from_iter(reports).join("\n  ")
                 ))
             }

@@ -96,6 +96,10 @@ pub trait State: Default + Send + Sync + 'static {
     /// adjustment, because log indexes never repeat.
     fn count_from(&mut self, _number: u64) {}
 
+    /// Announces, during a salvage, that entries before the next one are lost. Override it if later commands would be
+    /// rejected for lack of bookkeeping. Afterwards the state only applies entries, and is then saved as a snapshot.
+    fn skip_lost_entries(&mut self) {}
+
     /// Summarises a command for administrators who inspect the log. Leave out values, passwords and users' messages:
     /// every client of the admin port can see the summary.
     #[must_use]

@@ -79,6 +79,8 @@ pub(crate) trait Machine: Send + Sync {
     fn empty(&self) -> Arc<dyn Machine>;
     /// Makes the state's counters continue from `number`; see [`State::count_from`].
     fn count_from(&self, number: u64);
+    /// See [`State::skip_lost_entries`].
+    fn skip_lost_entries(&self);
     /// Holds the sender that gets the state as of the next blank entry.
     fn at_next_blank(&self) -> MutexGuard<'_, Option<oneshot::Sender<StateView>>>;
     /// Summarises an encoded command for administrators.
@@ -265,6 +267,10 @@ impl<S: State> Machine for Applied<S> {
 
     fn empty(&self) -> Arc<dyn Machine> {
         Self::new()
+    }
+
+    fn skip_lost_entries(&self) {
+        self.write_lock().state.skip_lost_entries();
     }
 
     fn count_from(&self, number: u64) {

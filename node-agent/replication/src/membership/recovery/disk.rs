@@ -181,6 +181,9 @@ fn apply_whole_log(log: &Wal, machine: &dyn Machine) -> io::Result<()> {
 /// Applies entries without Raft.
 pub(crate) fn apply(entries: &[wal::Entry], machine: &dyn Machine) -> io::Result<()> {
     for entry in entries {
+        if entry.position.index > machine.position().0.map_or(0, |id| id.index + 1) {
+            machine.skip_lost_entries();
+        }
         let payload = codec::decode(&entry.payload)
             .map_err(|error| io::Error::other(format!("log entry {}: {error}", entry.position.index)))?;
         machine.apply(codec::log_id(entry.position), &payload)?;

@@ -198,6 +198,10 @@ impl State for KvState {
         Ok(state)
     }
 
+    fn skip_lost_entries(&mut self) {
+        self.sessions.is_salvaging = true;
+    }
+
     fn count_from(&mut self, number: u64) {
         self.revision = restored_revision(self.revision, number);
         if self.revision < number {

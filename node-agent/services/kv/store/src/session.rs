@@ -32,6 +32,9 @@ pub(crate) const VALUE_BYTES_KEPT_MAX: usize = 4096;
 pub(crate) struct Sessions {
     last: u64,
     open: BTreeMap<u64, Session>,
+    /// Whether lost log entries may have opened sessions. New IDs can then no longer be counted, so each session begins
+    /// with its first request. Snapshots leave this out.
+    pub(crate) is_salvaging: bool,
 }
 
 #[derive(Debug)]
@@ -98,6 +101,9 @@ impl Sessions {
 
     /// Opens a session and returns its ID. At the limit, this evicts the least recently used session of the same kind.
     pub(crate) fn open(&mut self, member: Option<NodeId>, owner: Owner, now_ms: u64) -> u64 {
+        if self.is_salvaging {
+            return 0;
+        }
         self.open.retain(|_, session| !session.is_expired(now_ms));
         let alike = || {
             self.open
@@ -131,6 +137,16 @@ impl Sessions {
     /// Decides whether an attempt is applied, and marks its session as used.
     pub(crate) fn admit(&mut self, attempt: Attempt, now_ms: u64) -> Admission {
         let (seq, owner) = (attempt.seq, attempt.caller.owner);
+        if self.is_salvaging && attempt.session > self.last {
+            let is_clients = attempt.caller.has_numbered;
+            self.open.entry(attempt.session).or_insert_with(|| Session {
+                member: (!is_clients).then_some(0),
+                owner: if is_clients { owner } else { Owner::NONE },
+                used_ms: now_ms,
+                floor: 0,
+                outcomes: BTreeMap::new(),
+            });
+        }
         let session = self.open.get_mut(&attempt.session);
         let Some(session) = session.filter(|session| session.accepts(owner) && !session.is_expired(now_ms))
         else {

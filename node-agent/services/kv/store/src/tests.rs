@@ -477,3 +477,19 @@ fn own_earlier_write_is_no_conflict() {
         assert_eq!(value(&state, "k").unwrap(), "2");
     }
 }
+
+#[test]
+fn salvage_applies_each_write_of_a_lost_session_once() {
+    let mut state = KvState::default();
+    assert_eq!(request(&mut state, 1, 1, set("a", "1")), Outcome::NoSession);
+    state.skip_lost_entries();
+    for _retry in 0..2 {
+        assert_eq!(
+            request(&mut state, 1, 1, set("a", "1")),
+            Outcome::Done { revision: 1 }
+        );
+        apply(&mut state, Change::Open { member: None });
+    }
+    let mut salvaged = KvState::restore(&state.snapshot()).unwrap();
+    assert_eq!(request(&mut salvaged, 9, 1, set("a", "2")), Outcome::NoSession);
+}
