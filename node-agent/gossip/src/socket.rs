@@ -114,7 +114,7 @@ impl SealedSocket {
                         drop(heard);
                         self.send_now(from, &[], source);
                     }
-                    Rejection::Unauthenticated if heard.strangers.note(source.ip(), now) => warn!(
+                    Rejection::Unauthenticated if heard.strangers.note(source, now) => warn!(
                         %source,
                         "ignoring a gossip datagram: its sender uses another secret or another group name"
                     ),
@@ -123,6 +123,7 @@ impl SealedSocket {
                 return None;
             }
         };
+        heard.strangers.clear(source);
         heard.peers.hear(from, source, now);
         if body.is_empty() {
             // An empty body only tells this member the sender's token (short id), which an earlier datagram lacked. Ask
