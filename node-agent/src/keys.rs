@@ -79,9 +79,9 @@ impl Keys {
         if let (Some(wanted), None) = (&wanted, &stored) {
             files.derived.write(wanted)?;
         }
-        let in_files = files.read(wanted)?;
+        let in_files = files.read(wanted, None)?;
         let active = match stored {
-            Some(_) => files.complete(stored, None)?,
+            Some(_) => files.complete(stored, None, None)?,
             None => in_files.present.clone(),
         };
         let gossip = gossip::Secret::new(&active.gossip_key);
@@ -123,7 +123,7 @@ impl Keys {
         let history = known.history.as_ref().map(|history| history.borrow().clone());
         if let Some(history) = history.filter(|history| history.keys() != known.stored_bytes) {
             known.stored_bytes = history.keys().to_vec();
-            known.stored = serde_json::from_slice(history.keys()).unwrap_or_default();
+            known.stored = Stored::parse(history.keys());
             known.update();
         }
         known

@@ -41,6 +41,15 @@ pub(super) struct InFiles {
     pub(super) former_password_key: Option<Key>,
 }
 
+impl InFiles {
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.wanted.fingerprint == other.wanted.fingerprint
+            && self.present.fingerprint == other.present.fingerprint
+            && self.former_config_key == other.former_config_key
+            && self.former_password_key == other.former_password_key
+    }
+}
+
 /// Where a member's credentials come from.
 pub(crate) struct CredentialFiles {
     pub(super) data_dir: PathBuf,
@@ -75,36 +84,35 @@ impl CredentialFiles {
         self.secret.is_none() || self.token.as_ref() != Some(&self.derived.token)
     }
 
-    /// Reads the files again; `None` if one was there only for the start, such as a pipe. `last` saves generating a
-    /// certificate if the secret is the same.
-    pub(super) fn reread(&self, last: Option<&Derived>) -> anyhow::Result<Option<InFiles>> {
-        let secret_file = self.secret.as_ref().map(|secret| &secret.file);
-        let mut files = secret_file
-            .into_iter()
-            .chain(&self.token)
-            .chain(&self.password_key);
-        if !files.all(|file| file.is_file()) {
-            return Ok(None);
-        }
-        let derive = |file: &PathBuf| {
-            let secret = Secret::read(file)?;
-            last.filter(|last| last.token == secret.token())
-                .map_or_else(|| secret.derive(), |last| Ok(last.clone()))
+    /// Reads the files again. One that was there only for the start, such as a pipe, keeps its value from `last`.
+    pub(super) fn reread(&self, last: &Credentials) -> anyhow::Result<InFiles> {
+        let file = self.secret.as_ref().filter(|secret| secret.file.is_file());
+        let secret = file.map(|secret| Secret::read(&secret.file)).transpose()?;
+        let derived = match secret.zip(last.derived.as_ref()) {
+            Some((secret, last)) if secret.token() != last.token => Some(secret.derive()?),
+            _ => last.derived.clone(),
         };
-        self.read(secret_file.map(derive).transpose()?).map(Some)
+        self.read(derived, Some(last))
     }
 
     /// Reads the files other than the secret, whose keys are `derived`.
-    pub(super) fn read(&self, derived: Option<Derived>) -> anyhow::Result<InFiles> {
+    pub(super) fn read(
+        &self,
+        derived: Option<Derived>,
+        last: Option<&Credentials>,
+    ) -> anyhow::Result<InFiles> {
         let beside = |file: &Option<PathBuf>, name| {
             Some(file.as_ref()?.with_file_name(name)).filter(|file| file.exists())
         };
         let next = beside(&self.token, NEXT_TOKEN_FILE).filter(|_| self.has_own_token());
         let former_token =
             beside(&self.token, FORMER_TOKEN_FILE).and_then(|file| base::read_token(&file).ok());
-        let present = self.complete(derived.clone(), None)?;
+        let present = self.complete(derived.clone(), None, last)?;
         Ok(InFiles {
-            wanted: next.map_or_else(|| Ok(present.clone()), |next| self.complete(derived, Some(&next)))?,
+            wanted: next.map_or_else(
+                || Ok(present.clone()),
+                |next| self.complete(derived, Some(&next), last),
+            )?,
             present,
             former_config_key: former_token.as_deref().map(cipher::key_of),
             former_password_key: beside(&self.password_key, FORMER_PASSWORD_KEY_FILE)
@@ -117,20 +125,28 @@ impl CredentialFiles {
         &self,
         derived: Option<Derived>,
         token_file: Option<&Path>,
+        last: Option<&Credentials>,
     ) -> anyhow::Result<Arc<Credentials>> {
-        let token = match &derived {
-            Some(derived) if !self.has_own_token() => Some(derived.token.clone()),
-            _ => token_file
-                .or(self.token.as_deref())
+        let token_file = token_file.or(self.token.as_deref());
+        let last_if_gone = |file: Option<&Path>| last.filter(|_| !file.is_some_and(Path::is_file));
+        let token = match (&derived, last_if_gone(token_file)) {
+            (Some(derived), _) if !self.has_own_token() => Some(derived.token.clone()),
+            (_, Some(last)) => last.token.clone(),
+            (_, None) => token_file
                 .map(base::read_token)
                 .transpose()
                 .context("field tokenFile")?,
         };
-        let password_key = match (&self.password_key, &derived) {
-            (Some(file), Some(derived)) if *file == self.derived.password_key => {
+        let password_key = match (
+            &self.password_key,
+            &derived,
+            last_if_gone(self.password_key.as_deref()),
+        ) {
+            (Some(file), Some(derived), _) if *file == self.derived.password_key => {
                 parse_key(derived.password_key.as_bytes())
             }
-            (file, _) => file
+            (.., Some(last)) => last.password_key,
+            (file, ..) => file
                 .as_deref()
                 .map(read_key)
                 .transpose()
@@ -165,4 +181,33 @@ fn read_key(file: &Path) -> anyhow::Result<Key> {
             file.display()
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_file_keeps_its_value_while_the_others_are_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let [token, key, moved] = ["token", "key", "moved"].map(|name| dir.path().join(name));
+        std::fs::write(&token, "old".repeat(16)).unwrap();
+        std::fs::write(&key, "07".repeat(32)).unwrap();
+        let files = CredentialFiles {
+            data_dir: dir.path().to_owned(),
+            secret: None,
+            token: Some(token.clone()),
+            password_key: Some(key.clone()),
+            derived: Files::in_dir(dir.path()),
+            has_derived_certificates: false,
+        };
+        let first = files.read(None, None).unwrap();
+        std::fs::rename(key, moved).unwrap();
+        std::fs::write(token, "new".repeat(16)).unwrap();
+        let next = files.reread(&first.present).unwrap().wanted;
+        assert_eq!(
+            (&next.token, next.password_key),
+            (&Some("new".repeat(16)), Some([7; 32]))
+        );
+    }
 }

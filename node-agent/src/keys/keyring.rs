@@ -24,6 +24,18 @@ pub(super) struct Stored {
     pub(super) passwords: Keyring,
 }
 
+impl Stored {
+    /// An entry that cannot be parsed counts as locked, so that no rotation drops the keys in it.
+    pub(super) fn parse(bytes: &[u8]) -> Self {
+        let locked = || Keyring(Vec::from_iter((!bytes.is_empty()).then(|| hex::encode(bytes))));
+        serde_json::from_slice(bytes).unwrap_or_else(|_| Self {
+            credentials: Fingerprint::default(),
+            configuration: locked(),
+            passwords: locked(),
+        })
+    }
+}
+
 /// Identifies credentials without revealing them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -169,6 +181,15 @@ mod tests {
         let replaced = lost.rotated(&[NEW], Some(NEW));
         assert!(!replaced.unwrap_with(&[NEW]).unwrap().is_locked);
         assert!(opens(&replaced, &[NEW, OLD], &sealed(&lost, OLD)));
+    }
+
+    #[test]
+    fn entry_that_cannot_be_parsed_is_locked_and_outlasts_a_rotation() {
+        let entry = r#"{"passwords": {"of": "a later version"}}"#;
+        let keyring = Stored::parse(entry.as_bytes()).passwords;
+        assert!(keyring.unwrap_with(&[OLD]).unwrap().is_locked);
+        assert!(keyring.rotated(&[OLD], Some(NEW)).0.contains(&hex::encode(entry)));
+        assert_eq!(Stored::parse(b""), Stored::default());
     }
 
     #[test]

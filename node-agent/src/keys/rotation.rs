@@ -44,8 +44,8 @@ pub(crate) struct Surroundings {
 struct Rotation {
     keys: Keys,
     around: Surroundings,
-    /// The credentials that differed from those in force at the start. In a group of one, they may just be wrong.
-    unconfirmed: Option<Fingerprint>,
+    /// Whether the wanted credentials differed from those in force at the start. In a group of one, they may be wrong.
+    is_unconfirmed: bool,
     /// The wanted credentials, once another member was found to present them.
     presented_by_group: Option<Fingerprint>,
     /// The credentials that the peer port and gossip accept, starting with those that they present.
@@ -68,19 +68,16 @@ fn lasting(since: &mut Option<Instant>, holds: bool) -> Option<Duration> {
 /// Never returns.
 pub(crate) async fn follow(keys: Keys, around: Surroundings) {
     let mut history = around.node.config();
-    let (unconfirmed, at_start) = {
+    let (is_unconfirmed, at_start) = {
         let known = keys.known();
         let is_unconfirmed = known.is_pending() && keys.0.files.secret.is_some();
         let at_start = known.retiring.as_ref().unwrap_or(&known.active);
-        (
-            is_unconfirmed.then(|| known.in_files.wanted.fingerprint.clone()),
-            at_start.fingerprint.clone(),
-        )
+        (is_unconfirmed, at_start.fingerprint.clone())
     };
     let mut rotation = Rotation {
         keys,
         around,
-        unconfirmed,
+        is_unconfirmed,
         presented_by_group: None,
         installed: vec![at_start.clone()],
         written: at_start,
@@ -132,20 +129,21 @@ impl Rotation {
     }
 
     async fn read_files(&mut self) -> anyhow::Result<()> {
-        let (keys, last) = (self.keys.clone(), self.keys.known().in_files.wanted.clone());
+        let (keys, last) = (self.keys.clone(), self.keys.known().in_files.present.clone());
         let read = move || {
             let files = &keys.0.files;
             anyhow::Ok((
-                files.reread(last.derived.as_ref())?,
+                files.reread(&last)?,
                 replication::has_trace_of_group(&files.data_dir),
             ))
         };
-        let (Some(in_files), has_group) = blocking(read).await?? else {
-            return Ok(());
-        };
+        let (in_files, has_group) = blocking(read).await??;
         let mut known = self.keys.known();
+        if in_files.is_same(&known.in_files) {
+            return Ok(());
+        }
         if in_files.wanted.fingerprint != known.in_files.wanted.fingerprint {
-            (self.agreed_since, self.unconfirmed) = (None, None);
+            (self.agreed_since, self.is_unconfirmed) = (None, false);
         }
         if !has_group {
             known.active = in_files.present.clone();
@@ -200,7 +198,7 @@ impl Rotation {
                 Ok(Duration::ZERO)
             };
         }
-        if peers.is_empty() && known.is_pending() && self.unconfirmed.is_some() {
+        if peers.is_empty() && known.is_pending() && self.is_unconfirmed {
             return Err("run `quorate-agent accept-secret`".to_owned());
         }
         let agreed = agreement(&known.fingerprint(&known.in_files.wanted), peers);
