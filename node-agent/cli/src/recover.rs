@@ -49,7 +49,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let survivor = outage.choose(&holdings, args.member.as_deref());
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (client, name) = (client(survivor), &survivor.name);
-    if let Some(report) = recovery::quarantine_report(survivor) {
+    let report = recovery::quarantine_report(survivor);
+    if let Some(report) = &report {
         writeln!(std::io::stdout(), "{report}")?;
     }
     let request = Recover {
@@ -61,6 +62,13 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Err(error) => return Err(error).with_context(|| format!("asking {name} to recover")),
     }
     let group = client.wait_for_recovery(survivor, POLL_INTERVAL).await?;
+    if report.is_some() {
+        write!(
+            std::io::stdout(),
+            "{}",
+            crate::status::alarms(&client.status().await)
+        )?;
+    }
     let missing = recovery::missing_files_advice(&client.holdings().await?);
     write!(
         std::io::stdout(),

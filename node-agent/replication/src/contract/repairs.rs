@@ -88,6 +88,19 @@ impl Repairs {
         );
     }
 
+    /// Corrects the alarm of the last repair, which was a salvage that has lost `loss`.
+    pub(crate) fn report_loss(&self, loss: &str) {
+        if self.done().last.is_some() {
+            let disk = self.disk.display();
+            self.health.trouble(
+                HEALTH_PART,
+                format!(
+                    "disaster recovery has lost {loss}, and salvaged the rest: check the disk under {disk}"
+                ),
+            );
+        }
+    }
+
     /// The number of repairs of this kind.
     #[must_use]
     pub fn count(&self, what: Repaired) -> u64 {

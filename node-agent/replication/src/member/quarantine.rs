@@ -78,8 +78,12 @@ impl Member {
 
     /// Checks that this member may take part in the bootstrap of a group. The error becomes its alarm.
     pub(crate) fn may_bootstrap(&self) -> Result<(), String> {
-        self.quarantined()
-            .map_or(Ok(()), |remains| Err(self.refusal(&remains)))
+        self.quarantined().map_or(Ok(()), |remains| {
+            Err(format!(
+                "this member does not give up the data of the group {} to bootstrap another",
+                remains.identity.group_id
+            ))
+        })
     }
 
     /// Checks that this member may join `group`, and returns how long it must then keep its present data.

@@ -23,7 +23,13 @@ pub(crate) async fn backup(
 ) -> Result<TakenBackup, MembershipError> {
     let Some(running) = member.running() else {
         return Err(MembershipError::Invalid(
-            "this member has not joined a group yet, so it has no data to back up".to_owned(),
+            match member.quarantined() {
+                Some(_) => {
+                    "this member's data is in quarantine: back up another member, or copy the data directory"
+                }
+                None => "this member has not joined a group yet, so it has no data to back up",
+            }
+            .to_owned(),
         ));
     };
     let group_id = running.identity.group_id;

@@ -100,7 +100,10 @@ async fn attempt(member: &Arc<Member>, remains: &Arc<Remains>, is_requested: boo
             }
             warn!(lost = survey.loss(), "disaster recovery salvages the intact data");
             let identity = rebuild.new_group(&log).await?;
-            return resume(member, replacement, identity, Keep::SetAside(old.group_id)).await;
+            resume(member, replacement, identity, Keep::SetAside(old.group_id)).await?;
+            // A member may have stopped since the administrator read the expected loss.
+            member.repairs.report_loss(&survey.loss());
+            return Ok(());
         }
         Decision::Resume { log, term } => rebuild.same_member(&log, term).await?,
         Decision::Merge(log) => rebuild.new_group(&log).await?,

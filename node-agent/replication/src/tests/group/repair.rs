@@ -120,6 +120,7 @@ async fn only_member_with_a_damaged_entry_stays_down_and_recovery_salvages_the_r
     node.initialize(Uuid::new_v4()).await.unwrap_err();
     node.recover(group.group_id).unwrap();
     assert_eq!(group.lines().await, ["line-0", "line-2", "line-3"]);
+    group.await_alarm(0, "has lost log entry 3").await;
     let kept = options
         .data_dir
         .join(SET_ASIDE_DIR)
