@@ -335,6 +335,7 @@ impl Machine {
         registry: &Registry,
     ) -> anyhow::Result<JoinSet<()>> {
         let (mut tasks, config) = (JoinSet::new(), &live.effective().config);
+        describe::begin(config);
         if let Some(cache) = Cache::of(config)? {
             let line = cache.line(node, "").await?;
             tasks.spawn(cache.describe(line, config.clone()));

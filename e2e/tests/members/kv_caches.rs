@@ -247,3 +247,39 @@ fn cache_keeps_its_keys_for_an_empty_group() {
     })
     .unwrap();
 }
+
+#[test]
+fn cache_whose_seed_never_responds_is_found_by_commands() {
+    isolated(
+        "kv_caches::cache_whose_seed_never_responds_is_found_by_commands",
+        || {
+            let place = tempfile::tempdir()?;
+            let mut machines = Machines::connect(1, place.path())?;
+            let (secret, silent) = (
+                machines.secret_file()?.display().to_string(),
+                std::net::TcpListener::bind("0.0.0.0:0")?,
+            );
+            let seed = format!("10.0.0.254:{}", silent.local_addr()?.port());
+            machines.start(
+                1,
+                &[
+                    "run",
+                    "kv",
+                    "--role",
+                    "cache",
+                    "--seeds",
+                    &seed,
+                    "--secret-file",
+                    &secret,
+                ],
+            )?;
+            eventually("the admin port", DEADLINE, || {
+                Admin::new()?.status_at(&format!("{}:9411", address(1)))
+            })?;
+            let listed = machines.run(1, &["status", "--dir", "/var/lib/quorate/kv"])?;
+            ensure!(listed.contains(" cache "), "{listed}");
+            Ok(())
+        },
+    )
+    .unwrap();
+}

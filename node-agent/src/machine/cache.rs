@@ -119,12 +119,7 @@ impl Cache {
     /// responded.
     pub(super) async fn describe(self, line: UpstreamLink, config: AgentConfig) {
         let kind = config.service.kind();
-        let mut members = vec![MemberAddress {
-            service: kind,
-            name: config.name.clone(),
-            admin_address: config.admin.advertise.clone(),
-            client_address: config.client_address.clone().unwrap_or_default(),
-        }];
+        let mut members = vec![describe::own(&config)];
         let mut unknown = self.seeds.addresses().to_vec();
         let mut told = String::new();
         loop {

@@ -5,13 +5,42 @@ use cli::group::{GroupDescription, MemberAddress};
 use operator_api::AgentConfig;
 use replication::Node;
 
+/// Lists this machine in `group.json` before any other has responded, which a WAN link can delay for minutes. The
+/// members of the last run stay listed: in quarantine, `status` and `recover` have no other way to find them.
+pub(super) fn begin(config: &AgentConfig) {
+    let former = GroupDescription::read(&config.data_dir).ok();
+    let former = former.filter(|_| replication::has_trace_of_group(&config.data_dir));
+    write(
+        config,
+        with_own(former.map(|group| group.members).unwrap_or_default(), own(config)),
+    );
+}
+
+/// Replaces this machine's entry. If there is none, `members` is another machine's list.
+fn with_own(mut members: Vec<MemberAddress>, own: MemberAddress) -> Vec<MemberAddress> {
+    let Some(listed) = members.iter_mut().find(|member| member.name == own.name) else {
+        return vec![own];
+    };
+    *listed = own;
+    members
+}
+
+pub(super) fn own(config: &AgentConfig) -> MemberAddress {
+    MemberAddress {
+        service: config.service.kind(),
+        name: config.name.clone(),
+        admin_address: config.admin.advertise.clone(),
+        client_address: config.client_address.clone().unwrap_or_default(),
+    }
+}
+
 /// Writes `group.json` into the data directory whenever the membership changes.
 pub(super) async fn follow(node: Node, config: AgentConfig) {
     let mut changed = node.watch();
     let mut described = Vec::new();
     loop {
         let members = members(&node, &config);
-        if members != described {
+        if !members.is_empty() && members != described {
             described.clone_from(&members);
             write(&config, members);
         }
@@ -37,26 +66,20 @@ pub(super) fn write(config: &AgentConfig, members: Vec<MemberAddress>) {
     }
 }
 
-/// Lists all members, or only this one while it has no group, so that `status` can show what it waits for.
+/// Lists all members; none while this one has no group.
 fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
-    let member = |name, admin_address| MemberAddress {
-        service: config.service.kind(),
-        name,
-        admin_address,
-        client_address: config.client_address.clone().unwrap_or_default(),
-    };
-    let own = || member(config.name.clone(), config.admin.advertise.clone());
     let status = node.status();
-    if status.members.is_empty() {
-        return vec![own()];
-    }
     let known = status.members.into_iter().map(|known| {
         // Use this member's configured address. The Raft membership may have an old one, because recording an address
         // change needs a quorum.
         if Some(known.id) == status.node_id {
-            own()
+            own(config)
         } else {
-            member(known.name, known.admin_address)
+            MemberAddress {
+                name: known.name,
+                admin_address: known.admin_address,
+                ..own(config)
+            }
         }
     });
     known.collect()

@@ -34,9 +34,29 @@ pub(super) fn of_groups(rows: &[MemberStatus]) -> BTreeMap<ServiceKind, Verdict>
                 format!("open {} in the firewall", row.admin_address),
             ));
         }
+        // A machine in quarantine is outside the group, so the verdict of another member may lack its alarm.
+        for row in members().filter(|row| row.node_id.is_none()) {
+            if let Some(alarm) = row.detail.as_ref().and_then(|detail| detail.alarm.as_ref())
+                && !verdict
+                    .findings
+                    .iter()
+                    .any(|finding| is_alarm_of(finding, &row.name))
+            {
+                verdict.add(Finding::new(
+                    "MemberAlarm",
+                    format!("{} needs help: {alarm}", row.name),
+                    "",
+                ));
+            }
+        }
         verdicts.insert(service, verdict);
     }
     verdicts
+}
+
+fn is_alarm_of(finding: &Finding, member: &str) -> bool {
+    let (names, _) = finding.problem.split_once(" help: ").unwrap_or_default();
+    names.split([',', ' ']).any(|name| name == member)
 }
 
 /// Whether a member that did not respond to this command does respond to its group's leader.
