@@ -9,6 +9,8 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::clock::DEADLINE;
+use e2e::machines::Machines;
+use e2e::namespace::isolated;
 use e2e::{Group, GroupOptions, eventually};
 use operator_api::ServiceKind;
 
@@ -29,6 +31,8 @@ enum Fault {
 enum Outcome {
     /// All members are ready, with the right data.
     Repaired,
+    /// A member cannot replace the file, and names it. Another one serves the right data.
+    HandedOver,
     /// A member refuses to start or to serve, and names the cause.
     Reported,
 }
@@ -37,6 +41,10 @@ enum Outcome {
 struct Site {
     group: Group,
     service: ServiceKind,
+}
+
+fn is_content(file: &str) -> bool {
+    file.starts_with("content/") && !file.contains("checksums")
 }
 
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
@@ -168,8 +176,16 @@ impl Site {
             if self.is_reported(file, members) {
                 return Ok(Some(Outcome::Reported));
             }
-            self.group.ready_now()?;
-            Ok((self.has(ITEMS[0])? && self.has(ITEMS[1])?).then_some(Outcome::Repaired))
+            let status = self.status();
+            let outcome = if status.contains(file) && status.contains("or replace this member") {
+                Outcome::HandedOver
+            } else {
+                self.group.ready_now()?;
+                // For a second, a member that lacks content counts as ready.
+                ensure!(!is_content(file) || self.member(0).join("data").join(file).is_file());
+                Outcome::Repaired
+            };
+            Ok((self.has(ITEMS[0])? && self.has(ITEMS[1])?).then_some(outcome))
         })?;
         if outcome == Some(Outcome::Reported) {
             let now = self.files(0)?;
@@ -181,15 +197,20 @@ impl Site {
         outcome.with_context(|| format!("{file} {fault:?} on {members}: wrong data"))
     }
 
-    fn is_reported(&self, file: &str, members: usize) -> bool {
-        let log = fs::read_to_string(self.member(0).join("log")).unwrap_or_default();
-        let exits =
-            |line: &str| line.contains("the member cannot start") || line.contains("has failed and exits");
+    /// The first member's status; empty if it does not respond.
+    fn status(&self) -> String {
         let status = self
             .group
             .admin()
             .get(self.group.admin_port(0), "/v1/status", "application/json");
-        let status = status.map(|reply| reply.body).unwrap_or_default();
+        status.map(|reply| reply.body).unwrap_or_default()
+    }
+
+    fn is_reported(&self, file: &str, members: usize) -> bool {
+        let log = fs::read_to_string(self.member(0).join("log")).unwrap_or_default();
+        let exits =
+            |line: &str| line.contains("the member cannot start") || line.contains("has failed and exits");
+        let status = self.status();
         let is_lost = ["has no intact copy", "has lost the end of its log"]
             .iter()
             .any(|text| status.contains(text));
@@ -233,11 +254,7 @@ fn damaged_content_is_fetched_again_during_a_download() -> anyhow::Result<()> {
     let mut site = Site::new(ServiceKind::Tftp, false)?;
     site.group.launch()?;
     site.group.let_lead("tftp-0")?;
-    for file in site
-        .files(0)?
-        .iter()
-        .filter(|file| file.starts_with("content/") && !file.contains("checksums"))
-    {
+    for file in site.files(0)?.iter().filter(|file| is_content(file)) {
         Fault::Flipped.apply(&site.member(0).join("data").join(file))?;
     }
     for (scheme, item) in ["http", "tftp"].into_iter().zip(ITEMS) {
@@ -251,6 +268,14 @@ fn damaged_content_is_fetched_again_during_a_download() -> anyhow::Result<()> {
             String::from_utf8_lossy(&got.stderr)
         );
     }
+    Ok(())
+}
+
+#[test]
+fn members_that_cannot_replace_content_hand_over() -> anyhow::Result<()> {
+    let mut site = Site::new(ServiceKind::Tftp, false)?;
+    let file = site.files(0)?.into_iter().find(|file| is_content(file));
+    ensure!(site.run(&file.context("no content")?, Fault::Unreadable, 2)? == Outcome::HandedOver);
     Ok(())
 }
 
@@ -284,6 +309,47 @@ fn leader_whose_log_is_damaged_keeps_running_and_fills_a_new_member() -> anyhow:
     site.group.all_ready()?;
     ensure!(pids().iter().filter(|pid| before.contains(pid)).count() == 2 && site.has(ITEMS[1])?);
     Ok(())
+}
+
+#[test]
+fn recover_on_a_damaged_machine_chooses_the_intact_one() -> anyhow::Result<()> {
+    isolated(
+        "damage::recover_on_a_damaged_machine_chooses_the_intact_one",
+        || {
+            let place = tempfile::tempdir()?;
+            let mut machines = Machines::connect(3, place.path())?.running(ServiceKind::Kv);
+            let secret = machines.secret_file()?.display().to_string();
+            let line = [
+                "run",
+                "kv",
+                "--seeds",
+                "10.0.0.1,10.0.0.2,10.0.0.3",
+                "--secret-file",
+                &secret,
+            ];
+            (1..=3).try_for_each(|number| machines.start(number, &line))?;
+            machines.leader(&[1, 2, 3], 3)?;
+            // With the third member gone, the write must reach both others.
+            machines.kill(3);
+            eventually("a write", DEADLINE, || {
+                machines.run(1, &["kv", "set", "key", "kept"])
+            })?;
+            (1..=2).for_each(|number| machines.kill(number));
+            fs::remove_dir_all(machines.disk(1).join("kv/log"))?;
+            (1..=2).try_for_each(|number| machines.start(number, &line))?;
+            eventually("the status of both", DEADLINE, || {
+                let (_, status) = machines.outcome(1, &["status"])?;
+                ensure!(status.contains("no response from 10.0.0.3. `recover"), "{status}");
+                e2e::Admin::new()?.status_at("10.0.0.2:9411")
+            })?;
+            let told = eventually("the recovery", DEADLINE, || {
+                machines.run(1, &["recover", "kv", "--force"])
+            })?;
+            ensure!(told.contains("10.0.0.2 leads the new group"), "{told}");
+            ensure!(eventually("a read", DEADLINE, || machines.run(2, &["kv", "get", "key"]))? == "kept");
+            Ok(())
+        },
+    )
 }
 
 /// `e2e/run long damage`: each file, each fault, on one, two and all members.

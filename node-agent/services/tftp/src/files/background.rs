@@ -1,6 +1,6 @@
 //! Background tasks: fetching missing content, netascii conversion for running sessions, and scrubbing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use base::error_chain;
@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use replication::Shutdown;
 use tokio::time::sleep;
 
-use super::{FilesOf, Group, lock};
+use super::{FetchError, FilesOf, Group, lock};
 use crate::content::ContentError;
 use crate::state::{ContentHash, TftpState};
 
@@ -42,10 +42,11 @@ const SCRUB_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 const SCRUB_BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// Backoff state of content whose fetch failed.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Retry {
     at: Instant,
     pause: Duration,
+    error: FetchError,
 }
 
 impl<G: Group> FilesOf<G> {
@@ -81,8 +82,24 @@ impl<G: Group> FilesOf<G> {
         if lock(&self.inner.lag).is_complete_at(changed) {
             return 0;
         }
-        let missing = self.missing();
+        let missing = self.needed();
         lock(&self.inner.lag).lacking(&missing, changed, now())
+    }
+
+    /// The missing content that this member needs to be ready.
+    pub(super) fn needed(&self) -> BTreeMap<ContentHash, u64> {
+        let mut missing = self.missing();
+        // A download of a damaged version references it until the download times out, even after the file is replaced.
+        let mut replaced = BTreeSet::from_iter(self.inner.store.damaged());
+        if !replaced.is_empty() {
+            self.inner.group.local(|state| {
+                for (_, version) in state.files() {
+                    replaced.remove(&version.content);
+                }
+            });
+            missing.retain(|content, _| !replaced.contains(content));
+        }
+        missing
     }
 
     async fn keep_fetching(&self) {
@@ -113,12 +130,23 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Raises an alarm about damaged or missing files that no other member could replace.
+    /// Raises an alarm about damaged or missing files that could not be replaced.
     fn report_damage(&self, retries: &BTreeMap<ContentHash, Retry>) {
         let (mut damaged, health) = (self.inner.store.damaged(), self.inner.group.health());
         let overdue = retries
             .iter()
             .filter(|(_, retry)| retry.pause >= ALARM_AT_BACKOFF);
+        if let Some((_, retry)) = overdue
+            .clone()
+            .find(|(_, retry)| matches!(retry.error, FetchError::Storage(_)))
+        {
+            // Another member has the content, and should serve it.
+            let error = error_chain(&retry.error);
+            return health.ineligible(
+                "content",
+                format!("{error}: check that disk, or replace this member"),
+            );
+        }
         damaged.extend(overdue.map(|(content, _)| *content));
         let alarm = self.inner.group.local(|state| {
             damaged.first()?;
@@ -166,6 +194,7 @@ impl<G: Group> FilesOf<G> {
                 Retry {
                     at: now() + pause,
                     pause,
+                    error,
                 },
             );
         }

@@ -563,16 +563,12 @@ async fn hold_sends_keepalives_while_it_works() {
     assert!(!lock(&fixture.files[&2].inner.pins).is_pinned(&content));
 }
 
-#[tokio::test]
-async fn idle_content_goes_after_its_grace_and_nothing_else() {
-    let fixture = fixture(1).await;
-    let files = &fixture.files[&1];
-    let kept = fixture.put("a", b"kept").await.unwrap().content;
-    let session = fixture.put("b", b"old\n").await.unwrap().content;
+/// Opens a netascii session for a file of 5 bytes.
+fn start_download(fixture: &Fixture, name: &str, content: ContentHash) {
     let opened = NewSession {
         key: SessionKey::new("10.0.0.1:1".parse().unwrap(), "10.0.0.2:69".parse().unwrap()),
-        path: path("b"),
-        content: session,
+        path: path(name),
+        content,
         mode: TransferMode::Netascii,
         size: 5,
         block_size: 512,
@@ -585,6 +581,15 @@ async fn idle_content_goes_after_its_grace_and_nothing_else() {
         sessions_max: 1,
         sessions_per_client_max: 1,
     });
+}
+
+#[tokio::test]
+async fn idle_content_goes_after_its_grace_and_nothing_else() {
+    let fixture = fixture(1).await;
+    let files = &fixture.files[&1];
+    let kept = fixture.put("a", b"kept").await.unwrap().content;
+    let session = fixture.put("b", b"old\n").await.unwrap().content;
+    start_download(&fixture, "b", session);
     fixture.put("b", b"new").await.unwrap();
     files.purge(vec![1]).await.unwrap();
     let idle = fixture.plant(1, b"idle").await;

@@ -70,3 +70,16 @@ async fn undelete_of_a_damaged_version_keeps_the_current_one() {
     assert_eq!(fixture.files[&1].undelete(&[1]).await.unwrap(), [1]);
     assert_eq!(fixture.net.members[&1].has("a"), Some(current));
 }
+
+#[tokio::test]
+async fn stalled_download_of_a_damaged_and_replaced_version_leaves_the_member_ready() {
+    let fixture = fixture(1).await;
+    let old = fixture.put("a", b"old\n").await.unwrap().content;
+    start_download(&fixture, "a", old);
+    let (files, name) = (&fixture.files[&1], old.to_string());
+    std::fs::write(fixture.dir.path().join("1").join(&name[..2]).join(&name), "odd\n").unwrap();
+    files.scrub().await;
+    assert_eq!(files.needed().len(), 1);
+    fixture.put("a", b"new").await.unwrap();
+    assert_eq!((files.missing().len(), files.needed().len()), (1, 0));
+}
