@@ -263,6 +263,14 @@ fn store_takes_writes_throughout_and_locks_out_machines_until_they_get_the_new_s
             set(1 + count % 2, &format!("key{count}")).map(drop)
         })?;
 
+        eventually("the cache with the old secret raises an alarm", DEADLINE, || {
+            let (code, status) = site.machines.outcome(5, &["status", "--check"])?;
+            ensure!(
+                code != 0 && status.contains("until it has the group's secret"),
+                "{status}"
+            );
+            Ok(())
+        })?;
         site.start(3, &ALL, &[])?;
         eventually("the cache with the old secret loses its link", DEADLINE, || {
             ensure!(kv(5, &[], "before").is_err());
@@ -276,6 +284,8 @@ fn store_takes_writes_throughout_and_locks_out_machines_until_they_get_the_new_s
             gets(number, "after")?;
             ensure!((1..=count).all(|key| has(number, &format!("key{key}"))));
         }
+        let (_, status) = site.machines.outcome(5, &["status"])?;
+        ensure!(!status.contains("until it has the group's secret"), "{status}");
         Ok(())
     });
 }
@@ -311,7 +321,24 @@ fn start_with_a_wrong_secret_changes_no_key_until_it_is_accepted() {
             site.start(1, &[1], &[])?;
             log_in(1, "ann")?;
             ensure!(site.keyprint()? == keyprint);
-            Ok(())
+
+            // With the secret and the keys lost, the verdict names the lost password until it is set again.
+            site.machines.kill(1);
+            fs::remove_dir_all(site.machines.disk(1).join("adc/keys"))?;
+            site.give(1, "third")?;
+            site.start(1, &[1], &[])?;
+            site.await_status("does not unwrap")?;
+            eventually("new data keys", DEADLINE, || site.run("accept-secret"))?;
+            site.await_status("1 accounts cannot be decrypted")?;
+            site.register("ann")?;
+            eventually("the alarm ends", DEADLINE, || {
+                ensure!(
+                    !site
+                        .await_status("leads")?
+                        .contains("accounts cannot be decrypted")
+                );
+                Ok(())
+            })
         },
     );
 }

@@ -232,7 +232,7 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
         } = cache;
         match (cache.silent_ms / 1000, lacks_bytes) {
             (seconds @ CACHE_IDLE_SECONDS.., _) => Some(format!(
-                "the edge cache {name} has not polled for {seconds} s: its WAN link may be down\n"
+                "the edge cache {name} has not polled for {seconds} s: its WAN link may be down, or its secret outdated\n"
             )),
             (_, 0) => None,
             _ => Some(format!(
@@ -565,7 +565,7 @@ mod tests {
         .assert_eq(&render(&rows));
         expect![[r#"
             the edge cache edge-1 has yet to fetch 2 KiB
-            the edge cache edge-2 has not polled for 70 s: its WAN link may be down
+            the edge cache edge-2 has not polled for 70 s: its WAN link may be down, or its secret outdated
         "#]]
         .assert_eq(&warnings);
     }

@@ -48,7 +48,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (may_open, is_allowed) = oneshot::channel();
     let follow_users =
         admin::follow_users_file(hub.subscribe(), replica.health(), users.subscribe(), may_open);
-    let resealing = passwords::keep_resealing(hub.borrow().clone(), config.keys().clone());
+    let resealing = passwords::keep_resealing(hub.borrow().clone(), config.keys().clone(), replica.health());
     let follow_users = async { tokio::join!(follow_users, resealing).0 };
     let (stop, live) = (member.until.clone(), settings.subscribe());
     let mut extras = Extras::default();

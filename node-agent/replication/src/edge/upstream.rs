@@ -26,7 +26,9 @@ use crate::contract::health::Health;
 use crate::contract::messages::{AskError, ReplyStream};
 use crate::edge::registry::EdgeCacheReport;
 use crate::storage::data_dir::DataDir;
-use crate::transport::dial::{MESSAGE_BYTES_MAX, connection_window, dial_wan, reason, with_secret_hint};
+use crate::transport::dial::{
+    MESSAGE_BYTES_MAX, OTHER_SECRET, connection_window, dial_wan, reason, with_secret_hint,
+};
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 use crate::transport::proto::{self, ConfigWatch, Introduction, Question};
 use crate::transport::tls::Certificates;
@@ -36,6 +38,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The key in the health report for the fault that the seeds belong to an unrelated group.
 const FOLLOWED: &str = "followed group";
+
+/// The key in the health report for the fault that the group refuses this cache's certificate.
+const LOCKED_OUT: &str = "upstream secret";
 
 /// An edge cache's link to the group that it follows. Clones share the connections.
 #[derive(Clone)]
@@ -126,6 +131,7 @@ impl UpstreamLink {
             lacks,
             ..self.0.cache.report.clone()
         });
+        let health = &self.0.cache.health;
         let seeds = &self.0.seeds;
         let first = self.0.at.load(Ordering::Relaxed);
         let mut refusals = Vec::new();
@@ -137,10 +143,16 @@ impl UpstreamLink {
             match self.ask_at((at, lane), request).await {
                 Ok(replies) => {
                     self.0.at.store(at, Ordering::Relaxed);
+                    health.well(LOCKED_OUT);
                     return Ok(replies);
                 }
                 Err(why) => refusals.push(format!("{}: {why}", seeds[at])),
             }
+        }
+        // Name the same seed each time, because each change of an alarm is logged.
+        if let Some(refusal) = refusals.iter().filter(|why| why.contains(OTHER_SECRET)).min() {
+            let alarm = "this edge cache gets no changes until it has the group's secret or certificates";
+            health.trouble(LOCKED_OUT, format!("{alarm}: {refusal}"));
         }
         Err(AskError(refusals.join("; ")))
     }
@@ -163,7 +175,12 @@ impl UpstreamLink {
     /// Creates a link to another edge cache at `address`.
     #[must_use]
     pub fn to(&self, address: String) -> Self {
-        Self::new(self.0.cache.clone(), vec![address], self.0.window, None)
+        // A neighbour's responses say nothing about the group, so they neither raise nor end this cache's alarms.
+        let cache = LocalCache {
+            health: Health::default(),
+            ..self.0.cache.clone()
+        };
+        Self::new(cache, vec![address], self.0.window, None)
     }
 
     /// Makes later requests start with the next seed. Call it when the current seed cannot serve this cache.

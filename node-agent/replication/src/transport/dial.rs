@@ -143,11 +143,14 @@ pub(crate) fn reason(status: &Status) -> String {
     base::append_causes(status.message().to_owned(), status)
 }
 
+/// How an error starts that has the hint of [`with_secret_hint`].
+pub(crate) const OTHER_SECRET: &str = "its secret differs from this machine's";
+
 /// Adds a hint to TLS errors. Members with seeds derive their certificates from the group's secret, so an untrusted
 /// certificate means that the secrets differ.
 pub(crate) fn with_secret_hint(why: String) -> String {
     if why.contains("certificate") || why.contains("fatal alert") {
-        return format!("its secret differs from this machine's ({why})");
+        return format!("{OTHER_SECRET} ({why})");
     }
     why
 }

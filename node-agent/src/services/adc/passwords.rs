@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use adc::server::HubAdmin;
 use adc::vault::{Vault, VaultKeys};
+use replication::Health;
 
 use crate::keys::Keys;
 
 /// How often the leader checks whether the data key or an account has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of accounts that the log names.
+const LOGGED_MAX: usize = 100;
+const HEALTH_PART: &str = "passwords";
 
 /// `None` if the member has no password key.
 pub(super) fn vault(keys: &Keys) -> Option<Arc<Vault>> {
@@ -26,7 +30,7 @@ pub(super) fn vault(keys: &Keys) -> Option<Arc<Vault>> {
 
 /// On the leader: moves all passwords to the newest data key. That includes one which a lagging member has encrypted
 /// after the rotation. Never returns.
-pub(super) async fn keep_resealing(hub: HubAdmin, keys: Keys) {
+pub(super) async fn keep_resealing(hub: HubAdmin, keys: Keys, health: Health) {
     let mut done = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -39,8 +43,25 @@ pub(super) async fn keep_resealing(hub: HubAdmin, keys: Keys) {
                 hub.read(|state| (state.account_changes(), state.own_certificates().len())),
             )
         });
-        if goal.is_some() && goal != done && hub.reseal().await.is_ok() {
+        if goal == done {
+            continue;
+        }
+        if goal.is_none() {
+            report(&health, &[]);
+            done = None;
+        } else if hub.reseal().await.is_ok() {
+            report(&health, &hub.unreadable_accounts().await);
             done = goal;
         }
     }
+}
+
+/// Raises an alarm about the accounts whose passwords are lost. The alarm is public, so only the log names them.
+fn report(health: &Health, nicks: &[String]) {
+    let count = nicks.len();
+    if count == 0 {
+        return health.well(HEALTH_PART);
+    }
+    tracing::warn!(nicks = ?&nicks[..count.min(LOGGED_MAX)], "the passwords of these accounts cannot be decrypted");
+    health.trouble(HEALTH_PART, format!("the passwords of {count} accounts cannot be decrypted: set new ones. This member's log names the accounts"));
 }

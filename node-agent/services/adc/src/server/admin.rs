@@ -131,6 +131,28 @@ impl HubAdmin {
         Ok(())
     }
 
+    /// The folded nicks of the accounts whose passwords this member cannot decrypt.
+    pub async fn unreadable_accounts(&self) -> Vec<String> {
+        let stored: Vec<_> = self.read(|state| {
+            let accounts = state.sealed().take(state.accounts().len());
+            accounts
+                .map(|(nick, sealed)| (nick.to_owned(), sealed.clone()))
+                .collect()
+        });
+        let mut nicks = Vec::new();
+        for (nick, sealed) in stored {
+            if self
+                .vault
+                .as_ref()
+                .is_none_or(|vault| vault.open(&nick, &sealed).is_err())
+            {
+                nicks.push(nick);
+            }
+            tokio::task::consume_budget().await;
+        }
+        nicks
+    }
+
     /// A handle for the same hub that enforces other limits.
     #[must_use]
     pub fn with_limits(&self, limits: Limits) -> Self {

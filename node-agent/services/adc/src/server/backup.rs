@@ -13,19 +13,27 @@ use crate::state::AdcState;
 use crate::vault::Vault;
 
 /// Re-encrypts a hub's passwords for a backup, and on restore.
-pub struct BackupKey(Option<Arc<Vault>>);
+pub struct BackupKey {
+    key: Option<PasswordKey>,
+    vault: Option<Arc<Vault>>,
+}
 
 impl BackupKey {
     /// Takes the key of the configuration.
     #[must_use]
-    pub fn new(key: Option<PasswordKey>) -> Self {
-        Self(key.map(|key| Arc::new(Vault::new(&key.0))))
+    pub const fn new(key: Option<PasswordKey>) -> Self {
+        Self { key, vault: None }
     }
 
     /// Like [`BackupKey::new`], for a hub whose keys may change.
     #[must_use]
     pub const fn with_vault(vault: Option<Arc<Vault>>) -> Self {
-        Self(vault)
+        Self { key: None, vault }
+    }
+
+    fn vault(&self) -> Option<Arc<Vault>> {
+        let fixed = self.key.as_ref().map(|key| Arc::new(Vault::new(&key.0)));
+        fixed.or_else(|| self.vault.clone())
     }
 }
 
@@ -41,13 +49,11 @@ fn reseal(state: &mut AdcState, from: &Vault, to: &Vault) -> usize {
 
 impl replication::BackupHook for BackupKey {
     fn secret(&self) -> Option<String> {
-        self.0
-            .as_ref()
-            .map(|vault| HEXLOWER.encode(&vault.keys().current))
+        self.vault().map(|vault| HEXLOWER.encode(&vault.keys().current))
     }
 
     fn export(&self, state: Frozen) -> Result<(Frozen, Option<String>), String> {
-        let Some(own) = &self.0 else {
+        let Some(own) = &self.vault() else {
             return Ok((state, None));
         };
         let (mut bytes, key) = (Vec::new(), rand::random());
@@ -64,10 +70,10 @@ impl replication::BackupHook for BackupKey {
         let mut state = AdcState::restore(&bytes).map_err(|error| error.to_string())?;
         let accounts = state.accounts().len();
         // Without accounts, a hub that has no key loses only its own certificate.
-        if accounts == 0 && (self.0.is_none() || state.own_certificates().is_empty()) {
+        if accounts == 0 && (self.vault().is_none() || state.own_certificates().is_empty()) {
             return Ok(bytes);
         }
-        let Some(own) = &self.0 else {
+        let Some(own) = &self.vault() else {
             return Err(format!(
                 "it has {accounts} accounts, and this hub has no key for their passwords: set passwordKeyFile in \
                  the hub's configuration"
