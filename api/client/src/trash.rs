@@ -28,6 +28,13 @@ impl AdminClient {
         self.post(&["v1", "trash", "purge"], body).await.map(drop)
     }
 
+    /// `GET /v1/sources/NAME/locations`: the IDs of the directories in which a source has seen the group's files.
+    pub async fn source_locations(&self, name: &str) -> Result<Vec<String>, ClientError> {
+        let request = self.request_with(Method::GET, &["v1", "sources", name, "locations"], "")?;
+        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
+            .await
+    }
+
     /// `POST /v1/sources/NAME/accept`: lets a source remove and replace the files that it has not seen.
     pub async fn accept_source(&self, name: &str) -> Result<(), ClientError> {
         self.post(&["v1", "sources", name, "accept"], &()).await.map(drop)

@@ -302,3 +302,34 @@ fn restart_changes_only_what_the_directory_brought() {
     )
     .unwrap();
 }
+
+#[test]
+fn restart_with_another_directory_only_adds_files_until_it_is_accepted() -> anyhow::Result<()> {
+    let place = tempfile::tempdir()?;
+    let root = place.path().join("root");
+    let fill = |names: [&str; 2], text| {
+        std::fs::create_dir(&root)?;
+        names
+            .iter()
+            .try_for_each(|name| std::fs::write(root.join(name), text))
+    };
+    fill(["a", "b"], "old")?;
+    let mut group = Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_root: Some(root.clone()),
+        ..GroupOptions::default()
+    })?;
+    has(&group, &[("a", "old"), ("b", "old")])?;
+    group.stop()?;
+    std::fs::rename(&root, place.path().join("former"))?;
+    fill(["a", "c"], "new")?;
+    group.launch()?;
+    eventually("the alarm", DEADLINE, || {
+        let status = group.succeed(&["status"])?;
+        ensure!(status.contains("files accept 'local --tftp-root'"), "{status}");
+        Ok(())
+    })?;
+    has(&group, &[("a", "old"), ("b", "old"), ("c", "new")])?;
+    group.succeed(&["files", "accept", "local --tftp-root"])?;
+    has(&group, &[("a", "new"), ("c", "new")])
+}

@@ -23,6 +23,7 @@ pub(crate) trait Trash: Send + Sync {
     fn page(&self, query: TrashQuery) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>>;
     fn undelete(&self, ids: Vec<u64>) -> BoxFuture<'_, Result<Undeleted, FileError>>;
     fn purge(&self, ids: Vec<u64>) -> BoxFuture<'_, Result<(), FileError>>;
+    fn locations(&self, source: String) -> BoxFuture<'_, Result<Vec<String>, FileError>>;
     fn decide(&self, source: String, decision: Decision) -> BoxFuture<'_, Result<(), FileError>>;
 }
 
@@ -40,6 +41,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/trash", get(page))
         .route("/v1/trash/undelete", post(undelete))
         .route("/v1/trash/purge", post(purge))
+        .route("/v1/sources/{name}/locations", get(locations))
         .route("/v1/sources/{name}/accept", deciding(Decision::Accept))
         .route("/v1/sources/{name}/keep", deciding(Decision::Keep))
 }
@@ -89,6 +91,15 @@ async fn purge(
     let done = trash(&admin)?.purge(ids(selection)?).await;
     done.map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
+}
+
+async fn locations(
+    State(admin): Shared,
+    _: Authorized,
+    Path(source): Path<String>,
+) -> Result<Json<Vec<String>>, ErrorResponse> {
+    let locations = trash(&admin)?.locations(source).await;
+    locations.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
 async fn decide(

@@ -47,11 +47,13 @@ enum FileOutcome {
     Stored(u64),
     Same(u64),
     NotOwned(String),
+    /// The group keeps its version, which it has not seen in this directory.
+    Unseen(String),
     Failed(String),
 }
 
 /// Uploads every file below `dir` that is new or changed. With a `source`, only that source's files are replaced, and
-/// those that are missing from the directory are removed.
+/// those that are missing from the directory are removed. On first contact, `local --tftp-root` only adds files.
 ///
 /// # Errors
 /// When the directory cannot be read, or the group does not respond.
@@ -92,21 +94,38 @@ pub(super) async fn import_into(
         .left_out
         .extend(left_out.map(|skipped| left_out_as(&skipped.source, &skipped.reason)));
     let (files, known) = (&found.files, &known);
+    let only_adds = source == Some(LOCAL_ROOT) && is_first_contact(leader, dir).await?;
     let mut outcomes = stream::iter(0..files.len())
         .map(|index| {
             let file = &files[index];
-            import_file(leader, file, known.get(file.path.as_str()), source)
+            import_file(leader, file, known.get(file.path.as_str()), source, only_adds)
         })
         .buffer_unordered(FILES_AT_ONCE);
     while let Some(outcome) = outcomes.try_next().await? {
         imported.count(outcome);
     }
     imported.kept.sort();
+    if only_adds && !files.is_empty() {
+        let gone = known
+            .values()
+            .filter(|file| file.source.as_deref() == source && found.lacks(&file.path));
+        gone.for_each(|file| imported.count(FileOutcome::Unseen(file.path.clone())));
+        return Ok(imported);
+    }
     // A file that could not be stored may be the replacement of one that is gone.
     if let Some(source) = source.filter(|_| imported.failed == found.unread.len()) {
         remove_missing(leader, &found, known, source, &mut imported).await?;
     }
     Ok(imported)
+}
+
+/// Whether the group has not seen its files in `dir`, as after a restore or with another `--tftp-root`.
+async fn is_first_contact(leader: &Leader, dir: &Path) -> anyhow::Result<bool> {
+    let seen = leader.ask(|client, _| async move { client.source_locations(LOCAL_ROOT).await });
+    let seen = seen
+        .await
+        .context("asking the group whether it knows the directory")?;
+    Ok(!seen.contains(&tftp::sources::location(dir)?))
 }
 
 /// Uploads one file, unless it is unchanged. A problem that affects only this file is returned as `Ok`; an `Err` aborts
@@ -116,6 +135,7 @@ async fn import_file(
     file: &ImportedFile,
     known: Option<&FileInfo>,
     source: Option<&'static str>,
+    only_adds: bool,
 ) -> anyhow::Result<FileOutcome> {
     let name = file.path.as_str();
     let failed =
@@ -134,6 +154,9 @@ async fn import_file(
         }
         if source.is_some() && known.source.as_deref() != source {
             return Ok(FileOutcome::NotOwned(name.to_owned()));
+        }
+        if only_adds {
+            return Ok(FileOutcome::Unseen(name.to_owned()));
         }
     }
     let error = match super::put(leader, &file.source, name, source).await {
@@ -192,6 +215,10 @@ impl Imported {
                 self.bytes += bytes;
             }
             FileOutcome::NotOwned(name) => self.kept.push(name),
+            FileOutcome::Unseen(name) => self.left_out.push(left_out_as(
+                Path::new(&name),
+                "the group keeps its version: see `quorate-agent status`",
+            )),
             FileOutcome::Failed(reason) => {
                 self.left_out.push(reason);
                 self.failed += 1;

@@ -32,6 +32,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::files::Files;
 use crate::state::TftpState;
+pub use directory::location;
 use follow::{follow, leads};
 pub use http::{HttpFile, download};
 use orphans::Orphans;

@@ -302,7 +302,10 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
 
 /// Identifies a directory across reboots and mounts, which change the device number. The root of each new file system
 /// has the same inode number, but another creation time.
-fn location(directory: &Path) -> io::Result<String> {
+///
+/// # Errors
+/// When the directory's metadata cannot be read.
+pub fn location(directory: &Path) -> io::Result<String> {
     // Each pod has a directory of its own for the same ConfigMap.
     if directory.join("..data").is_symlink() {
         return Ok("ConfigMap".to_owned());

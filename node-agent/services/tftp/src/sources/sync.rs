@@ -213,8 +213,9 @@ impl SourceSync {
         }
         self.compare(&listing, &self.group_files()).await;
         self.log_conflicts(&plan.conflicts);
-        let outdated = outdated.or_else(|| self.records.alarm()).map(|why| {
-            format!("file source `{0}`: {why}. `quorate-agent files accept {0}` makes the group follow it instead", self.name)
+        let outdated = self.records.alarm().or(outdated).map(|why| {
+            let (name, quote) = (&self.name, if self.name.contains(' ') { "'" } else { "" });
+            format!("file source `{name}`: {why}. `quorate-agent files accept {quote}{name}{quote}` makes the group follow it instead")
         });
         let trouble = self.trouble(&listing, plan.unverified).or(outdated);
         let is_done = matches!(outcome, SyncOutcome::Done);
@@ -420,8 +421,8 @@ impl SourceSync {
 fn outdated<'a>(mut files: impl ExactSizeIterator<Item = &'a FilePath>) -> Option<String> {
     let count = files.len();
     Some(format!(
-        "this machine's directory differs from the group's files in {count} of them, including {}: make it equal to the \
-         others, or tie the source to one machine with `member`",
+        "this machine's directory differs from the group's files in {count} of them, including {}: make it equal to \
+         those (`files export` copies them), or tie the source to one machine with `member`",
         files.next()?
     ))
 }

@@ -56,6 +56,15 @@ pub enum SourceChange {
 }
 
 impl TftpState {
+    /// The IDs of the directories in which `source` has seen the group's files.
+    #[must_use]
+    pub fn source_locations(&self, source: &str) -> Vec<String> {
+        let record = self.source_records().get(source).into_iter();
+        record
+            .flat_map(|record| record.locations.values().cloned())
+            .collect()
+    }
+
     pub(crate) const fn source_records(&self) -> &BTreeMap<String, SourceRecord> {
         &self.source_records
     }

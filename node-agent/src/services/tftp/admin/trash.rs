@@ -40,6 +40,13 @@ impl Trash for Adapter {
         Box::pin(async move { self.files.purge(ids).await.map_err(propose_error) })
     }
 
+    fn locations(&self, source: String) -> BoxFuture<'_, Result<Vec<String>, FileError>> {
+        Box::pin(async move {
+            let locations = self.replica.read(|state| state.source_locations(&source));
+            locations.await.map_err(|error| read_error(&error))
+        })
+    }
+
     fn decide(&self, source: String, decision: Decision) -> BoxFuture<'_, Result<(), FileError>> {
         Box::pin(async move {
             // A follower may have other sources, so it must not refuse the request on its own.
