@@ -179,7 +179,7 @@ fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
         .context("starting the runtime")
 }
 
-/// Whether writing failed because the reader of our output closed the pipe, as `head` does.
+/// Whether a command that streams has ended because its reader closed the pipe. The other commands use [`cli::output`].
 fn is_closed_pipe(error: &anyhow::Error) -> bool {
     error
         .downcast_ref::<std::io::Error>()

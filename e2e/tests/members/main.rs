@@ -14,6 +14,7 @@ mod admin;
 mod archive;
 mod boot;
 mod caches;
+mod command_line;
 mod damage;
 mod disaster_recovery;
 mod earlier_inputs;

@@ -12,6 +12,7 @@ use anyhow::{Context, anyhow, ensure};
 use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubUser};
 use operator_api::config::ServiceKind;
 
+use crate::output;
 use crate::table;
 use crate::target::Target;
 
@@ -171,7 +172,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             format!("{}\n", base::printable(&done.done))
         }
     };
-    std::io::stdout().write_all(text.as_bytes())?;
+    output::stdout().write_all(text.as_bytes())?;
     Ok(())
 }
 
@@ -188,7 +189,7 @@ async fn import(leader: &Leader, files: &[PathBuf], dry_run: bool) -> anyhow::Re
         .ask(|client, _| async move { client.hub_import(request).await })
         .await?;
     let conflicts = [found.skipped, imported.conflicts].concat();
-    let mut out = std::io::stdout();
+    let mut out = output::stdout();
     for conflict in &conflicts {
         writeln!(out, "left out: {}", base::printable(conflict))?;
     }

@@ -8,6 +8,7 @@ use backup::{Archive, ArchiveArgs, CreateArgs};
 use operator_api::ServiceKind;
 use operator_api::admin::RecordBackup;
 
+use crate::output;
 use crate::services;
 use crate::target::Target;
 
@@ -106,12 +107,12 @@ async fn execute(args: &Args) -> anyhow::Result<()> {
     let file = args.file.as_ref().context("name a file, or an --archive")?;
     backup::check_file_target(args.service, file)?;
     let (header, size) = backup::save_to_file(&args.target.leader(args.service)?, file).await?;
-    writeln!(std::io::stdout(), "{}, {size} bytes", backup::describe(&header))?;
+    writeln!(output::stdout(), "{}, {size} bytes", backup::describe(&header))?;
     Ok(())
 }
 
 async fn in_archive(args: &Args, archive: &Archive) -> anyhow::Result<()> {
-    let mut out = std::io::stdout();
+    let mut out = output::stdout();
     if args.list {
         return backup::print_list(archive, args.json).await;
     }

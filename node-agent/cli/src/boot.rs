@@ -13,6 +13,7 @@ use tftp::boot::script::{self, Cmdline};
 use tftp::boot::{Assignment, Device, ProfileName};
 
 use crate::files;
+use crate::output;
 use crate::profiles::{self, BootFiles};
 use input::Input;
 use loaders::Loaders;
@@ -137,7 +138,7 @@ impl Profile {
         {
             files::remove(&stored.leader, &former.path, None).await?;
         }
-        writeln!(std::io::stdout(), "stored the profile {}", self.name)?;
+        writeln!(output::stdout(), "stored the profile {}", self.name)?;
         let assignment = match self.once {
             true => Assignment::Once(self.name),
             false => Assignment::Always(self.name),

@@ -7,6 +7,7 @@ use base::printable;
 use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, Devices, DevicesQuery};
 use operator_api::config::ServiceKind;
 
+use crate::output;
 use crate::table;
 use crate::target::Target;
 
@@ -37,7 +38,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         true => format!("{}\n", serde_json::to_string(&devices)?),
         false => render(&devices, query.matching.is_empty()),
     };
-    Ok(std::io::stdout().write_all(text.as_bytes())?)
+    Ok(output::stdout().write_all(text.as_bytes())?)
 }
 
 /// Reads the history from the first member that responds.

@@ -25,6 +25,7 @@ use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
 use operator_api::config::ServiceKind;
 use tokio_util::io::ReaderStream;
 
+use crate::output;
 use crate::table;
 use crate::target::Target;
 
@@ -118,7 +119,7 @@ enum Command {
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Tftp)?;
-    let mut out = std::io::stdout();
+    let mut out = output::stdout();
     match args.command {
         Command::Put { file, name } => {
             let name = name.map_or_else(|| own_name(&file), Ok)?;
@@ -133,7 +134,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             name,
             output: Some(file),
         } => get_into_file(&leader, &name, &file).await?,
-        Command::Get { name, output: None } => get(&leader, &name, Box::new(out)).await?,
+        Command::Get { name, output: None } => get(&leader, &name, Box::new(std::io::stdout())).await?,
         Command::Ls { prefix, json } => out.write_all(list(&leader, &prefix, json).await?.as_bytes())?,
         Command::Export { target, prefix } => {
             let exported = export::export(&leader, &target, &prefix).await?;
@@ -174,11 +175,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 async fn import_tree(leader: &Leader, root: &Path, prefix: &str) -> anyhow::Result<()> {
     let imported = import::import_into(leader, root, prefix, None).await?;
     for left_out in &imported.left_out {
-        writeln!(std::io::stderr(), "left out: {left_out}")?;
+        writeln!(output::stderr(), "left out: {left_out}")?;
     }
     let files = imported.stored + imported.same;
     writeln!(
-        std::io::stdout(),
+        output::stdout(),
         "{files} files, {} bytes, {} unchanged",
         imported.bytes,
         imported.same
@@ -234,7 +235,7 @@ async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileI
 async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
     let (files, is_filtered) = with_prefix(leader, prefix).await?;
     if is_filtered {
-        writeln!(std::io::stderr(), "quorate-agent: {FILTERED}")?;
+        writeln!(output::stderr(), "quorate-agent: {FILTERED}")?;
     }
     Ok(if json {
         format!("{}\n", serde_json::to_string(&files)?)

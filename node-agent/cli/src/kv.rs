@@ -20,6 +20,7 @@ use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
 
 use crate::group;
+use crate::output;
 use crate::table::last_column;
 use command::{Command, Hold, HoldArgs, Lease};
 use locks::AcquireOptions;
@@ -92,7 +93,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match execute(args).await {
         Ok(code) => Ok(code),
         Err(error) => {
-            writeln!(std::io::stderr(), "quorate-agent: {error:#}")?;
+            writeln!(output::stderr(), "quorate-agent: {error:#}")?;
             Ok(ExitCode::from(EXIT_FAILED))
         }
     }
@@ -157,13 +158,13 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
         Command::Hold(command) => return hold(&client, command, &args).await,
         Command::Outbox => {
             let outbox = client.outbox().await?;
-            writeln!(std::io::stdout(), "{outbox}")?;
+            writeln!(output::stdout(), "{outbox}")?;
             return Ok(ExitCode::SUCCESS);
         }
     };
     let answer = answer?;
     if let Some(rest) = rest(&answer).filter(|_| !args.json) {
-        writeln!(std::io::stderr(), "quorate-agent: {rest}")?;
+        writeln!(output::stderr(), "quorate-agent: {rest}")?;
     }
     report(&answer, Printed::of(&args.command), args.json)
 }
@@ -210,7 +211,7 @@ async fn delete_all(
             stopped => {
                 if deleted > 0 {
                     writeln!(
-                        std::io::stderr(),
+                        output::stderr(),
                         "quorate-agent: {deleted} keys were removed before the failure"
                     )
                     .ok();
@@ -285,7 +286,7 @@ impl Printed {
 
 /// Prints a response. Returns the exit status.
 fn report(answer: &KvResponse, part: Printed, json: bool) -> anyhow::Result<ExitCode> {
-    let mut out = std::io::stdout();
+    let mut out = output::stdout();
     if json {
         writeln!(out, "{}", serde_json::to_string(answer)?)?;
     } else if let Some(outcome) = answer.outcome {
@@ -298,11 +299,11 @@ fn report(answer: &KvResponse, part: Printed, json: bool) -> anyhow::Result<Exit
     if !json {
         match (code, answer.ticket) {
             (EXIT_TIMEOUT, _) => writeln!(
-                std::io::stderr(),
+                output::stderr(),
                 "quorate-agent: timed out; the request did not take effect, and never will"
             )?,
             (EXIT_UNKNOWN, Some(ticket)) => writeln!(
-                std::io::stderr(),
+                output::stderr(),
                 "quorate-agent: the outcome of the request is not known yet; look it up with `quorate-agent kv \
                  outcome {ticket}`, or settle it with `kv cancel {ticket}`"
             )?,

@@ -16,6 +16,7 @@ pub mod group;
 #[cfg(feature = "kv")]
 pub mod kv;
 pub mod members;
+pub mod output;
 #[cfg(feature = "tftp")]
 pub mod profiles;
 pub mod recover;

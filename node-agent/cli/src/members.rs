@@ -11,6 +11,7 @@ use operator_api::admin::GroupMember;
 use operator_api::config::ServiceKind;
 use operator_api::membership::recovery::check_removal;
 
+use crate::output;
 use crate::target::Target;
 use crate::{services, table};
 
@@ -54,7 +55,7 @@ enum Command {
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(args.service)?;
-    let mut out = std::io::stdout();
+    let mut out = output::stdout();
     match args.command {
         Command::Ls { json } => {
             let (status, members) = members(&leader).await?;
@@ -107,7 +108,7 @@ async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) ->
         .ask(|client, _| async move { client.remove(id).await })
         .await?;
     writeln!(
-        std::io::stdout(),
+        output::stdout(),
         "{} (node id {id}) is no longer a member",
         member.name
     )?;
@@ -125,7 +126,7 @@ async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
     );
     remove(leader, &status, member).await?;
     writeln!(
-        std::io::stdout(),
+        output::stdout(),
         "Members left: {}. If the new machine does not run yet, start it with the same configuration: it joins by itself.",
         members.len() - 1
     )?;

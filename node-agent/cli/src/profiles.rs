@@ -12,6 +12,7 @@ use operator_api::config::ServiceKind;
 use sha2::{Digest as _, Sha256};
 use tftp::boot::{self, Assignment, Device, ProfileName, script};
 
+use crate::output;
 use crate::target::Target;
 use crate::{devices, files, table};
 
@@ -61,7 +62,7 @@ enum Command {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let stored = BootFiles::read(args.target.leader(ServiceKind::Tftp)?).await?;
     match args.command {
-        Command::Ls => Ok(std::io::stdout().write_all(stored.listing().await?.as_bytes())?),
+        Command::Ls => Ok(output::stdout().write_all(stored.listing().await?.as_bytes())?),
         Command::Assign {
             profile,
             devices,
@@ -158,7 +159,7 @@ impl BootFiles {
             self.put(device.path().as_str(), assignment.script(device).as_bytes())
                 .await?;
             writeln!(
-                std::io::stdout(),
+                output::stdout(),
                 "{} boots {assignment}",
                 base::printable(&device.to_string())
             )?;
@@ -180,7 +181,7 @@ impl BootFiles {
             ),
             Err(error) => format!("cannot check that ProxyDHCP is on: {error:#}"),
         };
-        Ok(writeln!(std::io::stderr(), "warning: {warning}")?)
+        Ok(writeln!(output::stderr(), "warning: {warning}")?)
     }
 
     fn require(&self, profile: &ProfileName) -> anyhow::Result<()> {

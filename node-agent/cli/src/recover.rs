@@ -12,6 +12,7 @@ use operator_api::admin::Recover;
 use operator_api::membership::recovery;
 use operator_api::{MemberStatus, ServiceKind};
 
+use crate::output;
 use crate::services;
 use crate::target::Target;
 
@@ -51,7 +52,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let (client, name) = (client(survivor), &survivor.name);
     let report = recovery::quarantine_report(survivor);
     if let Some(report) = &report {
-        writeln!(std::io::stdout(), "{report}")?;
+        writeln!(output::stdout(), "{report}")?;
     }
     let request = Recover {
         group_id: outage.group_id.to_owned(),
@@ -64,14 +65,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let group = client.wait_for_recovery(survivor, POLL_INTERVAL).await?;
     if report.is_some() {
         write!(
-            std::io::stdout(),
+            output::stdout(),
             "{}",
             crate::status::alarms(&client.status().await)
         )?;
     }
     let missing = recovery::missing_files_advice(&client.holdings().await?);
     write!(
-        std::io::stdout(),
+        output::stdout(),
         "{name} leads the new group {group}, with all its intact data from the group {}.\n\
          The other machines join it when their agents run; `quorate-agent status` shows them.\n{missing}",
         outage.group_id

@@ -16,6 +16,7 @@ use operator_api::{MemberStatus, ServiceKind};
 use serde::Serialize;
 
 use crate::group::{self, GroupDescription, MemberAddress};
+use crate::output;
 use crate::table;
 
 /// The arguments of `quorate-agent status`.
@@ -102,10 +103,10 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     } else {
         render(&members) + &builds(&members) + &keyprints(&members) + &verdicts::render(&verdicts) + &notes
     };
-    std::io::stdout().write_all(text.as_bytes())?;
+    output::stdout().write_all(text.as_bytes())?;
     if is_running {
         let (code, note) = exit_code(&args, worst);
-        std::io::stderr().write_all(note.as_bytes())?;
+        output::stderr().write_all(note.as_bytes())?;
         return Ok(ExitCode::from(code));
     }
     let dir = group::resolve_dir(args.dir.as_deref())?;
@@ -117,7 +118,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         format!("start it with `quorate-agent local --dir {}`", dir.display())
     };
     writeln!(
-        std::io::stderr(),
+        output::stderr(),
         "quorate-agent: no member of the group in {} responds; {start}",
         dir.display()
     )?;

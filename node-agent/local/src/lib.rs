@@ -30,6 +30,7 @@ use anyhow::{Context, ensure};
 use clap::builder::PossibleValuesParser;
 use clap::builder::TypedValueParser;
 use cli::group;
+use cli::output;
 use operator_api::config::{Durability, ServiceKind, Timing};
 use operator_api::membership::Initialization;
 use tokio::sync::watch;
@@ -130,7 +131,7 @@ async fn run_in(
         // Only warn: the disk may be full, and the groups run without the pointer file that lets other commands find
         // them.
         writeln!(
-            std::io::stderr(),
+            output::stderr(),
             "other commands need --dir to find this group: {error:#}"
         )
         .ok();

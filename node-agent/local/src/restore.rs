@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use backup::{ArchiveArgs, Purpose};
+use cli::output;
 use operator_api::config::ArchivedBackup;
 use replication::Backup;
 
@@ -85,7 +86,7 @@ async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
         _ => Purpose::Restore,
     };
     if let Some(name) = backup::fetch(&from, file, purpose).await? {
-        writeln!(std::io::stderr(), "quorate-agent: read the backup {name}").ok();
+        writeln!(output::stderr(), "quorate-agent: read the backup {name}").ok();
     }
     Ok(())
 }
@@ -104,7 +105,7 @@ async fn restore_from(
     if args.check || args.trial {
         verify(&backup)?;
     }
-    writeln!(std::io::stdout(), "{}", backup::describe(&backup.header))?;
+    writeln!(output::stdout(), "{}", backup::describe(&backup.header))?;
     // Free the memory of a converted etcd snapshot: the group may run for days.
     drop(backup);
     if args.check {
@@ -113,7 +114,7 @@ async fn restore_from(
     if args.trial {
         trial::trial(&file, service).await?;
         writeln!(
-            std::io::stdout(),
+            output::stdout(),
             "the test restore succeeded: a temporary group was restored from it, served, and was removed"
         )?;
         return Ok(());

@@ -12,6 +12,7 @@ use std::time::Duration;
 use admin_client::leader::Leader;
 use anyhow::{Context, bail};
 use base::printable;
+use cli::output;
 use cli::target::Target;
 use futures::future::join_all;
 use operator_api::ServiceKind;
@@ -116,7 +117,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::History => history(&args.group().await?).await?,
         Command::Rollback { version } => rollback(&args.group().await?, *version).await?,
     };
-    std::io::stdout().write_all(&base::bytes::unescape(&text))?;
+    output::stdout().write_all(&base::bytes::unescape(&text))?;
     Ok(code)
 }
 
@@ -142,7 +143,7 @@ impl Args {
 
 fn warn(warnings: &[String]) -> std::io::Result<()> {
     let mut warnings = warnings.iter();
-    warnings.try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))
+    warnings.try_for_each(|warning| writeln!(output::stderr(), "warning: {warning}"))
 }
 
 /// Asks all members, so that this works without a quorum, and returns the newest response.
@@ -177,7 +178,7 @@ fn show(shown: &ConfigShown, file: Option<&str>) -> anyhow::Result<String> {
     } else {
         ""
     };
-    writeln!(std::io::stderr(), "version {}{source}", shown.version)?;
+    writeln!(output::stderr(), "version {}{source}", shown.version)?;
     Ok(format!("{:#}\n", shown.config.document()))
 }
 

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::anyhow;
+use cli::output;
 use cli::target::Target;
 use operator_api::ServiceKind;
 use replication::Backup;
@@ -31,7 +32,7 @@ pub(crate) async fn accept(args: AcceptArgs) -> anyhow::Result<()> {
         .ask(|client, _| async move { client.accept_secret().await })
         .await?;
     Ok(writeln!(
-        std::io::stdout(),
+        output::stdout(),
         "the leader's secret is in force, and the group has new data keys"
     )?)
 }
@@ -52,7 +53,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let verify = |backup: &Backup| match (backup.state.config().newest(), &secret) {
         (None, _) => Ok(()),
         (Some(_), None) => Ok(writeln!(
-            std::io::stderr(),
+            output::stderr(),
             "quorate-agent: the group's configuration in this backup was not verified. A restore on machines needs the secret \
              of the backup's time: verify it with --secret-file"
         )?),

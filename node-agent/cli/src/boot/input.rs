@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use crate::output;
 use anyhow::{Context, ensure};
 use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
@@ -47,7 +48,7 @@ impl Input {
             .next()
             .and_then(|path| path.rsplit(['/', '@']).next());
         let name = name.unwrap_or_default();
-        writeln!(std::io::stderr(), "downloading {name}")?;
+        writeln!(output::stderr(), "downloading {name}")?;
         let mut chunks = Box::pin(tftp::sources::download(given, DOWNLOAD_BYTES_MAX).await?);
         let mut file = NamedTempFile::new().context("creating a temporary file")?;
         while let Some(chunk) = chunks.try_next().await? {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use tftp::boot::Platform;
 
+use crate::output;
 use crate::profiles::BootFiles;
 
 /// Where the packages of Debian, Fedora and Arch install iPXE.
@@ -73,7 +74,7 @@ impl Loaders {
         for (platform, build) in &self.builds {
             if self.is_chosen || !stored.has(platform.loader()) {
                 stored.update(platform.loader(), build).await?;
-                writeln!(std::io::stdout(), "stored iPXE as {}", platform.loader())?;
+                writeln!(output::stdout(), "stored iPXE as {}", platform.loader())?;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The commands that keep files from being lost: `files history`, `undelete`, `purge`, `accept` and `keep`.
 
 use std::collections::BTreeMap;
-use std::io::{Write, stderr, stdout};
+use std::io::Write as _;
 
 use admin_client::leader::Leader;
 use anyhow::ensure;
@@ -12,6 +12,7 @@ use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, VERSIO
 use tftp::path::FilePath;
 
 use super::{DIGEST_CHARS, any_bytes};
+use crate::output::{stderr, stdout};
 use crate::table;
 
 #[derive(Debug, Clone, clap::Subcommand)]
