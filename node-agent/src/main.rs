@@ -48,7 +48,7 @@ enum Command {
     Local(local::Args),
     /// Run one member, on a dedicated machine with seed addresses, or from a configuration file as in a pod.
     Run(run::Args),
-    /// Show the status of all members of a group: a local one, or any group with a member on this machine.
+    /// Show the status of all members of a group: a local one, those with a member on this machine, or a remote one.
     ///
     /// Exit status: 1 when no member responds; 3, without --json, when a group is down; 4, with --check, when one is
     /// degraded.

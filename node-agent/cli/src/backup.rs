@@ -17,9 +17,9 @@ use crate::target::Target;
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// The service of the group: `tftp`, `kv` or `adc`.
-    #[arg(long, value_name = "SERVICE", default_value = "kv", value_parser = services::parse)]
-    service: ServiceKind,
+    /// The service of the group: `tftp`, `kv` or `adc`. Default: the only one that runs here, or else `kv`.
+    #[arg(long, value_name = "SERVICE", value_parser = services::parse)]
+    service: Option<ServiceKind>,
     /// The file to write. It appears once it is complete and verified. A TFTP group needs an --archive instead.
     #[arg(
         value_name = "FILE",
@@ -47,6 +47,12 @@ pub struct Args {
     /// off. Without a FILE or an --archive, the command only sets this limit.
     #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with_all = ["list", "remove"])]
     max_age: Option<u64>,
+}
+
+impl Args {
+    async fn service(&self) -> anyhow::Result<ServiceKind> {
+        self.target.service_or(self.service, ServiceKind::Kv).await
+    }
 }
 
 /// Parses a duration such as `26h` or `90m`, into seconds.
@@ -94,7 +100,7 @@ async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
         is_complete,
         max_age_seconds: args.max_age,
     };
-    let clients = args.target.leader(args.service)?.clients();
+    let clients = args.target.leader(args.service().await?)?.clients();
     anyhow::ensure!(!clients.is_empty(), "the group has no members");
     futures::future::select_ok(clients.iter().map(|client| Box::pin(client.record_backup(&body)))).await?;
     Ok(())
@@ -105,8 +111,9 @@ async fn execute(args: &Args) -> anyhow::Result<()> {
         return in_archive(args, &Archive::open(&config)?).await;
     }
     let file = args.file.as_ref().context("name a file, or an --archive")?;
-    backup::check_file_target(args.service, file)?;
-    let (header, size) = backup::save_to_file(&args.target.leader(args.service)?, file).await?;
+    let service = args.service().await?;
+    backup::check_file_target(service, file)?;
+    let (header, size) = backup::save_to_file(&args.target.leader(service)?, file).await?;
     writeln!(output::stdout(), "{}, {size} bytes", backup::describe(&header))?;
     Ok(())
 }
@@ -121,7 +128,8 @@ async fn in_archive(args: &Args, archive: &Archive) -> anyhow::Result<()> {
         writeln!(out, "{name} is removed")?;
         return Ok(());
     }
-    let done = backup::save_to_archive(&args.target.leader(args.service)?, archive, &args.create).await?;
+    let done =
+        backup::save_to_archive(&args.target.leader(args.service().await?)?, archive, &args.create).await?;
     if let Some(file) = &args.report {
         std::fs::write(file, serde_json::to_vec(&done)?)
             .with_context(|| format!("writing {}", file.display()))?;

@@ -20,9 +20,9 @@ use crate::{services, table};
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// The service of the group: `tftp`, `kv` or `adc`.
-    #[arg(long, value_name = "SERVICE", default_value = "tftp", value_parser = services::parse, global = true)]
-    service: ServiceKind,
+    /// The service of the group: `tftp`, `kv` or `adc`. Default: the only one that runs here, or else `tftp`.
+    #[arg(long, value_name = "SERVICE", value_parser = services::parse, global = true)]
+    service: Option<ServiceKind>,
     #[command(subcommand)]
     command: Command,
 }
@@ -37,24 +37,25 @@ enum Command {
     },
     /// Transfer leadership to another member, without interrupting clients.
     Transfer {
-        /// The node id of the new leader; without it the leader chooses a member that has caught up.
-        id: Option<u64>,
+        /// The name or node ID of the new leader; without it the leader chooses a member that has caught up.
+        member: Option<String>,
     },
     /// Remove a member permanently. Its node id is never used again.
     Remove {
-        /// The node id of the member, as `members ls` lists it.
-        id: u64,
+        /// Its name or node ID, as `members ls` lists them.
+        member: String,
     },
     /// Remove a member whose machine is lost, so that a new machine can replace it.
     Replace {
-        /// The name of the member, as `members ls` lists it.
-        name: String,
+        /// Its name or node ID, as `members ls` lists them.
+        member: String,
     },
 }
 
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let leader = args.target.leader(args.service)?;
+    let service = args.target.service_or(args.service, ServiceKind::Tftp).await?;
+    let leader = args.target.leader(service)?;
     let mut out = output::stdout();
     match args.command {
         Command::Ls { json } => {
@@ -66,8 +67,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             };
             out.write_all(text.as_bytes())?;
         }
-        Command::Transfer { id } => {
-            let (before, _) = members(&leader).await?;
+        Command::Transfer { member } => {
+            let (before, listed) = members(&leader).await?;
+            let id = member
+                .map(|word| find(&listed, &word))
+                .transpose()?
+                .map(|member| member.node_id);
             if id.is_some() && before.node_id == id {
                 writeln!(out, "{} leads already", before.name)?;
                 return Ok(());
@@ -88,16 +93,25 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             let (after, _) = members(&leader).await?;
             writeln!(out, "{} leads now, in term {}", after.name, after.term)?;
         }
-        Command::Remove { id } => {
+        Command::Remove { member } => {
             let (status, members) = members(&leader).await?;
-            let Some(member) = members.iter().find(|member| member.node_id == id) else {
-                bail!("the group has no member with the node id {id}; `quorate-agent members ls` lists them");
-            };
-            remove(&leader, &status, member).await?;
+            remove(&leader, &status, find(&members, &member)?).await?;
         }
-        Command::Replace { name } => replace(&leader, &name).await?,
+        Command::Replace { member } => replace(&leader, &member).await?,
     }
     Ok(())
+}
+
+/// Finds a member by its node ID, or else by its name.
+fn find<'a>(members: &'a [GroupMember], word: &str) -> anyhow::Result<&'a GroupMember> {
+    // A number is never a name: the retry of a removal must not hit another member.
+    let id = word.parse::<u64>().ok();
+    let is_meant = |member: &&GroupMember| id.map_or(member.name == word, |id| member.node_id == id);
+    match Vec::from_iter(members.iter().filter(is_meant))[..] {
+        [member] => Ok(member),
+        [] => bail!("the group has no member {word}; `quorate-agent members ls` lists them"),
+        _ => bail!("several members are named {word}: give a node ID from `quorate-agent members ls`"),
+    }
 }
 
 /// Removes a member, unless the group would lose its quorum. `status` is the status that the leader reported.
@@ -117,9 +131,9 @@ async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) ->
 
 async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
     let (status, members) = members(leader).await?;
-    let Some(member) = members.iter().find(|member| member.name == name) else {
-        bail!("the group has no member {name}; `quorate-agent members ls` lists them");
-    };
+    // Scripts pass a name here, which may be a number.
+    let named = members.iter().find(|member| member.name == name);
+    let member = named.map_or_else(|| find(&members, name), Ok)?;
     ensure!(
         member.away.is_some(),
         "{name} still responds to the leader: stop its agent first, or it will rejoin"
@@ -162,7 +176,7 @@ fn render(leader: &MemberStatus, members: &[GroupMember]) -> String {
     let rows: Vec<_> = members
         .iter()
         .map(|member| {
-            let part = match (Some(member.node_id) == leader.node_id, member.voter) {
+            let role = match (Some(member.node_id) == leader.node_id, member.voter) {
                 _ if member.away.is_some() => "down",
                 (true, _) => "leader",
                 (false, true) => "voter",
@@ -174,14 +188,14 @@ fn render(leader: &MemberStatus, members: &[GroupMember]) -> String {
             [
                 member.node_id.to_string(),
                 member.name.clone(),
-                part.to_owned(),
+                role.to_owned(),
                 lag.unwrap_or_else(|| "-".to_owned()),
                 member.peer_address.clone(),
                 member.admin_address.clone(),
             ]
         })
         .collect();
-    let mut text = table::render(["ID", "NAME", "PART", "LAG", "PEERS", "ADMIN"], &rows);
+    let mut text = table::render(["ID", "NAME", "ROLE", "LAG", "PEERS", "ADMIN"], &rows);
     for member in members {
         if let Some(away) = &member.away {
             let (name, seconds, reason) = (&member.name, away.seconds, &away.reason);

@@ -19,10 +19,13 @@ use crate::target::Target;
 /// The arguments of `quorate-agent recover`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The service of the group: `tftp`, `kv` or `adc`.
-    #[arg(value_name = "SERVICE", value_parser = services::parse)]
-    service: ServiceKind,
-    /// The survivor that becomes the new group; by default the one with the newest log.
+    /// The service of the group: `tftp`, `kv` or `adc`. Default: the only one that runs here.
+    #[arg(long, value_name = "SERVICE", value_parser = services::parse)]
+    service: Option<ServiceKind>,
+    /// The same as --service.
+    #[arg(value_name = "SERVICE", value_parser = services::parse, conflicts_with = "service")]
+    positional_service: Option<ServiceKind>,
+    /// The survivor that becomes the new group, by name or node ID; by default the one with the newest log.
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
     /// Recover even though unreachable members may still have their data. Use it only if they are powered off or
@@ -35,7 +38,11 @@ pub struct Args {
 
 /// Checks that the group has lost its quorum, recovers it, and waits until the new group has a leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let answers = request_statuses(&args.target.leader(args.service)?, args.service).await;
+    let service = args
+        .target
+        .service(args.service.or(args.positional_service))
+        .await?;
+    let answers = request_statuses(&args.target.leader(service)?, service).await;
     let quorum = recovery::quorum(answers.iter().map(|(_, status)| status));
     let outage = quorum.recoverable(args.force).map_err(|why| anyhow!(why))?;
     let client = |member: &MemberStatus| {
@@ -47,7 +54,13 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         holdings.with_context(|| format!("requesting the log position of {}", survivor.name))
     });
     let holdings = try_join_all(holdings).await?;
-    let survivor = outage.choose(&holdings, args.member.as_deref());
+    let wanted = args.member.as_deref().map(|word| {
+        let survivors = || outage.survivors.iter();
+        let with_id = || survivors().find(|status| status.node_id.is_some_and(|id| word.parse() == Ok(id)));
+        let found = survivors().find(|status| status.name == word).or_else(with_id);
+        found.map_or(word, |status| status.name.as_str())
+    });
+    let survivor = outage.choose(&holdings, wanted);
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (client, name) = (client(survivor), &survivor.name);
     let report = recovery::quarantine_report(survivor);

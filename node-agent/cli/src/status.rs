@@ -1,10 +1,11 @@
-//! `quorate-agent status`: prints the status of each member of a local group, or of this machine's groups.
+//! `quorate-agent status`: prints the status of each member of the selected groups.
 
+mod selection;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use admin_client::AdminClient;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use crate::group::{self, GroupDescription, MemberAddress};
 use crate::output;
 use crate::table;
+use crate::target::Target;
 
 /// The arguments of `quorate-agent status`.
 #[derive(Debug, clap::Args)]
@@ -28,10 +30,11 @@ pub struct Args {
     /// For monitoring: exit with 0 only if every group is healthy, with 4 if one is degraded, and with 3 if one is down.
     #[arg(long)]
     check: bool,
-    /// The group's directory. By default the newest local group is shown, or else the groups of all members on this
-    /// machine.
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
+    /// Show only this service: `tftp`, `kv` or `adc`.
+    #[arg(long, value_name = "SERVICE", value_parser = crate::services::parse)]
+    service: Option<ServiceKind>,
+    #[command(flatten)]
+    target: Target,
 }
 
 /// The output of `--json`.
@@ -77,13 +80,14 @@ impl<'a> Listing<'a> {
 /// Prints the status of every member, and each group's verdict. The exit code is 1 if no member responds, and 3 if a group
 /// is down.
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let dirs = group::selected_dirs(args.dir.as_deref())?;
     let (mut members, mut caches, mut notes) = (Vec::new(), Vec::new(), String::new());
-    for dir in &dirs {
-        let group = ask(&GroupDescription::read(dir)?).await?;
+    let mut first_dir = None;
+    for (dir, group) in selection::statuses(&args.target, args.service).await? {
         let (rows, warnings) = self::caches(&group);
         let own_cache = || group.iter().filter(|row| row.role == Role::Cache);
-        notes += &(alarms(own_cache()) + &without_room(own_cache()) + &warnings + &set_aside(dir));
+        notes += &(alarms(own_cache()) + &without_room(own_cache()) + &warnings);
+        notes.extend(dir.as_deref().map(set_aside));
+        first_dir = first_dir.or(dir);
         members.extend(group);
         caches.extend(rows);
     }
@@ -105,11 +109,11 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     output::stdout().write_all(text.as_bytes())?;
     if is_running {
-        let (code, note) = exit_code(&args, worst);
+        let (code, note) = exit_code(args.json, args.check, worst);
         output::stderr().write_all(note.as_bytes())?;
         return Ok(ExitCode::from(code));
     }
-    let dir = group::resolve_dir(args.dir.as_deref())?;
+    let dir = group::resolve_dir(first_dir.as_deref())?;
     // Only a member's own data directory has a lock file at its top.
     let is_machine = dir.starts_with(group::MACHINE_DIR) || dir.join("agent.lock").exists();
     let start = if is_machine {
@@ -135,12 +139,12 @@ fn cache_alarm(rows: &[MemberStatus]) -> Option<GroupHealth> {
 }
 
 /// The exit code if a member responds, and a note for standard error. `worst` is the worst health of any group.
-const fn exit_code(args: &Args, worst: Option<GroupHealth>) -> (u8, &'static str) {
+const fn exit_code(json: bool, check: bool, worst: Option<GroupHealth>) -> (u8, &'static str) {
     match worst {
-        Some(GroupHealth::Down) if args.check => (EXIT_DOWN, ""),
+        Some(GroupHealth::Down) if check => (EXIT_DOWN, ""),
         // With `--json` alone, the caller evaluates the verdicts itself.
-        Some(GroupHealth::Down) if !args.json => (EXIT_DOWN, DOWN_NOTE),
-        Some(GroupHealth::Degraded) if args.check => (EXIT_DEGRADED, ""),
+        Some(GroupHealth::Down) if !json => (EXIT_DOWN, DOWN_NOTE),
+        Some(GroupHealth::Degraded) if check => (EXIT_DEGRADED, ""),
         _ => (0, ""),
     }
 }
@@ -637,16 +641,7 @@ mod tests {
 
     #[test]
     fn plain_status_of_a_down_group_exits_with_3_and_names_the_form_that_exits_with_0() {
-        let exit = |json, check| {
-            exit_code(
-                &Args {
-                    json,
-                    check,
-                    dir: None,
-                },
-                Some(GroupHealth::Down),
-            )
-        };
+        let exit = |json, check| exit_code(json, check, Some(GroupHealth::Down));
         assert_eq!(exit(false, false), (3, DOWN_NOTE));
         assert_eq!(exit(true, false), (0, ""));
         assert_eq!(exit(true, true), (3, ""));

@@ -1,6 +1,7 @@
 //! Selects the group that a command addresses: the newest local one, the one in a directory, or that of a given member.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use admin_client::leader::Leader;
@@ -14,10 +15,10 @@ pub struct Target {
     /// The directory of a local group; by default that of the newest one with this service.
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
-    /// The admin address of any member, for a group that is not local.
+    /// The admin address of any member, for a group that is not local. Default without --dir: `$QUORATE_ADMIN`.
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dir", global = true)]
     admin: Option<String>,
-    /// The file with the group's token; by default that of the local group.
+    /// The file with the group's token; by default that of the local group, or `$QUORATE_TOKEN_FILE` for a remote one.
     #[arg(long, value_name = "FILE", global = true)]
     token_file: Option<PathBuf>,
     /// Seconds to wait while the group has no leader.
@@ -25,13 +26,55 @@ pub struct Target {
     wait: u32,
 }
 
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
 impl Target {
+    /// The admin address of a remote group. clap does not read the variable, because it would conflict with `--dir`.
+    pub(crate) fn admin(&self) -> Option<String> {
+        let default = variable("QUORATE_ADMIN").filter(|_| self.dir.is_none());
+        self.admin
+            .clone()
+            .or(default.map(|address| address.to_string_lossy().into_owned()))
+    }
+
+    pub(crate) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
+    }
+
+    /// The service that the user has `named`, or else [the only one](Self::only_service).
+    ///
+    /// # Errors
+    /// When none is named, and no group is found or several services run here.
+    pub async fn service(&self, named: Option<ServiceKind>) -> anyhow::Result<ServiceKind> {
+        match named {
+            Some(service) => Ok(service),
+            None => self.only_service().await,
+        }
+    }
+
+    /// Like [`Self::service`], for a command whose scripts rely on the default `usual` wherever that service runs.
+    pub(crate) async fn service_or(
+        &self,
+        named: Option<ServiceKind>,
+        usual: ServiceKind,
+    ) -> anyhow::Result<ServiceKind> {
+        if self.admin().is_some() {
+            // The member may be starting. The command's own request waits for it, and reports the error.
+            return Ok(self.service(named).await.unwrap_or(usual));
+        }
+        self.service(named.or_else(|| group::find(self.dir(), usual).ok().map(|_| usual)))
+            .await
+    }
+
     /// The service of the selected group, for a command that names none.
     ///
     /// # Errors
     /// When no group is found, or several services run here.
     pub async fn only_service(&self) -> anyhow::Result<ServiceKind> {
-        if let Some(admin) = &self.admin {
+        if let Some(admin) = &self.admin() {
             return Ok(admin_client::AdminClient::new(admin, None)
                 .status()
                 .await?
@@ -51,7 +94,7 @@ impl Target {
     /// Whether the options name a group, or one that runs `service` is found on this machine.
     #[must_use]
     pub fn has_group(&self, service: ServiceKind) -> bool {
-        self.admin.is_some() || self.dir.is_some() || group::find(None, service).is_ok()
+        self.admin().is_some() || self.dir.is_some() || group::find(None, service).is_ok()
     }
 
     /// Selects the local group in `dir` instead.
@@ -68,8 +111,18 @@ impl Target {
     /// Returns a client for the leader of the group that runs `service`.
     pub fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
         let wait = Duration::from_secs(self.wait.into());
-        let given = self.token_file.as_deref().map(base::read_token).transpose()?;
-        if let Some(admin) = &self.admin {
+        // A token that was exported for a remote group must not go to a local one.
+        let exported = self
+            .admin()
+            .and(variable("QUORATE_TOKEN_FILE"))
+            .map(PathBuf::from);
+        let given = self
+            .token_file
+            .as_deref()
+            .or(exported.as_deref())
+            .map(base::read_token)
+            .transpose()?;
+        if let Some(admin) = &self.admin() {
             return Leader::new(vec![admin.clone()], given, wait);
         }
         let (_, description) = group::find(self.dir.as_deref(), service)?;

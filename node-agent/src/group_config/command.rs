@@ -123,18 +123,15 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 impl Args {
     async fn group(&self) -> anyhow::Result<Leader> {
-        match self.service {
-            Some(service) => self.target.leader(service),
-            None => self.target.leader(self.target.only_service().await?),
-        }
+        self.target.leader(self.target.service(self.service).await?)
     }
 
     /// Reads a file, and selects the group of its service.
     async fn read(&self, file: &Path) -> anyhow::Result<(Leader, GroupConfig)> {
-        let service = match self.service.or(document::service_of(file)?) {
-            Some(service) => service,
-            None => self.target.only_service().await?,
-        };
+        let service = self
+            .target
+            .service(self.service.or(document::service_of(file)?))
+            .await?;
         let (group, document) = (self.target.leader(service)?, document::read(file, service)?);
         warn(&document.warnings)?;
         Ok((group, document.config))

@@ -23,10 +23,7 @@ pub(crate) struct AcceptArgs {
 }
 
 pub(crate) async fn accept(args: AcceptArgs) -> anyhow::Result<()> {
-    let service = match args.service {
-        Some(service) => service,
-        None => args.target.only_service().await?,
-    };
+    let service = args.target.service(args.service).await?;
     args.target
         .leader(service)?
         .ask(|client, _| async move { client.accept_secret().await })
