@@ -257,6 +257,13 @@ fn old_majority_that_restarts_never_serves_and_keeps_its_data_aside() {
         site.machines.kill(3);
         site.machines.plug(1, true)?;
         let new = site.group(&[1], 1)?;
+        for number in [2, 3] {
+            // An ARP lookup that began during the partition can still fail a connection.
+            eventually("the route to the new group", DEADLINE, || {
+                site.machines
+                    .run(number, &["members", "ls", "--admin", "10.0.0.1:9411"])
+            })?;
+        }
         site.start(&[2, 3])?;
         ensure!(site.group(&[1, 2, 3], 3)? == new && new != old);
         for number in [2, 3] {

@@ -36,8 +36,9 @@ use crate::transport::dial::Lane;
 use crate::transport::peers::GROUP;
 use crate::transport::proto;
 
-/// How long a member waits for its peers to report their group. A starting member serves no clients meanwhile.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member waits for its peers to report their group. A starting member serves no clients meanwhile. It
+/// outlasts one lost ARP request or SYN, which Linux sends again after 1 s.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two checks of whether disaster recovery has replaced this member's group.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
