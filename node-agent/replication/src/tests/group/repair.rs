@@ -66,7 +66,8 @@ impl Group {
     async fn await_alarm(&self, number: usize, text: &str) {
         let node = &self.members[&number].node;
         until(text, || {
-            node.status().alarm.is_some_and(|alarm| alarm.contains(text))
+            let mut alarms = node.status().alarm.into_iter().chain(node.health().alarm());
+            alarms.any(|alarm| alarm.contains(text))
         })
         .await;
     }
