@@ -1,47 +1,37 @@
 //! A replicated TFTP and HTTP boot server. Running TFTP transfers survive a leader failover.
 //!
-//! | file | role | I/O? |
-//! |---|---|---|
-//! | `packet.rs`, `netascii.rs`, `path.rs` | wire formats and file names | no |
-//! | `names.rs` | rules that map a requested name to a file | no |
-//! | `template.rs` | renders templates for individual clients, and reads their tables | no |
-//! | `http.rs` | HTTP request parsing and response heads | no |
-//! | `boot.rs` | boot profiles, and their assignment to devices | no |
-//! | `dhcp.rs` | ProxyDHCP messages | no |
-//! | `history.rs` | the recent requests of each device | no |
-//! | `transfer.rs` | the state machine of one download | no |
-//! | `upload.rs` | the state machine of one upload | no |
-//! | `state.rs` | the replicated state: files and sessions | no |
-//! | `content.rs` | file content on this member's disk | disk |
-//! | `files.rs` | put, get and remove; content replication; the edge cache | through `replication` |
-//! | `sources.rs` | copies files from directories and URLs into the group | yes |
-//! | `server.rs` | the UDP server: runs on every member, serves clients on the leader | yes |
-//! | `server/http.rs` | the HTTP server: serves clients on every member | yes |
-//! | `server/proxy_dhcp.rs` | the ProxyDHCP server: answers on the member that serves TFTP | yes |
+//! This crate gathers the service's parts under one name. Each uses only those above it:
+//!
+//! | crate | job |
+//! |---|---|
+//! | `tftp-protocol` | pure: packets, and the state machines of a download and an upload |
+//! | `tftp-files` | the replicated file store, and the edge cache |
+//! | `tftp-sources` | copies files from directories and URLs into the group |
+//! | `tftp-boot` | boot profiles, their assignment to devices, and each device's recent requests |
+//! | `tftp-rules` | maps a requested name to a file; access, upload rules and templates |
+//! | `tftp-requests` | the settings in force, the metrics and the request log |
+//! | `tftp-server`, `tftp-http`, `tftp-proxy-dhcp` | the three front ends, none of which uses another |
 
-pub mod boot;
 mod compat;
-pub mod content;
-mod dhcp;
-pub mod files;
-pub mod history;
-mod http;
-pub mod names;
-pub mod netascii;
-pub mod packet;
-pub mod path;
-pub mod server;
-pub mod sources;
-pub mod state;
-mod template;
-pub mod transfer;
-pub mod upload;
 
+pub use compat::*;
 pub use server::{
     Controls, ExplainCacheMiss, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddress, Naming,
     Options, Preview, Tftp, UploadRule, Uploads, Users, render_templates,
 };
-pub use template::TemplateRequest;
+pub use tftp_boot::{self as boot, history};
+pub use tftp_files::{content, path, state};
+pub use tftp_protocol::{netascii, packet};
+pub use tftp_rules::template::TemplateRequest;
+pub use tftp_sources as sources;
 
-#[doc(hidden)]
-pub use crate::compat::{Absent, Web};
+/// The three front ends, and their settings.
+pub mod server {
+    pub use tftp_http::{HttpOptions, HttpServer};
+    pub use tftp_proxy_dhcp::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
+    pub use tftp_requests::{Controls, ExplainCacheMiss, LiveSettings, Metrics};
+    pub use tftp_rules::{Naming, Preview, UploadRule, Uploads, Users, render_templates};
+    pub use tftp_server::{MovingAddress, Options, Tftp, bind, transfers};
+
+    pub use crate::compat::{Absent, Web};
+}

@@ -1,0 +1,50 @@
+//! Responds with a rendered template.
+
+use std::net::IpAddr;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tftp_files::path::FilePath;
+use tftp_rules::names::RuleSettings;
+use tftp_rules::template::TemplateRequest;
+use tftp_rules::templates::RenderError;
+
+use super::{BodySource, HttpServer, version_of};
+use crate::message::{HttpResponse, Media, Request, Status};
+
+impl HttpServer {
+    /// Renders the template `path`. If it declines the request, as the `declined` ones have, the request is handled
+    /// again from the start, so that the next name passes every check too.
+    pub(super) fn render<'a>(
+        &'a self,
+        (request, client): (&'a Request, IpAddr),
+        (path, terms): (FilePath, RuleSettings),
+        declined: &'a [FilePath],
+    ) -> BoxFuture<'a, (HttpResponse, Option<BodySource>)> {
+        async move {
+            let asked = TemplateRequest {
+                host: request.host.clone(),
+                query: request.query.clone(),
+                user_agent: request.user_agent.clone(),
+                ..TemplateRequest::new(&request.name, client, request.server.map(|server| server.ip()))
+            };
+            let naming = self.controls.settings().naming.clone();
+            match naming.render(&self.files, &path, &terms, &asked).await {
+                Ok(bytes) => {
+                    // A template's own extension often says only that it is a template.
+                    let media = Media::of([&request.name, path.as_str()], true);
+                    let response = request.respond(&version_of(&bytes), media);
+                    (response, Some(BodySource::Memory(bytes, Some(path))))
+                }
+                Err(RenderError::Declined(_)) => {
+                    self.respond(request, client, &[declined, &[path]].concat()).await
+                }
+                Err(error @ RenderError::Busy) => {
+                    (HttpResponse::text(Status::Unavailable, &error.to_string()), None)
+                }
+                Err(RenderError::Failed(reason)) => (HttpResponse::text(Status::ServerError, &reason), None),
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,92 @@
+//! What requests and puts have shown about templates: recent faults, and which files are templates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tftp_files::path::FilePath;
+use tftp_files::state::TftpState;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::lock;
+
+/// Maximum number of files with a recent fault. The alarm names only a few anyway.
+const RECENT_MAX: usize = 64;
+/// How long a fault that does not recur stays in the alarm, unless its files change.
+const RECENT_AGE_MAX: Duration = Duration::from_secs(3600);
+/// Maximum number of templates that are watched although no rule names them.
+pub(super) const LEARNED_MAX: usize = 1024;
+
+/// Paths, each with its file's version; `None` if it had no file.
+pub(super) type Versions = Vec<(FilePath, Option<u64>)>;
+
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    recent: Mutex<BTreeMap<FilePath, Fault>>,
+    /// Files that were rendered or included.
+    learned: Mutex<BTreeSet<FilePath>>,
+    /// Notified when a fault is reported.
+    pub(super) reported: Notify,
+}
+
+#[derive(Debug)]
+struct Fault {
+    reason: String,
+    files: Versions,
+    seen: Instant,
+}
+
+impl Faults {
+    /// Records a fault of `path`, which lasts until one of `files` changes.
+    pub(super) fn report(&self, path: &FilePath, reason: String, files: Versions) {
+        let mut recent = lock(&self.recent);
+        if recent.len() < RECENT_MAX || recent.contains_key(path) {
+            let seen = Instant::now();
+            recent.insert(path.clone(), Fault { reason, files, seen });
+            self.reported.notify_one();
+        }
+    }
+
+    /// Like [`Faults::report`], but does not replace a fault of `path` that has another reason.
+    pub(super) fn report_minor(&self, path: &FilePath, reason: String, files: Versions) {
+        let has_other = lock(&self.recent)
+            .get(path)
+            .is_some_and(|fault| fault.reason != reason);
+        if !has_other {
+            self.report(path, reason, files);
+        }
+    }
+
+    /// The reasons of the faults that still last.
+    pub(super) fn lasting(&self, state: &TftpState) -> Vec<String> {
+        let is_unchanged = |(path, version): &(FilePath, Option<u64>)| {
+            state.lookup(path).map(|file| file.version) == *version
+        };
+        let mut recent = lock(&self.recent);
+        recent
+            .retain(|_, fault| fault.seen.elapsed() < RECENT_AGE_MAX && fault.files.iter().all(is_unchanged));
+        recent.values().map(|fault| fault.reason.clone()).collect()
+    }
+
+    /// Records that these files are templates.
+    pub(super) fn learn<'a>(&self, templates: impl Iterator<Item = &'a FilePath>) {
+        let mut learned = lock(&self.learned);
+        for path in templates {
+            if learned.len() < LEARNED_MAX && !learned.contains(path) {
+                learned.insert(path.clone());
+            }
+        }
+    }
+
+    pub(super) fn has_learned(&self, path: &FilePath) -> bool {
+        lock(&self.learned).contains(path)
+    }
+
+    /// The learned templates that still exist. The others are forgotten.
+    pub(super) fn learned(&self, state: &TftpState) -> Vec<FilePath> {
+        let mut learned = lock(&self.learned);
+        learned.retain(|path| state.lookup(path).is_some());
+        learned.iter().cloned().collect()
+    }
+}

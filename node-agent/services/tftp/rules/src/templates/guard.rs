@@ -1,0 +1,170 @@
+//! Keeps a faulty template or table from replacing a better one, and raises an alarm while one is stored.
+//!
+//! The leader refuses the put before it writes the log entry. All members, also after a restart, therefore keep serving
+//! the same file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use replication::Replica;
+use tftp_files::files::{Files, Replacement};
+use tftp_files::path::FilePath;
+use tftp_files::state::{ContentHash, TftpState};
+use tokio::time::sleep;
+
+use super::inputs::include_paths;
+use super::render::Role;
+use crate::Naming;
+use crate::template::Finding;
+
+/// The key of the alarm in the member's health report.
+const HEALTH_KEY: &str = "templates";
+/// Maximum number of faults that the alarm names.
+const NAMED_MAX: usize = 3;
+/// Log entries arrive in bursts, so the files are looked at no more often than this.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// How often to look at the files without a change, to retry checks and to let faults expire.
+const RECHECK_EVERY: Duration = Duration::from_secs(10);
+
+/// What was found in each file, and for which content.
+type Findings = BTreeMap<FilePath, (ContentHash, Finding)>;
+
+impl Naming {
+    /// Guards the templates and tables of these rules in `files`, and keeps their alarm up to date.
+    pub async fn guard_templates(
+        self: &Arc<Self>,
+        files: &Files,
+        replica: &Replica<TftpState>,
+    ) -> Infallible {
+        let naming = self.clone();
+        files.review_replacements(Arc::new(move |files, replacement| {
+            let naming = naming.clone();
+            async move { naming.review(&files, replacement).await }.boxed()
+        }));
+        if !self.names.has_templates() {
+            replica.health().well(HEALTH_KEY);
+            return std::future::pending().await;
+        }
+        let (mut applied, mut findings) = (replica.applied(), Findings::new());
+        loop {
+            findings = self.check_stored(files, replica, findings).await;
+            let mut faults = BTreeSet::from_iter(replica.local(|state| self.templates.faults.lasting(state)));
+            for (path, (_, finding)) in &findings {
+                let role = self.role(path).unwrap_or(Role::Template);
+                faults.extend(finding.fault.iter().map(|(_, reason)| role.blame(path, reason)));
+            }
+            match alarm(&faults) {
+                Some(alarm) => replica.health().trouble(HEALTH_KEY, alarm),
+                None => replica.health().well(HEALTH_KEY),
+            }
+            sleep(DEBOUNCE).await;
+            tokio::select! {
+                Ok(()) = applied.changed() => {}
+                () = self.templates.faults.reported.notified() => {}
+                () = sleep(RECHECK_EVERY) => {}
+            }
+        }
+    }
+
+    fn role(&self, path: &FilePath) -> Option<Role> {
+        if self.names.tables().any(|table| table == path) {
+            return Some(Role::Table);
+        }
+        (self.names.may_render(path) || self.templates.faults.has_learned(path)).then_some(Role::Template)
+    }
+
+    /// Refuses a template or table that is in a worse state than the one that it would replace.
+    async fn review(
+        &self,
+        files: &Files,
+        replacement: Replacement<Replica<TftpState>>,
+    ) -> Result<(), String> {
+        let (path, pool) = (&replacement.path, &self.templates.pool);
+        let Some(role) = self.role(path) else {
+            return Ok(());
+        };
+        let unchecked = |reason| role.blame(path, format!("it cannot be checked now: {reason}"));
+        let new = pool
+            .check(role, path, &replacement.file)
+            .await
+            .map_err(unchecked)?;
+        let Some((severity, reason)) = new.fault else {
+            return Ok(());
+        };
+        // A file that no member can read is not worth keeping.
+        let Ok(stored) = files.open(path).await else {
+            return Ok(());
+        };
+        let old = pool.check(role, path, &stored).await.map_err(unchecked)?;
+        if old.fault.is_some_and(|(old, _)| old >= severity) {
+            return Ok(());
+        }
+        let reason = role.blame(
+            path,
+            format!("{reason}; the change is refused, and the stored version stays"),
+        );
+        // A source raises its own alarm, and clears it also when its file is changed back.
+        if !replacement.is_of_source {
+            let files = vec![(path.clone(), Some(stored.version.version))];
+            self.templates.faults.report(path, reason.clone(), files);
+        }
+        Err(reason)
+    }
+
+    /// Checks the stored tables and templates, except for those that are unchanged since `before`.
+    async fn check_stored(
+        &self,
+        files: &Files,
+        replica: &Replica<TftpState>,
+        mut before: Findings,
+    ) -> Findings {
+        let learned = replica.local(|state| self.templates.faults.learned(state));
+        let paths = self.names.tables().cloned().chain(self.names.named_templates());
+        let mut findings = Findings::new();
+        for path in BTreeSet::from_iter(paths.chain(learned)) {
+            let Some(stored) = replica.local(|state| state.lookup(&path)) else {
+                continue;
+            };
+            let known = before
+                .remove(&path)
+                .filter(|(content, _)| *content == stored.content);
+            let checked = match known {
+                Some(known) => Some(known),
+                None => self.check_file(files, &path).await,
+            };
+            let Some((content, finding)) = checked else {
+                continue;
+            };
+            // The next pass checks the included files.
+            let included = finding.includes.iter().filter_map(|name| {
+                let mut paths = include_paths(&path, name).into_iter();
+                paths.find(|path| replica.local(|state| state.lookup(path).is_some()))
+            });
+            self.templates.faults.learn(Vec::from_iter(included).iter());
+            findings.insert(path, (content, finding));
+        }
+        findings
+    }
+
+    /// `None` if the file cannot be checked now.
+    async fn check_file(&self, files: &Files, path: &FilePath) -> Option<(ContentHash, Finding)> {
+        let file = files.open(path).await.ok()?;
+        let role = self.role(path).unwrap_or(Role::Template);
+        let finding = self.templates.pool.check(role, path, &file).await.ok()?;
+        Some((file.version.content, finding))
+    }
+}
+
+fn alarm(faults: &BTreeSet<String>) -> Option<String> {
+    let mut named = Vec::from_iter(faults.iter().take(NAMED_MAX).cloned());
+    if faults.len() > NAMED_MAX {
+        named.push(format!(
+            "{} more templates or tables are faulty",
+            faults.len() - NAMED_MAX
+        ));
+    }
+    (!named.is_empty()).then(|| named.join("; "))
+}

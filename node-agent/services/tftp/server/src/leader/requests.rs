@@ -1,0 +1,194 @@
+//! Handles a client's request by opening a session or responding with an ERROR.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tftp_files::state::{SessionId, SessionKey};
+use tftp_protocol::packet::{self, ErrorCode, Mode, PROBE_MODE, Request, RequestKind};
+use tftp_protocol::refusal::Refusal;
+use tftp_protocol::transfer::{End, Input};
+
+use super::{Done, Leader};
+use crate::open::{self, Opened, ReadRequest};
+use crate::session::Session;
+
+/// Maximum number of sessions being opened at once. Further requests are dropped, and their clients retry.
+const OPENING_MAX: usize = 1024;
+
+/// When the session limit is reached, a session can be evicted once it has been idle for `idle_max` divided by this
+/// value: 15 s by default. Nearly all live clients retransmit within 5 s.
+const EVICTION_IDLE_DIVISOR: u32 = 8;
+/// Maximum number of sessions evicted at once. Eviction is batched because clients arrive in bursts and each search
+/// scans all sessions.
+const EVICTED_MAX: usize = 64;
+
+/// A read request whose session is being opened.
+pub(super) struct PendingOpen {
+    request: Request,
+    wanted: ReadRequest,
+    /// Whether idle sessions have already been evicted for this request.
+    has_evicted: bool,
+    /// A later, different request from the same client, which supersedes this one.
+    then: Option<Request>,
+}
+
+impl Leader {
+    pub(super) fn handle_request(&mut self, key: SessionKey, request: Request) {
+        if !open::may_respond(&key) {
+            return self.context.options.metrics.request("ignored");
+        }
+        if matches!(&request.mode, Mode::Unknown(mode) if mode == PROBE_MODE) {
+            return self.send_error(key, ErrorCode::IllegalOperation, "this port is reachable");
+        }
+        if request.kind == RequestKind::Write {
+            return self.handle_write(key, &request);
+        }
+        if let Some(opening) = self.opening.get_mut(&key) {
+            opening.then = (opening.request != request).then_some(request);
+            return;
+        }
+        let wanted = match open::check(&self.context, key, &request) {
+            Ok(wanted) => wanted,
+            Err(refusal) => return self.refuse(key, &request.path, &refusal),
+        };
+        let now = self.now();
+        if let Some(session) = self.sessions.get_mut(&key)
+            && session.acked().is_none()
+            && session.fixed.path == wanted.path
+            && session.fixed.mode == wanted.mode
+            && open::is_agreed(&self.context.settings(), &request, &wanted.terms, &session.fixed)
+        {
+            // The client retransmitted its request, because our first response was lost or delayed.
+            session.wake(now);
+            session.transfer.handle(Input::RepeatedRequest, now);
+            return self.drain_outputs(key);
+        }
+        if self.opening.len() >= OPENING_MAX {
+            return;
+        }
+        self.open(key, request, wanted, Vec::new());
+    }
+
+    /// Starts opening a session in the background. The `evicted` sessions are closed in the log first.
+    fn open(&mut self, key: SessionKey, request: Request, wanted: ReadRequest, evicted: Vec<SessionId>) {
+        let opening = PendingOpen {
+            request: request.clone(),
+            wanted: wanted.clone(),
+            has_evicted: !evicted.is_empty(),
+            then: None,
+        };
+        self.opening.insert(key, opening);
+        let (context, since) = (self.context.clone(), self.now());
+        let job = async move {
+            Done::Opened {
+                key,
+                opened: open::open(context, key, request, wanted, evicted).await,
+                since,
+            }
+        };
+        self.jobs.push(job.boxed());
+    }
+
+    /// Evicts the longest-idle sessions to make room; nearly all such clients have been switched off. Returns the
+    /// session IDs, which the caller must still close in the log.
+    fn evict_idle(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
+        let now = self.now();
+        let idle = self.sessions.iter().filter_map(|(other, session)| {
+            let counts = !of_client || other.client() == key.client();
+            counts.then(|| (session.silent_for(now), *other))
+        });
+        let idle_min = self.context.settings().limits.idle_max / EVICTION_IDLE_DIVISOR;
+        let evicted = longest_idle(idle.collect(), idle_min);
+        evicted
+            .into_iter()
+            .filter_map(|other| self.forget(other, End::Idle))
+            .collect()
+    }
+
+    pub(super) fn finish_opening(&mut self, key: SessionKey, opened: Opened, since: Duration) {
+        let Some(opening) = self.opening.remove(&key) else {
+            return;
+        };
+        let request = opening.request;
+        if let Some(then) = opening.then {
+            // The client has sent a second, different request meanwhile. Do not respond to the first one, because the
+            // client would take that as the response to the second.
+            if let Opened::Session { id, .. } = opened {
+                self.closing.push(id);
+            }
+            return self.handle_request(key, then);
+        }
+        let metrics = &self.context.options.metrics;
+        match opened {
+            Opened::Session { id, fixed } => {
+                let now = self.now();
+                metrics.request("opened");
+                metrics.opened_after((now - since).as_secs_f64());
+                metrics
+                    .request_log()
+                    .download_started(id.0, &request.path, &fixed);
+                self.admit(key, Session::open(id, fixed, self.context.settings().limits, now));
+            }
+            Opened::Full { of_client, refusal } => {
+                let evicted = if opening.has_evicted {
+                    Vec::new()
+                } else {
+                    self.evict_idle(key, of_client)
+                };
+                if evicted.is_empty() {
+                    self.refuse(key, &request.path, &refusal);
+                } else {
+                    self.open(key, request, opening.wanted, evicted);
+                }
+            }
+            Opened::Refused(refusal) => self.refuse(key, &request.path, &refusal),
+            Opened::Nothing => metrics.request("unknown"),
+        }
+    }
+
+    /// Responds to a request for `file` with an ERROR, and logs it. Administrators rely on that log line to find out
+    /// why a device does not boot.
+    pub(super) fn refuse(&self, key: SessionKey, file: &str, refusal: &Refusal) {
+        self.context.options.metrics.request(refusal.result);
+        self.context
+            .options
+            .metrics
+            .request_log()
+            .refused(key, file, refusal);
+        self.send_error(key, refusal.code, &refusal.message);
+    }
+
+    pub(super) fn send_error(&self, key: SessionKey, code: ErrorCode, message: &str) {
+        let bytes = packet::encode_error(code, message);
+        self.egress.send(key, &bytes, bytes.len());
+    }
+}
+
+/// Selects the sessions that have been idle for longer than `idle_min`, longest first.
+fn longest_idle(mut idle: Vec<(Duration, SessionKey)>, idle_min: Duration) -> Vec<SessionKey> {
+    idle.retain(|(silent_for, _)| *silent_for > idle_min);
+    idle.sort_unstable_by_key(|(silent_for, _)| Reverse(*silent_for));
+    idle.truncate(EVICTED_MAX);
+    idle.into_iter().map(|(_, key)| key).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_idle_clients_are_evicted_and_the_longest_idle_first() {
+        let key = |port: u16| SessionKey::new(([192, 0, 2, 1], port).into(), ([192, 0, 2, 9], 69).into());
+        let seconds = Duration::from_secs;
+        let idle = vec![
+            (seconds(1), key(1)),
+            (seconds(20), key(2)),
+            (seconds(90), key(3)),
+            (seconds(15), key(4)),
+        ];
+        assert_eq!(longest_idle(idle, seconds(15)), [key(3), key(2)]);
+        let many = (0..999).map(|port| (seconds(99), key(port))).collect();
+        assert_eq!(longest_idle(many, seconds(15)).len(), EVICTED_MAX);
+    }
+}
