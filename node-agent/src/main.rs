@@ -12,18 +12,10 @@
     )
 )]
 
-mod admin;
-mod config;
-mod discovery;
-mod group_config;
-mod health;
-mod keys;
-mod kubernetes;
 mod machine;
 mod memory;
 mod run;
 mod services;
-mod telemetry;
 
 use std::io::Write;
 use std::num::NonZero;
@@ -54,7 +46,7 @@ enum Command {
     /// degraded.
     Status(cli::status::Args),
     /// Show, compare, change or roll back the group's configuration, or check a configuration file.
-    Config(group_config::command::Args),
+    Config(cli::config::Args),
     /// Store, read, list and remove the files of a TFTP group.
     #[cfg(feature = "tftp")]
     Files(cli::files::Args),
@@ -81,9 +73,9 @@ enum Command {
     /// Back up a running group of any service to a file or an archive; list or remove backups.
     Backup(cli::backup::Args),
     /// Restore a backup or an etcd snapshot as a new group on this machine, or verify it.
-    Restore(keys::command::RestoreArgs),
+    Restore(local::restore::command::Args),
     /// Confirm a changed secret or admin token that the group does not put into force by itself, when an alarm asks for it.
-    AcceptSecret(keys::command::AcceptArgs),
+    AcceptSecret(cli::accept_secret::Args),
     /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
     Recover(cli::recover::Args),
     /// Internal: run as the template-rendering worker process of a TFTP member.
@@ -144,7 +136,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Run(args) => run::run(args).await,
         #[cfg(feature = "tftp")]
         Command::RenderTemplates => Ok(tftp::render_templates().map(|()| ExitCode::SUCCESS)?),
-        Command::Config(args) => group_config::command::run(args).await,
+        Command::Config(args) => cli::config::run(args, services::check).await,
         Command::Status(args) => cli::status::run(args).await,
         #[cfg(feature = "tftp")]
         Command::Files(args) => cli::files::run(args).await.map(|()| ExitCode::SUCCESS),
@@ -161,8 +153,10 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Kv(args) => cli::kv::run(args).await,
         Command::Backup(args) => cli::backup::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Recover(args) => cli::recover::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Restore(args) => keys::command::restore(args).await.map(|()| ExitCode::SUCCESS),
-        Command::AcceptSecret(args) => keys::command::accept(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Restore(args) => local::restore::command::run(args)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::AcceptSecret(args) => cli::accept_secret::run(args).await.map(|()| ExitCode::SUCCESS),
     }
 }
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use base::blocking;
 use replication::Node;
-
-use crate::telemetry::resident_bytes;
+use telemetry::resident_bytes;
 
 /// Interval at which an active member returns freed memory.
 const PACE: Duration = Duration::from_secs(15);

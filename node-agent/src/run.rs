@@ -5,6 +5,7 @@
 
 pub(crate) mod addresses;
 mod background;
+mod data_dir;
 mod read_only;
 mod reload;
 mod restart;
@@ -16,25 +17,25 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_server::{Admin, Archived, Phase};
 use anyhow::{Context, bail};
+use keys::{CredentialFiles, Keys};
+use kubernetes_client::Route;
 use listenfd::ListenFd;
+use member_config::machine::{self, Cache, Machine};
+use member_config::{LiveConfig, Part, Setup};
 use operator_api::{AgentConfig, ServiceKind};
 use replication::{Candidacy, Node, ServeError, Shutdown};
+use telemetry::Metrics;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
-use crate::admin::{self, Admin, Archived, Phase};
-use crate::config::DataDir;
-use crate::group_config::{LiveConfig, Part, Setup};
-use crate::keys::{CredentialFiles, Keys};
-use crate::kubernetes::Route;
-use crate::machine::{self, Cache, Machine};
 use crate::services::{self, Replaced, Started};
-use crate::telemetry::{self, Metrics};
 use background::{BackgroundTasks, Parts, Start};
+use data_dir::DataDir;
 use restart::restart;
 
 /// Arguments of `quorate-agent run`.
@@ -73,6 +74,7 @@ impl Args {
             file: self.config.clone(),
             keys: Keys::open(files, part == Part::Witness)?,
             part,
+            check: services::check,
             // A custom resource, or the options of `local`, describe the new group.
             restores_config: !(self.at_bootstrap.restore_without_config
                 || own.kubernetes.is_some()
@@ -133,13 +135,13 @@ impl Member {
     async fn start(args: Args, config: &AgentConfig, machine: Option<Machine>) -> anyhow::Result<Self> {
         // Signals are caught before anything else, so that none is lost during the start.
         let (mut stop, hangups) = (StopRequests::new(config.exit_with_stdin)?, reload::catch()?);
-        let has_addresses = addresses::checked(config)?.is_some();
+        let has_addresses = member_config::usable_virtual_ips(config)?.is_some();
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
         let setup = args.setup(config, machine.as_ref())?;
-        let listener = admin::server::bind(config.admin.listen).await?;
+        let listener = admin_server::server::bind(config.admin.listen).await?;
         let kind = config.service.kind();
-        let metrics = Arc::new(Metrics::new(kind, &config.name)?);
+        let metrics = Arc::new(Metrics::new(kind, &config.name, env!("BUILD_COMMIT"))?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
         let (read_only, are_sources_agreed) = (watch::Sender::new(false), watch::Sender::new(false));
         let cache = Cache::of(config)?;
@@ -179,9 +181,9 @@ impl Member {
             node: started.node,
             config: started.config,
             service: JoinSet::from_iter([started.serving]),
-            admin: JoinSet::from_iter([admin::server::serve(
+            admin: JoinSet::from_iter([admin_server::server::serve(
                 listener,
-                admin::router(admin),
+                admin_server::router(admin),
                 stop_admin.clone(),
             )]),
             phase,
@@ -312,6 +314,8 @@ fn admin_of(
     Admin {
         service: own.service.kind(),
         name: own.name.clone(),
+        commit: env!("BUILD_COMMIT"),
+        version: env!("BUILD_VERSION"),
         client_address: started.client_address.clone(),
         admin_address: own.admin.advertise.clone(),
         is_witness: part == Part::Witness,

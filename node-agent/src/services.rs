@@ -15,24 +15,25 @@ mod tftp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use admin_server::Detail;
+use admin_server::devices::DeviceHistory;
+use admin_server::files::FileStore;
+use admin_server::hub::HubControl;
 use anyhow::anyhow;
 use base::TextInput;
 use futures::future::BoxFuture;
+use health::Lacks;
+use kubernetes_client::Route;
 use listenfd::ListenFd;
+use member_config::Checked;
+use member_config::machine::Cache;
+use member_config::{Effective, LiveConfig, Reconfigure, Setup};
 use operator_api::AgentConfig;
 use operator_api::config::{Durability, ServiceKind, Timing};
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Candidacy, Node, NodeOptions, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{oneshot, watch};
-
-use crate::admin::devices::DeviceHistory;
-use crate::admin::files::FileStore;
-use crate::admin::hub::HubControl;
-use crate::admin::{Detail, Lacks};
-use crate::group_config::{self, Effective, LiveConfig, Reconfigure, Setup};
-use crate::kubernetes::Route;
-use crate::machine::Cache;
 
 /// Starts the node and prepares the service that the configuration names.
 pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
@@ -81,25 +82,7 @@ async fn prepare(member: Member<'_>) -> anyhow::Result<Started> {
     }
 }
 
-/// What is doubtful in a configuration that the service can run.
-#[derive(Debug, Default)]
-#[must_use]
-pub(crate) struct Checked {
-    /// A mistake that earlier versions accepted. A member starts with it and raises an alarm, but a change is refused.
-    pub(crate) flaw: Option<String>,
-    /// Valid options that had another meaning in earlier versions.
-    pub(crate) warnings: Vec<String>,
-}
-
-impl Checked {
-    /// Turns a flaw into an error, and otherwise returns the warnings.
-    pub(crate) fn refuse_flaw(self) -> anyhow::Result<Vec<String>> {
-        self.flaw.map_or(Ok(self.warnings), |flaw| Err(anyhow!(flaw)))
-    }
-}
-
-/// Checks that the service could run a configuration: compiles its rules, and parses its files. Files that the group
-/// does not store are skipped unless `reads_files` is set. Blocks.
+/// The [`member_config::ServiceCheck`] of the services in this build.
 pub(crate) fn check(effective: &Effective, reads_files: bool) -> anyhow::Result<Checked> {
     let inputs = Inputs {
         effective,
@@ -198,7 +181,7 @@ pub(crate) struct Replaced(String);
 
 /// Starts the Raft node, and determines the member's configuration from its log.
 async fn start_node<S: Service>(setup: &Setup) -> anyhow::Result<(Node, Replica<S::State>, LiveConfig)> {
-    let (config, timing) = (&setup.own, group_config::timing(&setup.own));
+    let (config, timing) = (&setup.own, member_config::timing(&setup.own));
     let (node, replica) = Node::start::<S::State>(node_options(config, timing))
         .await
         .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use base::atomic::Fsync;
 use base::small_file;
+pub use member_config::machine::MACHINE_DIR;
 use operator_api::ServiceKind;
 use rustix::fs::OFlags;
 use rustix::process::{Pid, test_kill_process};
@@ -53,10 +54,6 @@ struct Pointer {
 
 /// The name of the description inside the group's directory.
 const DESCRIPTION_FILE: &str = "group.json";
-
-/// The default data directory of members on dedicated machines, with a subdirectory for each service (Filesystem
-/// Hierarchy Standard 3.0 §5.8).
-pub const MACHINE_DIR: &str = "/var/lib/quorate";
 
 /// Size limit for descriptions, pointer files and tokens. They have a few kilobytes at most.
 const FILE_BYTES_MAX: u64 = 1 << 20;

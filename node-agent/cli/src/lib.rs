@@ -3,11 +3,13 @@
 //! [`group`] finds the groups on this machine. Requests go to the admin API, except those of `kv`, which uses the store's
 //! client API.
 
+pub mod accept_secret;
 #[cfg(feature = "adc")]
 pub mod adc;
 pub mod backup;
 #[cfg(feature = "tftp")]
 pub mod boot;
+pub mod config;
 #[cfg(feature = "tftp")]
 pub mod devices;
 #[cfg(feature = "tftp")]

@@ -1,5 +1,7 @@
 //! `quorate-agent restore`: verifies a backup, restores it on trial, or starts a local group from it.
 
+pub mod command;
+
 use std::io::Write;
 use std::path::{Path, PathBuf};
 

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
+use member_config::service::{Listeners, configure, with_options};
 use operator_api::config::{ServiceConfig, ServiceKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,17 +49,6 @@ macro_rules! services {
             }
         }
 
-        /// Builds the service configuration of a member on a dedicated machine: the local defaults, overridden by
-        /// `options`.
-        pub fn machine_config(
-            service: ServiceKind,
-            member: &LocalMember<'_>,
-            options: Map<String, Value>,
-        ) -> anyhow::Result<ServiceConfig> {
-            match service {
-                $(ServiceKind::$service => $file::machine_config(member, options),)+
-            }
-        }
 
         /// A hint on how to try the service at `address`. `keyprint` is the fingerprint of the server's certificate, if
         /// clients pin it.
@@ -137,13 +127,21 @@ impl LocalMember<'_> {
     }
 }
 
-/// Overrides the top-level fields of `config` with `options`.
-fn with_options(config: &ServiceConfig, options: Map<String, Value>) -> anyhow::Result<ServiceConfig> {
-    let mut config = serde_json::to_value(config)?;
-    if let Some(fields) = config.as_object_mut() {
-        fields.extend(options);
+/// Builds the service configuration of a member: the defaults, overridden by `options`.
+pub fn machine_config(
+    service: ServiceKind,
+    member: &LocalMember<'_>,
+    options: Map<String, Value>,
+) -> anyhow::Result<ServiceConfig> {
+    if service != ServiceKind::Adc {
+        return with_options(&local_config(service, member)?, options);
     }
-    Ok(serde_json::from_value(config)?)
+    let listeners = Listeners {
+        leader: member.leader,
+        own: member.own,
+        password_key_file: member.password_key_file,
+    };
+    configure(service, &listeners, options)
 }
 
 /// Makes the paths in these fields absolute, because the next start may have another working directory.

@@ -2,8 +2,11 @@
 //! `quorate-agent local` writes the same file for its groups.
 
 use cli::group::{GroupDescription, MemberAddress};
+use member_config::machine::Cache;
 use operator_api::AgentConfig;
 use replication::Node;
+use replication::edge::UpstreamLink;
+use tokio::time::{Duration, sleep};
 
 /// Lists this machine in `group.json` before any other has responded, which a WAN link can delay for minutes. The
 /// members of the last run stay listed: in quarantine, `status` and `recover` have no other way to find them.
@@ -84,3 +87,46 @@ fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
     });
     known.collect()
 }
+
+/// Writes the members' addresses to `group.json` for the CLI commands on this machine, once the members have
+/// responded.
+pub(super) async fn follow_seeds(cache: Cache, line: UpstreamLink, config: AgentConfig) {
+    let kind = config.service.kind();
+    let mut members = vec![own(&config)];
+    let mut unknown = cache.seeds.addresses().to_vec();
+    let mut told = String::new();
+    loop {
+        let mut unreachable = Vec::new();
+        for seed in unknown {
+            match line.introduce(&seed).await {
+                Ok(host) => members.push(MemberAddress {
+                    service: kind,
+                    name: host.name,
+                    admin_address: host.admin_address,
+                    client_address: String::new(),
+                }),
+                Err(why) => {
+                    told = tell_once(told, format!("{seed}: {why}"));
+                    unreachable.push(seed);
+                }
+            }
+        }
+        unknown = unreachable;
+        write(&config, members.clone());
+        if unknown.is_empty() {
+            return std::future::pending().await;
+        }
+        sleep(INTRODUCE_AGAIN).await;
+    }
+}
+
+/// Logs why a seed has not responded, unless that was the last reason logged.
+fn tell_once(told: String, why: String) -> String {
+    if why != told {
+        tracing::info!(why, "a seed has not responded to this edge cache yet; retrying");
+    }
+    why
+}
+
+/// Delay before members that did not respond are contacted again.
+const INTRODUCE_AGAIN: Duration = Duration::from_secs(30);

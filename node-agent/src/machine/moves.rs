@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use gossip::{Member, View};
+use health::discovery::Discovery;
 use replication::{MemberInfo, Node, NodeId};
 use tokio::time::sleep;
 use uuid::Uuid;
-
-use crate::discovery::Discovery;
 
 /// While this member leads, records the names and addresses that the others publish by gossip. Ends with the member.
 pub(super) async fn follow(node: Node, discovery: Discovery) {

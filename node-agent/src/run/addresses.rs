@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use address::{Addresses, Obstacle, Reports};
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use base::error_chain;
+use member_config::machine::Hooks;
+use member_config::{Effective, LiveConfig};
 use operator_api::AgentConfig;
 use operator_api::config::POD_USER;
 use prometheus::IntGauge;
@@ -15,8 +17,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::read_only::LastMember;
-use crate::group_config::{Effective, LiveConfig};
-use crate::machine::{HOOK_TIMEOUT, Hooks};
+use crate::machine::commands::{HOOK_TIMEOUT, run_hooks};
 
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
 pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
@@ -24,33 +25,6 @@ pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
         return Ok(());
     }
     address::drop_root(POD_USER).with_context(|| format!("dropping root privileges for the user {POD_USER}"))
-}
-
-/// The configured virtual IPs, if any.
-pub(crate) fn configured(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
-    if config.addresses.is_empty() {
-        ensure!(
-            !config.virtual_mac,
-            "a virtual MAC address needs a virtual IP: set one with --address"
-        );
-        return Ok(None);
-    }
-    let addresses = Addresses::parse(&config.addresses, config.interface.clone());
-    Ok(Some(
-        addresses
-            .context("field addresses")?
-            .with_own_hardware(config.virtual_mac),
-    ))
-}
-
-/// The configured virtual IPs, if any, after checking that this machine can hold them.
-pub(crate) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
-    let addresses = configured(config)?;
-    addresses
-        .as_ref()
-        .map_or(Ok(()), address::check)
-        .context("field addresses")?;
-    Ok(addresses)
 }
 
 /// Holds the virtual IPs while this member serves clients. When this value is dropped, they are released shortly
@@ -71,7 +45,7 @@ impl VirtualIps {
         tracked: IntGauge,
     ) -> Self {
         let (reports, stop) = (Reports::default(), Shutdown::new());
-        let hooks = JoinSet::from_iter([hooks.follow(reports.held.subscribe(), node.health())]);
+        let hooks = JoinSet::from_iter([run_hooks(hooks, reports.held.subscribe(), node.health())]);
         let task = JoinSet::from_iter([hold(
             node.clone(),
             live.watch(),
@@ -99,7 +73,7 @@ async fn hold(
     stop: Shutdown,
 ) {
     let first = loop {
-        if let Ok(Some(first)) = configured(&config.borrow_and_update().config) {
+        if let Ok(Some(first)) = member_config::virtual_ips(&config.borrow_and_update().config) {
             break first;
         }
         tokio::select! {
@@ -128,7 +102,9 @@ async fn hold(
     };
     let reconfigure = async {
         while config.changed().await.is_ok() {
-            let wanted = configured(&config.borrow_and_update().config).ok().flatten();
+            let wanted = member_config::virtual_ips(&config.borrow_and_update().config)
+                .ok()
+                .flatten();
             if let Some(wanted) = wanted.or_else(|| Addresses::parse(&[], None).ok()) {
                 addresses.send_replace(wanted);
             }

@@ -3,25 +3,25 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use health::Lacks;
+use health::discovery::Discovery;
+use health::{Backups, Monitor, Observed};
+use keys::rotation::{self, Surroundings};
+use kubernetes_client::{Route, Routing};
+use member_config::machine::Machine;
+use member_config::{LiveConfig, Part, Reconfigure, Setup};
 use prometheus::Registry;
 use replication::Node;
 use replication::edge::UpstreamLink;
+use telemetry::Certificates;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::addresses::VirtualIps;
 use super::read_only::LastMember;
-use crate::admin::Lacks;
-use crate::discovery::Discovery;
-use crate::group_config::{LiveConfig, Part, Reconfigure, Setup};
-use crate::health::{Backups, Monitor, Observed};
-use crate::keys::rotation::{self, Surroundings};
-use crate::kubernetes::{Route, Routing};
-use crate::machine::Machine;
 use crate::memory;
 use crate::services::Started;
-use crate::telemetry::{self, Certificates};
 
 /// Dependencies of [`BackgroundTasks`].
 pub(super) struct Start<'a> {
@@ -102,7 +102,7 @@ impl BackgroundTasks {
         let rotation = rotation(start.setup, &node, start.machine.as_ref(), monitor.clone());
         let mut tasks = JoinSet::new();
         if let Some(machine) = start.machine {
-            tasks = machine.start(&live, (&node, lacks), &discovery, registry).await?;
+            tasks = crate::machine::start(machine, &live, (&node, lacks), &discovery, registry).await?;
         } else if let Some(secret) = live.keys().of_gossip().filter(|_| part != Part::Cache) {
             tasks.spawn(discovery.clone().follow_members(
                 live.clone(),

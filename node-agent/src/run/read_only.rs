@@ -8,15 +8,14 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use address::Addresses;
+use health::Monitor;
+use member_config::LiveConfig;
 use operator_api::config::ServiceConfig;
 use replication::Node;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
-
-use crate::group_config::LiveConfig;
-use crate::health::Monitor;
 
 /// How long each probe waits for responses.
 const PROBE_INTERVAL: Duration = Duration::from_millis(300);
@@ -119,7 +118,7 @@ impl LastMember {
         let (config, health) = (&self.config.effective().config, self.node.health());
         let is_enabled =
             matches!(&config.service, ServiceConfig::Tftp(tftp) if tftp.limits.serve_without_quorum);
-        let addresses = super::addresses::configured(config).ok()?;
+        let addresses = member_config::virtual_ips(config).ok()?;
         addresses.filter(|_| is_enabled && !health.is_ineligible() && !health.is_down())
     }
 

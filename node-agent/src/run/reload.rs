@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use base::blocking;
+use member_config::machine::Machine;
 use operator_api::AgentConfig;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Args;
-use crate::machine::Machine;
 use crate::services::Started;
 
 const HEALTH_PART: &str = "reload";
@@ -34,7 +34,7 @@ pub(super) fn follow(
             match blocking(move || read(&args)).await.context("reading").flatten() {
                 Ok((own, machine)) => {
                     node.health().well(HEALTH_PART);
-                    node.health().well(crate::health::CLIENT_PORT_HEALTH_PART);
+                    node.health().well(health::CLIENT_PORT_HEALTH_PART);
                     let has_changed = machine.as_ref().map(Machine::fixed_settings) != at_start;
                     if let Some(machine) = machine.filter(|_| !has_changed) {
                         node.set_candidacy(machine.candidacy());

@@ -16,12 +16,12 @@ use adc::state::{BanTarget, Class, Limits};
 use adc::{Adc, Metrics, Options};
 use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
+use member_config::Effective;
 use operator_api::Bytes;
 use operator_api::config::{AdcClass, AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate, ServiceConfig};
 use tokio::sync::{oneshot, watch};
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
-use crate::group_config::Effective;
 
 /// The defaults of `loginHistoryHours` and `chatLinesMax`.
 const LOGIN_HISTORY_HOURS: u16 = 7 * 24;
@@ -131,9 +131,7 @@ fn client_socket(
 
 fn virtual_ips_of(effective: &Effective) -> Vec<std::net::IpAddr> {
     // Invalid addresses are refused before a configuration takes effect.
-    let addresses = crate::run::addresses::configured(&effective.config)
-        .ok()
-        .flatten();
+    let addresses = member_config::virtual_ips(&effective.config).ok().flatten();
     let networks = addresses.iter().flat_map(address::Addresses::networks);
     networks.map(address::IpNet::addr).collect()
 }

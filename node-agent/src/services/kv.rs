@@ -12,13 +12,13 @@ use base::TextInput;
 use kv::server::{LiveSettings, StatusHandle, load_tokens};
 use kv::state::Policy;
 use kv::{AccessFiles, Kv, Metrics, Options};
+use member_config::Effective;
 use operator_api::Bytes;
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConfig, KvConflictPolicy, ServiceConfig};
 use tokio::sync::watch;
 use tracing::warn;
 
 use super::{Inputs, Member, Started, serve, start_node};
-use crate::group_config::Effective;
 use gauges::Gauges;
 
 /// Starts the node and prepares the service.

@@ -7,12 +7,15 @@ mod devices;
 mod naming;
 mod proxy_dhcp;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use std::net::UdpSocket;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
+use kubernetes_client::Route;
 use listenfd::ListenFd;
 use operator_api::AgentConfig;
 use operator_api::config::{LOCAL_ROOT, TftpConfig};
@@ -25,7 +28,6 @@ use tftp::{Controls, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddre
 use tokio::sync::watch;
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
-use crate::kubernetes::Route;
 use admin::Adapter;
 
 /// Maximum number of rows in the status page's table of running transfers.

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
-use operator_api::config::{AdcConfig, AdcFrontends, ServiceConfig};
+use anyhow::Context;
+use operator_api::config::{ServiceConfig, ServiceKind};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, machine_config, make_absolute};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -32,7 +32,7 @@ pub(crate) struct LocalArgs {
 struct SavedOptions {
     /// The hub's options from `--adc-options`, with absolute paths and without the listen address.
     #[serde(skip_serializing_if = "Option::is_none")]
-    adc: Option<Value>,
+    adc: Option<Map<String, Value>>,
 }
 
 impl LocalOptions for LocalArgs {
@@ -56,25 +56,7 @@ impl LocalOptions for LocalArgs {
 
 pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
     let own: SavedOptions = member.chosen()?;
-    hub(member, own.adc.unwrap_or_else(|| json!({})))
-}
-
-pub(crate) fn machine_config(
-    member: &LocalMember<'_>,
-    options: Map<String, Value>,
-) -> anyhow::Result<ServiceConfig> {
-    hub(member, Value::Object(options))
-}
-
-fn hub(member: &LocalMember<'_>, options: Value) -> anyhow::Result<ServiceConfig> {
-    let mut config = parse(options, member.leader)?;
-    config.member_listen = member
-        .own
-        .filter(|_| config.frontends == AdcFrontends::EveryMember);
-    config
-        .password_key_file
-        .get_or_insert_with(|| member.password_key_file.to_owned());
-    Ok(ServiceConfig::Adc(Box::new(config)))
+    machine_config(ServiceKind::Adc, member, own.adc.unwrap_or_default())
 }
 
 pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
@@ -85,7 +67,7 @@ pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
 }
 
 /// Reads and validates the hub's options. Returns `listen` separately from the others.
-fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Value)> {
+fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Map<String, Value>)> {
     let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
     let fields = options
         .as_object_mut()
@@ -96,25 +78,9 @@ fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Value)> {
         &mut options,
         &["/usersFile", "/passwordKeyFile", "/tls/certFile", "/tls/keyFile"],
     )?;
-    parse(options.clone(), listen.unwrap_or(SocketAddr::new(LOOPBACK, 1)))?;
+    let options: Map<String, Value> = serde_json::from_value(options)?;
+    member_config::service::hub(options.clone(), listen.unwrap_or(SocketAddr::new(LOOPBACK, 1)))?;
     Ok((listen, options))
-}
-
-/// Builds the configuration of a hub that serves clients at `listen`.
-fn parse(mut options: Value, listen: SocketAddr) -> anyhow::Result<AdcConfig> {
-    let fields = options
-        .as_object_mut()
-        .context("the options must be a JSON object")?;
-    fields.insert("listen".to_owned(), listen.to_string().into());
-    if listen.ip().is_loopback() {
-        // All users connect from loopback, so disable the per-address limit by default.
-        fields
-            .entry("connectionsPerAddressMax")
-            .or_insert_with(|| 0.into());
-    }
-    let config: AdcConfig = serde_json::from_value(options)?;
-    config.validate().map_err(|reason| anyhow!(reason))?;
-    Ok(config)
 }
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

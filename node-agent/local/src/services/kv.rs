@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use member_config::service::with_options;
 use operator_api::config::{KvConfig, ServiceConfig};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, with_options};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -79,13 +80,6 @@ fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
     )?;
     config.validate().map_err(|reason| anyhow!(reason))?;
     Ok(options)
-}
-
-pub(crate) fn machine_config(
-    member: &LocalMember<'_>,
-    options: Map<String, Value>,
-) -> anyhow::Result<ServiceConfig> {
-    with_options(&local_config(member)?, options)
 }
 
 pub(crate) fn try_it(address: SocketAddr, _keyprint: Option<&str>) -> String {

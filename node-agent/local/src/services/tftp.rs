@@ -4,12 +4,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
+use member_config::service::with_options;
 use operator_api::Bytes;
 use operator_api::config::{FileSource, HttpConfig, LOCAL_ROOT, ServiceConfig, TftpConfig, UploadRule};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, with_options};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -136,13 +137,6 @@ fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
     let config = with_options(&ServiceConfig::Tftp(TftpConfig::at(anywhere)), options.clone())?;
     config.validate_runnable().map_err(|reason| anyhow!(reason))?;
     Ok(options)
-}
-
-pub(crate) fn machine_config(
-    member: &LocalMember<'_>,
-    options: Map<String, Value>,
-) -> anyhow::Result<ServiceConfig> {
-    with_options(&local_config(member)?, options)
 }
 
 pub(crate) fn try_it(address: SocketAddr, _keyprint: Option<&str>) -> String {

@@ -7,6 +7,7 @@ use adc::message::fold_nick;
 use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
 use adc::state::{Class, Order};
+use admin_server::hub::{BY_ADMIN, HubControl, HubError};
 use anyhow::{Context as _, anyhow};
 use base::TextInput;
 use futures::future::BoxFuture;
@@ -18,8 +19,6 @@ use replication::Health;
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-
-use crate::admin::hub::{BY_ADMIN, HubControl, HubError};
 
 /// How often the leader re-reads the users file, so that it notices updates of a mounted Secret.
 const USERS_FILE_EVERY: Duration = Duration::from_secs(5);

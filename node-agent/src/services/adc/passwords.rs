@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use adc::server::HubAdmin;
 use adc::vault::{Vault, VaultKeys};
+use keys::Keys;
 use replication::Health;
-
-use crate::keys::Keys;
 
 /// How often the leader checks whether the data key or an account has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

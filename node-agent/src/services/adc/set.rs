@@ -6,13 +6,12 @@ use adc::peer::Setting;
 use adc::server::Configure;
 use anyhow::{Context as _, ensure};
 use base::blocking;
+use member_config::{ChangeError, LiveConfig};
 use operator_api::ServiceKind;
 use operator_api::admin::config::{ApplyConfig, ConfigShown};
 use operator_api::config::group::Scope;
 use replication::{ConfigError, ProposeError};
 use serde_json::Value;
-
-use crate::group_config::{ChangeError, LiveConfig};
 
 /// The options whose values are typed without quotes, even if they look like numbers.
 const TEXTS: [&str; 6] = ["name", "description", "motd", "rules", "owner", "network"];

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use kv::state::KvState;
 use kv::{KvCacheLink, KvCacheOptions};
+use member_config::machine;
 use operator_api::AgentConfig;
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
 use serde_json::Value;
 
-use crate::machine;
 use crate::services::Started;
 use crate::services::cache_metrics::{self, CacheState};
 

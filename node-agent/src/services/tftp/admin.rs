@@ -5,6 +5,8 @@ mod trash;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
+use admin_server::files::{ByteStream, FileError, FileStore};
+use admin_server::trash::Trash;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
@@ -16,9 +18,6 @@ use tftp::path::FilePath;
 use tftp::sources::SourceControl;
 use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
 use tftp::{Controls, Preview, TemplateRequest};
-
-use crate::admin::files::{ByteStream, FileError, FileStore};
-use crate::admin::trash::Trash;
 
 /// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
 const PAGE_FILES_MAX: usize = 256;

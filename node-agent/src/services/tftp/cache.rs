@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use member_config::machine;
 use operator_api::AgentConfig;
 use operator_api::config::TftpConfig;
 use prometheus::Registry;
@@ -14,7 +15,6 @@ use tftp::files::{FileCacheOptions, FileCacheStatus, Files};
 use tftp::state::TftpState;
 
 use super::Started;
-use crate::machine;
 use crate::services::cache_metrics::{self, CacheState};
 
 /// The edge cache of the TFTP service's files.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use admin_server::devices;
 use operator_api::admin::devices::{
     DEVICES_MAX, DeviceRequest, DeviceRequests, Devices, DevicesQuery, MISSED_MAX, MissedName,
 };
@@ -12,8 +13,6 @@ use tftp::boot::Mac;
 use tftp::history::{DeviceHistory, Protocol, RequestRecord};
 use tftp::server::ProxyDhcpOptions;
 use tokio::sync::watch;
-
-use crate::admin::devices;
 
 pub(super) fn history(
     metrics: Metrics,

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use member_config::Effective;
 use operator_api::AgentConfig;
 use operator_api::config::ServiceConfig;
 use replication::Replica;
@@ -12,7 +13,6 @@ use tftp::{Controls, Metrics};
 use tokio::sync::watch;
 
 use super::devices;
-use crate::group_config::Effective;
 use crate::services::Started;
 
 /// Adds ProxyDHCP and the history of devices to a service that is ready to run.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use member_config::{Effective, Reconfigure};
 use operator_api::config::{FileSource, ServiceConfig, TftpConfig};
 use outbound::Proxies;
 use replication::Health;
@@ -15,7 +16,6 @@ use tftp::{LiveSettings, UploadRule, Uploads};
 use tokio::sync::watch;
 
 use super::naming;
-use crate::group_config::{Effective, Reconfigure};
 use crate::services::Inputs;
 
 /// The key of the alarm about flawed options in the member's health.
@@ -120,7 +120,7 @@ pub(super) fn sources(inputs: Inputs<'_>) -> anyhow::Result<BTreeMap<String, Sou
                     bytes_max: bytes_max.0,
                     ca_file: ca_file.as_deref().filter(|_| inputs.reads_files),
                 };
-                let proxies = Proxies::from_environment(&crate::config::environment);
+                let proxies = Proxies::from_environment(&member_config::file::environment);
                 Source::http(&file, proxies).with_context(|| format!("source {name}"))?
             }
         };

@@ -1,12 +1,12 @@
 //! Connects the group's trash and its sources to the admin API.
 
+use admin_server::files::FileError;
+use admin_server::trash::{Decision, Trash};
 use futures::future::BoxFuture;
 use operator_api::admin::trash::{TrashQuery, TrashedFile, Undeleted, VERSIONS_MAX};
 use tftp::sources::DecisionError;
 
 use super::{Adapter, propose_error, put_error, read_error};
-use crate::admin::files::FileError;
-use crate::admin::trash::{Decision, Trash};
 
 impl Trash for Adapter {
     fn page(&self, query: TrashQuery) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>> {

@@ -1,0 +1,195 @@
+//! Fetches the archived backup from which a new group is restored. Only the member that bootstraps the group fetches
+//! it, when the admin API or the seeds trigger the bootstrap.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use backup::{Purpose, discard};
+use futures::future::BoxFuture;
+use operator_api::config::ArchivedBackup;
+use replication::{BackupSource, Fetched};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::{Admin, ErrorResponse};
+
+/// The archived backup that a new group is restored from, and the state of its download.
+pub struct Archived {
+    from: ArchivedBackup,
+    /// Where the downloaded backup is kept until the group exists.
+    file: PathBuf,
+    /// Whether a missing archive directory is an error rather than an empty archive. It is an error on a plain machine,
+    /// where the file system may not be mounted yet. It is normal in a pod, where the first backup creates the
+    /// directory on a mounted volume.
+    must_exist: bool,
+    download: Mutex<Download>,
+}
+
+#[derive(Default)]
+struct Download {
+    /// The one task that fetches the backup. It outlives the request that started it.
+    task: JoinSet<anyhow::Result<Option<String>>>,
+    /// The backup is optional, and the archive has none.
+    found_nothing: bool,
+    /// When and why the last attempt failed.
+    failure: Option<(Instant, String)>,
+}
+
+impl Archived {
+    /// Prepares the download of a backup into `file`.
+    pub fn new(from: ArchivedBackup, file: PathBuf, must_exist: bool) -> Self {
+        Self {
+            from,
+            file,
+            must_exist,
+            download: Mutex::default(),
+        }
+    }
+
+    /// Succeeds once the download is complete. After an error, the caller retries.
+    async fn fetched(&self) -> Result<Fetched, ErrorResponse> {
+        let failed = |why: &str| {
+            let words = format!("cannot fetch the backup to restore the group from: {why}");
+            ErrorResponse::new(StatusCode::CONFLICT, words)
+        };
+        let mut download = self.download.lock().await;
+        if self.file.exists() {
+            return Ok(Fetched::Backup);
+        }
+        if download.found_nothing {
+            return Ok(Fetched::Nothing);
+        }
+        if let Some((at, why)) = &download.failure
+            && at.elapsed() < RETRY_AFTER
+        {
+            return Err(failed(why));
+        }
+        if download.task.is_empty() {
+            let place = &self.from.archive.place;
+            if self.must_exist && !place.contains("://") && matches!(Path::new(place).try_exists(), Ok(false))
+            {
+                return Err(failed(&format!(
+                    "the directory {place} does not exist: mount or create it"
+                )));
+            }
+            let (from, file) = (self.from.clone(), self.file.clone());
+            download
+                .task
+                .spawn(async move { backup::fetch(&from, &file, Purpose::Restore).await });
+        }
+        let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
+            return Err(ErrorResponse::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the backup to restore the group from is being fetched: retry",
+            ));
+        };
+        match ended.unwrap_or_else(|error| Err(error.into())) {
+            Ok(Some(name)) => {
+                tracing::info!(
+                    name,
+                    "downloaded the backup from which the group will be restored"
+                );
+                Ok(Fetched::Backup)
+            }
+            Ok(None) => {
+                let archive = &self.from.archive.place;
+                tracing::warn!(archive, "the archive has no backup: the group bootstraps empty");
+                download.found_nothing = true;
+                Ok(Fetched::Nothing)
+            }
+            Err(error) => {
+                let why = format!("{error:#}");
+                tracing::error!(error = why, "cannot fetch the backup to restore the group from");
+                let refusal = failed(&why);
+                download.failure = Some((Instant::now(), why));
+                Err(refusal)
+            }
+        }
+    }
+}
+
+impl BackupSource for Archived {
+    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>> {
+        Box::pin(async { self.fetched().await.map_err(|refusal| refusal.problem.error) })
+    }
+
+    fn discard(&self) {
+        discard(&self.file);
+    }
+}
+
+impl Admin {
+    /// Waits briefly for the download of the archived backup, if one is configured. While the download is still
+    /// running, returns an error response that clients retry.
+    pub(super) async fn fetch_archived_backup(&self) -> Result<(), ErrorResponse> {
+        match &self.archived {
+            Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await.map(drop),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// How long a request waits for the backup's download before it gets a response. This must be below the operator's
+/// request timeout of 10 s.
+const RESPOND_AFTER: Duration = Duration::from_secs(5);
+
+/// Delay before a failed download is retried. Without it, each bootstrap attempt (five a second) would send requests to
+/// S3, which bills them.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use operator_api::config::ArchiveConfig;
+
+    use super::*;
+
+    fn archived(dir: &Path, optional: bool) -> Archived {
+        let archive = ArchiveConfig {
+            place: dir.join("archive").display().to_string(),
+            ..ArchiveConfig::default()
+        };
+        let from = ArchivedBackup {
+            archive,
+            optional,
+            ..ArchivedBackup::default()
+        };
+        Archived::new(from, dir.join("backup"), false)
+    }
+
+    #[tokio::test]
+    async fn backup_that_cannot_be_fetched_is_asked_for_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let archived = archived(dir.path(), false);
+        for _ in 0..2 {
+            let why = archived.fetch().await.unwrap_err();
+            assert!(why.contains("has no backup"), "{why}");
+        }
+        std::fs::write(dir.path().join("backup"), "it").unwrap();
+        assert_eq!(archived.fetch().await, Ok(Fetched::Backup));
+    }
+
+    #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
+    async fn optional_backup_may_be_absent_but_not_unreadable() {
+        let dir = tempfile::tempdir().unwrap();
+        let place = dir.path().join("archive");
+        assert_eq!(archived(dir.path(), true).fetch().await, Ok(Fetched::Nothing));
+        let mut on_machine = archived(dir.path(), true);
+        on_machine.must_exist = true;
+        assert!(
+            on_machine
+                .fetch()
+                .await
+                .unwrap_err()
+                .contains("mount or create it")
+        );
+        std::fs::write(&place, "no directory").unwrap();
+        archived(dir.path(), true).fetch().await.unwrap_err();
+        std::fs::remove_file(&place).unwrap();
+        std::fs::create_dir(&place).unwrap();
+        std::fs::write(place.join("20261221T093615.000Z.backup"), "damaged").unwrap();
+        archived(dir.path(), true).fetch().await.unwrap_err();
+    }
+}

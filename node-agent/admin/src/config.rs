@@ -1,0 +1,89 @@
+//! `/v1/config`: reads and changes the group's configuration. Reading needs the token too, because it holds secrets.
+
+use std::sync::Arc;
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::routing::get;
+use axum::{Json, Router};
+use base::blocking;
+use member_config::{ChangeError, LiveConfig};
+use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown};
+use replication::{CONFIG_BYTES_MAX, ConfigError, ProposeError};
+use serde::Deserialize;
+
+use super::membership::Body;
+use super::{Admin, Authorized, ErrorResponse, Shared};
+
+/// Size limit of a request. It exceeds that of a stored version, whose refusal says more.
+const REQUEST_BYTES_MAX: usize = 2 * CONFIG_BYTES_MAX;
+
+pub(super) fn routes() -> Router<Arc<Admin>> {
+    Router::new()
+        .route("/v1/config", get(show).post(apply))
+        .route("/v1/config/history", get(history))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Parameters {
+    version: Option<u64>,
+}
+
+pub(super) fn live(admin: &Admin) -> Result<LiveConfig, ErrorResponse> {
+    admin
+        .config
+        .clone()
+        .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "this member has no configuration"))
+}
+
+async fn show(
+    State(admin): Shared,
+    _: Authorized,
+    query: Result<Query<Parameters>, QueryRejection>,
+) -> Result<Json<ConfigShown>, ErrorResponse> {
+    let Query(Parameters { version }) =
+        query.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+    let live = live(&admin)?;
+    let shown = blocking(move || live.shown(version))
+        .await
+        .map_err(anyhow::Error::from)
+        .flatten();
+    shown
+        .map(Json)
+        .map_err(|error| ErrorResponse::new(StatusCode::CONFLICT, format!("{error:#}")))
+}
+
+async fn history(State(admin): Shared, _: Authorized) -> Result<Json<Vec<ConfigRevision>>, ErrorResponse> {
+    let live = live(&admin)?;
+    let history = blocking(move || live.history()).await;
+    history
+        .map(Json)
+        .map_err(|error| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+}
+
+async fn apply(
+    State(admin): Shared,
+    _: Authorized,
+    Body(request): Body<ApplyConfig, REQUEST_BYTES_MAX>,
+) -> Result<Json<ConfigApplied>, ErrorResponse> {
+    live(&admin)?.change(request).await.map(Json).map_err(|error| {
+        let status = match &error {
+            ChangeError::NotLeader
+            | ChangeError::Log(ConfigError::Propose(ProposeError::NotLeader { .. })) => {
+                return admin.misdirected(admin.control.status().leader);
+            }
+            ChangeError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            ChangeError::Managed | ChangeError::Log(ConfigError::Outdated(_) | ConfigError::Unsupported) => {
+                StatusCode::CONFLICT
+            }
+            ChangeError::Log(ConfigError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+            ChangeError::Log(ConfigError::Propose(ProposeError::StorageFull)) => {
+                StatusCode::INSUFFICIENT_STORAGE
+            }
+            ChangeError::Log(ConfigError::Propose(_)) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        ErrorResponse::new(status, error.to_string())
+    })
+}

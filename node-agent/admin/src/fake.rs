@@ -1,0 +1,332 @@
+//! A member without Raft and without a disk, for tests of the admin port and of its clients.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
+use replication::{BackupHeader, MemberInfo};
+use serde_json::json;
+
+use super::files::{ByteStream, FileError};
+use super::*;
+
+/// A fake Raft node that leads or follows, and records the calls that it gets.
+pub(crate) struct Fake {
+    leads: bool,
+    status: NodeStatus,
+    pub(crate) health: Health,
+    /// Leadership transfers complete only while this is true.
+    pub(crate) may_end: watch::Sender<bool>,
+    pub(crate) asked: Mutex<Vec<String>>,
+}
+
+impl Fake {
+    fn response<T: Send + 'static>(&self, asked: String, response: T) -> Step<'_, T> {
+        self.asked.lock().unwrap().push(asked);
+        let outcome = if self.leads {
+            Ok(response)
+        } else {
+            Err(MembershipError::NotLeader {
+                leader_admin_address: Some("127.0.0.1:9402".to_owned()),
+            })
+        };
+        Box::pin(std::future::ready(outcome))
+    }
+}
+
+impl Control for Fake {
+    fn status(&self) -> NodeStatus {
+        self.status.clone()
+    }
+    fn health(&self) -> Health {
+        self.health.clone()
+    }
+    fn edge_caches(&self) -> Vec<(EdgeCacheReport, Duration)> {
+        Vec::new()
+    }
+    fn initialize(&self, group_id: Uuid) -> Step<'_, Identity> {
+        self.response(
+            format!("initialize {group_id}"),
+            Identity { group_id, node_id: 1 },
+        )
+    }
+    fn add_learner(&self, name: String, peer: String, admin: String) -> Step<'_, Identity> {
+        self.response(
+            format!("add {name} {peer} {admin}"),
+            Identity {
+                group_id: GROUP,
+                node_id: 12,
+            },
+        )
+    }
+    fn join(&self, identity: Identity) -> Step<'_, ()> {
+        self.response(format!("join {}", identity.node_id), ())
+    }
+    fn promote(&self, id: NodeId) -> Step<'_, ()> {
+        self.response(format!("promote {id}"), ())
+    }
+    fn remove(&self, _: NodeId) -> Step<'_, ()> {
+        Box::pin(std::future::ready(Err(MembershipError::Invalid(
+            "node 9 is no member".to_owned(),
+        ))))
+    }
+    fn transfer(&self, to: Option<NodeId>) -> Step<'_, ()> {
+        let (mut may_end, response) = (
+            self.may_end.subscribe(),
+            self.response(format!("transfer {to:?}"), ()),
+        );
+        Box::pin(async move {
+            may_end.wait_for(|may_end| *may_end).await.unwrap();
+            let response = response.await;
+            self.asked.lock().unwrap().push("transferred".to_owned());
+            response
+        })
+    }
+    fn log_end(&self) -> LogEnd {
+        LogEnd::default()
+    }
+    fn recover(&self, group_id: Uuid) -> Result<(), MembershipError> {
+        self.asked.lock().unwrap().push(format!("recover {group_id}"));
+        Ok(())
+    }
+    fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup> {
+        self.asked
+            .lock()
+            .unwrap()
+            .push(format!("backup {service} {at_least}"));
+        let header = BackupHeader {
+            format: BackupHeader::FORMAT,
+            service: service.name().to_owned(),
+            group_id: Uuid::nil(),
+            member: "fake".to_owned(),
+            index: at_least,
+            unix_ms: 0,
+            secret: None,
+        };
+        let taken = TakenBackup::new(&header, Box::new(|to| to.write_all(b"its state"))).unwrap();
+        Box::pin(std::future::ready(Ok(taken)))
+    }
+    fn recent(&self, _: u64) -> BoxFuture<'_, io::Result<Vec<RecentEntry>>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+}
+
+/// A store for one file, in memory. When it is not the leader's, it names node 2 as the leader.
+pub(crate) struct OneFile {
+    leads: bool,
+    content: Mutex<Option<Bytes>>,
+    /// How many of the next responses are truncated.
+    breaks: Mutex<u32>,
+}
+
+impl OneFile {
+    fn check(&self, path: &str) -> Result<(), FileError> {
+        if !self.leads {
+            return Err(FileError::NotLeader { leader: Some(2) });
+        }
+        if path.contains("..") {
+            return Err(FileError::InvalidPath(format!("`{path}` leaves the store")));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn info(path: &str, size: u64) -> FileInfo {
+    FileInfo {
+        path: path.to_owned(),
+        size,
+        sha256: "ab".repeat(32),
+        version: 5,
+        source: None,
+    }
+}
+
+impl FileStore for OneFile {
+    fn missing(&self) -> Vec<String> {
+        Vec::new()
+    }
+    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
+        let page = Vec::from_iter(after.is_none().then(|| info("boot/a b", 3)));
+        Box::pin(async { self.check("").map(|()| page) })
+    }
+    fn has_access_rules(&self) -> bool {
+        false
+    }
+    fn is_public(&self, path: &str, _: IpAddr) -> bool {
+        path != "secret"
+    }
+    fn put(
+        &self,
+        path: String,
+        _: Option<&'static str>,
+        length: Option<u64>,
+        body: ByteStream,
+    ) -> BoxFuture<'_, Result<FileInfo, FileError>> {
+        Box::pin(async move {
+            self.check(&path)?;
+            let chunks: Vec<Bytes> = body
+                .try_collect()
+                .await
+                .map_err(|error| FileError::BodyBroken(error.to_string()))?;
+            let content = Bytes::from(chunks.concat());
+            let size = u64::try_from(content.len()).unwrap();
+            assert!(length.is_none_or(|length| length == size));
+            *self.content.lock().unwrap() = Some(content);
+            Ok(info(&path, size))
+        })
+    }
+    fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {
+        Box::pin(async move {
+            self.check(&path)?;
+            let content = self
+                .content
+                .lock()
+                .unwrap()
+                .clone()
+                .ok_or(FileError::NotFound(path.clone()))?;
+            let size = u64::try_from(content.len()).unwrap();
+            let mut breaks = self.breaks.lock().unwrap();
+            if *breaks > 0 {
+                *breaks -= 1;
+                let chunks = [
+                    Ok(content.slice(..content.len() / 2)),
+                    Err(io::Error::other("broken")),
+                ];
+                return Ok((info(&path, size), stream::iter(chunks).boxed()));
+            }
+            Ok((info(&path, size), stream::iter([Ok(content)]).boxed()))
+        })
+    }
+    fn explain(&self, asked: NameQuery, _renders: bool) -> BoxFuture<'_, NamePreview> {
+        Box::pin(std::future::ready(NamePreview {
+            explained: NameExplained {
+                steps: vec![format!("{} asks for `{}`", asked.from, asked.name)],
+                file: None,
+            },
+            rendered: None,
+        }))
+    }
+    fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {
+        Box::pin(async move {
+            let (info, bytes) = self.get("boot/a b".to_owned()).await?;
+            match info.sha256 == sha256 {
+                true => Ok((info.size, bytes)),
+                false => Err(FileError::NotFound(sha256)),
+            }
+        })
+    }
+    fn remove(&self, path: String, _: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async move {
+            self.check(&path)?;
+            self.content
+                .lock()
+                .unwrap()
+                .take()
+                .map(drop)
+                .ok_or(FileError::NotFound(path))
+        })
+    }
+}
+
+pub(crate) const GROUP: Uuid = Uuid::from_u128(7);
+pub(crate) const TOKEN: &str = "correct-horse";
+
+/// Settings from which a test builds a member.
+pub(crate) struct Setup {
+    pub(crate) status: NodeStatus,
+    pub(crate) token: Option<String>,
+    pub(crate) admin_address: String,
+    /// How many file responses are truncated.
+    pub(crate) breaks: u32,
+}
+
+impl Setup {
+    /// Node 1 at the first address, in a group with node 2 at the second one; one of the two leads.
+    pub(crate) fn new(leads: bool, own_address: &str, other_address: &str) -> Self {
+        let info = |id: u64, admin_address: &str| MemberInfo {
+            id,
+            name: format!("tftp-{id}"),
+            peer_address: format!("127.0.0.1:740{id}"),
+            admin_address: admin_address.to_owned(),
+            voter: true,
+            matched_index: None,
+            away: None,
+        };
+        let status = NodeStatus {
+            group_id: Some(GROUP),
+            node_id: Some(1),
+            role: if leads {
+                replication::Role::Leader
+            } else {
+                replication::Role::Follower
+            },
+            term: 3,
+            commit_index: 99,
+            applied_index: 99,
+            first_log_index: 1,
+            last_log_index: 99,
+            snapshot_index: 0,
+            leader: Some(if leads { 1 } else { 2 }),
+            serving: leads,
+            ready: true,
+            cut_off: false,
+            members: vec![info(2, other_address), info(1, own_address)],
+            alarm: None,
+            peer_certificates: None,
+            succession: None,
+        };
+        let token = Some(TOKEN.to_owned());
+        Self {
+            status,
+            token,
+            admin_address: own_address.to_owned(),
+            breaks: 0,
+        }
+    }
+
+    /// Makes the member. Returns its node, too, and the sender of its phase.
+    pub(crate) fn admin(self) -> (Admin, Arc<Fake>, watch::Sender<Phase>) {
+        let leads = self.status.role == replication::Role::Leader;
+        let node = Arc::new(Fake {
+            leads,
+            status: self.status,
+            health: Health::default(),
+            may_end: watch::channel(true).0,
+            asked: Mutex::default(),
+        });
+        let (sender, phase) = watch::channel(Phase::Running);
+        let files = OneFile {
+            leads,
+            content: Mutex::default(),
+            breaks: Mutex::new(self.breaks),
+        };
+        let admin = Admin {
+            service: ServiceKind::Tftp,
+            name: "tftp-0".to_owned(),
+            client_address: "127.0.0.1:6969".to_owned(),
+            admin_address: self.admin_address,
+            is_witness: false,
+            control: Arc::clone(&node) as Arc<dyn Control>,
+            detail: Arc::new(|| json!([{ "file": "a" }])),
+            lacks: Arc::new(|| None),
+            commit: "unknown",
+            version: "0.1.0",
+            discovery: Discovery::new(false),
+            config: None,
+            monitor: None,
+            files: Some(Arc::new(files)),
+            devices: None,
+            hub: None,
+            archived: None,
+            read_backup: ::backup::read,
+            sent_backup: None,
+            metrics: Arc::new(Metrics::new(ServiceKind::Tftp, "tftp-0", "unknown").unwrap()),
+            tokens: Box::new(move || Vec::from_iter(self.token.clone())),
+            phase,
+        };
+        (admin, node, sender)
+    }
+}

@@ -1,0 +1,379 @@
+//! `/v1/files`: streams a service's files in and out. This module knows them only as a [`FileStore`]; `services.rs`
+//! decides which service has one.
+//!
+//! Without the token, a caller sees only the files that the service would serve to the caller's IP address.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery};
+use operator_api::config::LOCAL_ROOT;
+use replication::NodeId;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::trash::Trash;
+use super::{Admin, Authorized, ErrorResponse, Reader, Shared, authorize};
+
+/// The content of a file, in chunks. An error ends the stream.
+pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
+
+/// Files that a group holds.
+pub trait FileStore: Send + Sync + 'static {
+    /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
+    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
+    /// Whether any access rules are configured.
+    fn has_access_rules(&self) -> bool;
+    /// Whether `client` may learn about `path` without the token. That is so if the service would send `client` exactly
+    /// this file, or tell it that the file does not exist.
+    fn is_public(&self, path: &str, client: IpAddr) -> bool;
+    /// Stores a file, replacing the one at that path. A sync source can replace only the files that it uploaded.
+    /// `length` is the size that the client announced. A body that ends with an error changes nothing.
+    fn put(
+        &self,
+        path: String,
+        source: Option<&'static str>,
+        length: Option<u64>,
+        body: ByteStream,
+    ) -> BoxFuture<'_, Result<FileInfo, FileError>>;
+    /// A file and its bytes.
+    fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
+    /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
+    fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
+    /// Removes a file. If a sync source asks (`source`), the file must have come from that source.
+    fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
+    /// The paths of the files whose content is not on this member's disk, sorted.
+    fn missing(&self) -> Vec<String>;
+    /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
+    fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
+    /// The group's trash; `None` on an edge cache.
+    fn trash(&self) -> Option<&dyn Trash> {
+        None
+    }
+}
+
+/// The query of a put or a delete: `?source=` names the file source that makes the change.
+type SourceQuery = Result<Query<Parameters>, QueryRejection>;
+
+#[derive(Debug, Default, Deserialize)]
+struct Parameters {
+    /// The sync source that makes the change; `None` for an administrator's manual request.
+    source: Option<Source>,
+}
+
+/// The sync sources (directories that files are imported from) that upload through this API. Sources in the member's
+/// configuration do not use the API: the leader synchronizes them itself.
+#[derive(Debug, Clone, Copy, Deserialize)]
+enum Source {
+    #[serde(rename = "local --tftp-root")]
+    LocalRoot,
+}
+
+fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
+    let Query(Parameters { source }) =
+        terms.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+    Ok(source.map(|Source::LocalRoot| LOCAL_ROOT))
+}
+
+/// Why a file request was not served.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    /// This member is not the leader.
+    #[error("not the leader")]
+    NotLeader {
+        /// The leader, if known.
+        leader: Option<NodeId>,
+    },
+    /// No file has this name.
+    #[error("there is no file `{0}`")]
+    NotFound(String),
+    /// The path cannot name a file, for this reason.
+    #[error("{0}")]
+    InvalidPath(String),
+    /// The file came from another source or a manual upload, so this source may not change it.
+    #[error("this file source may not change `{0}`: the file was uploaded manually or by another source")]
+    OfAnother(String),
+    /// An edge cache changes no file.
+    #[error("this is an edge cache: change files at a member of its group")]
+    OfGroup,
+    /// The request does not apply to the group's present state, for this reason.
+    #[error("{0}")]
+    Inapplicable(String),
+    /// The body was truncated, or its length differs from the announced one. The text says which.
+    #[error("{0}")]
+    BodyBroken(String),
+    /// A limit of the group is reached, or the disk is full. The text says which.
+    #[error("{0}")]
+    Full(String),
+    /// It is unknown whether the change was stored. The request is safe to retry.
+    #[error("whether the change was stored is not known: retry the request")]
+    OutcomeUnknown,
+    /// The member is shutting down.
+    #[error("this member is stopping; retry at another one")]
+    Stopping,
+    /// The member's own disk or its peers failed. The text says how.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Builds the routes of the file API. They return 404 if the service has no files.
+pub(super) fn routes() -> Router<Arc<Admin>> {
+    Router::new()
+        .route("/v1/files", get(list))
+        .route("/v1/files/{*path}", get(read).put(put).delete(remove))
+        .route("/v1/content/{sha256}", get(read_content))
+        .route("/v1/names", get(explain))
+        // Files are larger than any limit for bodies that are kept in memory; the store has its own limits.
+        .layer(axum::extract::DefaultBodyLimit::disable())
+}
+
+/// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
+async fn list(State(admin): Shared, reader: Reader) -> Result<Response, ErrorResponse> {
+    let first = admin.files()?.list(None).await;
+    let first = first.map_err(|error| admin.file_refusal(error))?;
+    let is_filtered = admin.restricted(reader).is_some();
+    let items = stream::try_unfold((first, ""), move |(page, mut comma)| {
+        let admin = admin.clone();
+        async move {
+            let (Some(last), Some(files)) = (page.last(), &admin.files) else {
+                return Ok(None);
+            };
+            let mut json = Vec::new();
+            for file in page.iter().filter(|file| admin.shows(&file.path, reader)) {
+                json.extend_from_slice(std::mem::replace(&mut comma, ",").as_bytes());
+                serde_json::to_writer(&mut json, file)?;
+            }
+            // Yield to other tasks. If access rules hide every file of a page, nothing is written to the socket, so the
+            // loop would never pause.
+            tokio::task::yield_now().await;
+            let next = files
+                .list(Some(last.path.clone()))
+                .await
+                .map_err(io::Error::other)?;
+            io::Result::Ok(Some((Bytes::from(json), (next, comma))))
+        }
+    });
+    let bracket = |text| stream::iter([Ok(Bytes::from_static(text))]);
+    let body = Body::from_stream(bracket(b"[").chain(items).chain(bracket(b"]")));
+    let mut response = ([(header::CONTENT_TYPE, "application/json")], body).into_response();
+    if is_filtered {
+        response
+            .headers_mut()
+            .insert(FILTERED_HEADER, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+async fn explain(
+    State(admin): Shared,
+    reader: Reader,
+    asked: Result<Query<NameQuery>, QueryRejection>,
+) -> Result<axum::Json<NamePreview>, ErrorResponse> {
+    let Query(asked) =
+        asked.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+    let (from, restricted) = (asked.from, admin.restricted(reader));
+    // A rendered file may hold passwords, and the rules may ask its clients for one.
+    let mut preview = admin.files()?.explain(asked, restricted.is_none()).await;
+    if let Some(client) = restricted {
+        if from.to_canonical() != client {
+            return Err(needs_token(&format!(
+                "a query for an address other than yours ({client})"
+            )));
+        }
+        // Hide the name resolution steps: they quote the rules, and name files that the client may not read.
+        preview.explained.steps = vec![
+            "the steps of the name resolution are hidden, and no template is rendered: send the group's token to see them".to_owned(),
+        ];
+    }
+    Ok(axum::Json(preview))
+}
+
+pub(super) fn needs_token(what: &str) -> ErrorResponse {
+    let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
+    ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
+}
+
+async fn read(
+    State(admin): Shared,
+    reader: Reader,
+    Path(path): Path<String>,
+) -> Result<Response, ErrorResponse> {
+    let found = admin.files()?.get(path.clone()).await;
+    // Check access after the read, because the rules for a name depend on which files the member has.
+    if !admin.shows(&path, reader) {
+        return Err(needs_token(
+            "the access rules deny your address this file, so reading it",
+        ));
+    }
+    found
+        .map(|(info, bytes)| content(&info.sha256, info.size, bytes))
+        .map_err(|error| admin.file_refusal(error))
+}
+
+/// Serves file content by its SHA-256. This always needs the token, because access rules apply to names, and a digest
+/// has none.
+async fn read_content(
+    State(admin): Shared,
+    _: Authorized,
+    Path(sha256): Path<String>,
+) -> Result<Response, ErrorResponse> {
+    let found = admin.files()?.content(sha256.clone()).await;
+    let (size, bytes) = found.map_err(|error| admin.file_refusal(error))?;
+    Ok(content(&sha256, size, bytes))
+}
+
+async fn remove(
+    State(admin): Shared,
+    _: Authorized,
+    Path(path): Path<String>,
+    terms: SourceQuery,
+) -> Result<StatusCode, ErrorResponse> {
+    let removed = admin.files()?.remove(path, source(terms)?).await;
+    removed
+        .map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| admin.file_refusal(error))
+}
+
+async fn put(
+    State(admin): Shared,
+    Path(path): Path<String>,
+    terms: SourceQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<axum::Json<FileInfo>, ErrorResponse> {
+    let length = headers
+        .get(header::CONTENT_LENGTH)
+        .and_then(|value| value.to_str().ok())
+        .and_then(|text| text.parse().ok());
+    let body = Arc::new(Mutex::new(timed(body)));
+    let lent = Arc::clone(&body);
+    let lent = stream::poll_fn(move |context| lock(&lent).poll_next_unpin(context)).boxed();
+    let stored = async {
+        authorize(&(admin.tokens)(), &headers)?;
+        admin
+            .files()?
+            .put(path, source(terms)?, length, lent)
+            .await
+            .map_err(|error| admin.file_refusal(error))
+    };
+    let outcome = stored.await;
+    if outcome.is_err() {
+        // Drain the body, or a client that is still sending would see a connection reset instead of the response (RFC
+        // 9112 §9.6).
+        let rest = stream::poll_fn(move |context| lock(&body).poll_next_unpin(context));
+        let drain = rest
+            .take_while(|chunk| std::future::ready(chunk.is_ok()))
+            .for_each(|_| std::future::ready(()));
+        tokio::time::timeout(DRAIN_TIMEOUT, drain).await.ok();
+    }
+    outcome.map(axum::Json)
+}
+
+fn lock(body: &Mutex<ByteStream>) -> MutexGuard<'_, ByteStream> {
+    body.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Streams a request body. It ends with an error if the client sends nothing for [`BODY_IDLE_MAX`].
+pub(super) fn timed(body: Body) -> ByteStream {
+    let chunks = body.into_data_stream().map_err(io::Error::other);
+    let chunks = tokio_stream::StreamExt::timeout(chunks, BODY_IDLE_MAX);
+    let chunks = chunks.map(|chunk| match chunk {
+        Ok(chunk) => chunk,
+        Err(_) => {
+            let silence = format!("the client sent nothing for {} s", BODY_IDLE_MAX.as_secs());
+            Err(io::Error::new(io::ErrorKind::TimedOut, silence))
+        }
+    });
+    chunks.boxed()
+}
+
+impl Admin {
+    pub(super) fn files(&self) -> Result<&dyn FileStore, ErrorResponse> {
+        self.files.as_deref().ok_or_else(|| {
+            ErrorResponse::new(
+                StatusCode::NOT_FOUND,
+                format!("the {} service has no files", self.service),
+            )
+        })
+    }
+
+    /// Returns the caller's IP address if access rules limit what the caller may read; `None` if it may read
+    /// everything.
+    pub(super) fn restricted(&self, reader: Reader) -> Option<IpAddr> {
+        match reader {
+            Reader::Anonymous(client) if self.files.as_ref()?.has_access_rules() => Some(client),
+            _ => None,
+        }
+    }
+
+    fn shows(&self, path: &str, reader: Reader) -> bool {
+        match (reader, &self.files) {
+            (Reader::Anonymous(client), Some(files)) => files.is_public(path, client),
+            _ => true,
+        }
+    }
+
+    /// Redacts each `file` field of the service's status that names a file which the caller may not read.
+    pub(super) fn hide_files(&self, detail: &mut Value, reader: Reader) {
+        if let Some(Value::String(path)) = detail.get_mut("file")
+            && !self.shows(path, reader)
+        {
+            "(needs the token)".clone_into(path);
+        }
+        match detail {
+            Value::Array(rows) => rows.iter_mut().for_each(|row| self.hide_files(row, reader)),
+            Value::Object(fields) => fields
+                .values_mut()
+                .for_each(|field| self.hide_files(field, reader)),
+            _ => {}
+        }
+    }
+
+    pub(super) fn file_refusal(&self, error: FileError) -> ErrorResponse {
+        let status = match &error {
+            FileError::NotLeader { leader } => return self.misdirected(*leader),
+            FileError::NotFound(_) => StatusCode::NOT_FOUND,
+            FileError::InvalidPath(_) | FileError::BodyBroken(_) => StatusCode::BAD_REQUEST,
+            FileError::OfAnother(_) | FileError::OfGroup | FileError::Inapplicable(_) => StatusCode::CONFLICT,
+            FileError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,
+            FileError::OutcomeUnknown | FileError::Stopping | FileError::Unavailable(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+        };
+        ErrorResponse::new(status, error.to_string())
+    }
+}
+
+fn content(sha256: &str, size: u64, bytes: ByteStream) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_LENGTH, size.to_string()),
+        (header::ETAG, format!("\"{sha256}\"")),
+        // Keep browsers from executing a file's content as a page of this port.
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            "sandbox; default-src 'none'".to_owned(),
+        ),
+    ];
+    (headers, Body::from_stream(bytes)).into_response()
+}
+
+/// Idle timeout of an upload.
+const BODY_IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// How long the rest of a refused body is read and thrown away.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,0 +1,115 @@
+//! Gives the status page what its reader may see of this member.
+
+use axum::response::Response;
+use futures::future::BoxFuture;
+use operator_api::admin::devices::DevicesQuery;
+use prometheus::proto::MetricFamily;
+use replication::{NodeStatus, RecentEntry};
+use status_page::{DEVICES_SHOWN, Page};
+
+use super::{Admin, Reader};
+
+pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Response {
+    let query = DevicesQuery {
+        limit: Some(DEVICES_SHOWN),
+        ..DevicesQuery::default()
+    };
+    let devices = admin.devices_for(reader, query).await.ok();
+    page.response(
+        admin.status_for(reader),
+        devices,
+        admin.restricted(reader).is_some(),
+    )
+    .await
+}
+
+impl status_page::Member for Admin {
+    fn node_status(&self) -> NodeStatus {
+        self.look().status
+    }
+
+    fn metrics(&self) -> Vec<MetricFamily> {
+        let seen = self.look();
+        self.metrics.gather(&seen.status, seen.not_ready.is_none())
+    }
+
+    fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>> {
+        self.control.recent(entries_max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use axum::http::{HeaderMap, header};
+    use replication::Shutdown;
+    use tokio::task::JoinSet;
+
+    use super::*;
+    use crate::fake::Setup;
+    use crate::{router, server};
+
+    /// A member, its page, and the page's answers.
+    struct TestPage {
+        admin: Arc<Admin>,
+        page: Page,
+    }
+
+    impl TestPage {
+        fn new(setup: Setup) -> Self {
+            let admin = Arc::new(setup.admin().0);
+            let page = Page::new(admin.service, admin.version, admin.clone());
+            Self { admin, page }
+        }
+
+        async fn get(&self) -> (HeaderMap, String) {
+            let (parts, body) = response(&self.page, &self.admin, Reader::Authorized)
+                .await
+                .into_parts();
+            let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
+            (parts.headers, String::from_utf8(body.to_vec()).unwrap())
+        }
+    }
+
+    #[tokio::test]
+    async fn page_may_load_and_run_nothing_but_its_own_style_and_script() {
+        let mut setup = Setup::new(true, "127.0.0.1:9401", "127.0.0.1:9402");
+        setup.status.members.clear();
+        let (headers, page) = TestPage::new(setup).get().await;
+        let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
+        assert!(
+            policy.starts_with("default-src 'none'; style-src 'nonce-"),
+            "{policy}"
+        );
+        assert!(!policy.contains("unsafe"), "{policy}");
+        let nonce = policy
+            .split('\'')
+            .find_map(|part| part.strip_prefix("nonce-"))
+            .unwrap();
+        assert!(page.contains(&format!("<script nonce=\"{nonce}\">")), "{page}");
+    }
+
+    #[tokio::test]
+    async fn other_members_are_queried_and_unreachable_ones_are_named() {
+        let listener = server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut other = Setup::new(false, &address, &address);
+        other.status.node_id = Some(2);
+        other.status.members.clear();
+        other.status.alarm = Some("its disk is full".to_owned());
+        let until = Shutdown::new();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(server::serve(listener, router(other.admin().0), until.clone()));
+        let asked = TestPage::new(Setup::new(true, "127.0.0.1:9401", &address));
+        let page = asked.get().await.1;
+        assert!(page.contains("the group has two voters"), "{page}");
+        assert!(page.contains("needs help: its disk is full"), "{page}");
+        until.request();
+        tasks.join_next().await.unwrap().unwrap();
+        // Statuses are cached for a second.
+        while !asked.get().await.1.contains("no response for at least") {
+            tokio::task::yield_now().await;
+        }
+    }
+}

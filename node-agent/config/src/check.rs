@@ -1,0 +1,55 @@
+//! The checks of a configuration that need the service's code, or this machine's network interfaces.
+
+use address::Addresses;
+use anyhow::{Context, anyhow, ensure};
+use operator_api::AgentConfig;
+
+use super::effective::Effective;
+
+/// Checks that the service could run a configuration: compiles its rules, and parses its files. Files that the group
+/// does not store are skipped unless `reads_files` is set. Blocks.
+pub type ServiceCheck = fn(&Effective, reads_files: bool) -> anyhow::Result<Checked>;
+
+/// What is doubtful in a configuration that the service can run.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct Checked {
+    /// A mistake that earlier versions accepted. A member starts with it and raises an alarm, but a change is refused.
+    pub flaw: Option<String>,
+    /// Valid options that had another meaning in earlier versions.
+    pub warnings: Vec<String>,
+}
+
+impl Checked {
+    /// Turns a flaw into an error, and otherwise returns the warnings.
+    pub(crate) fn refuse_flaw(self) -> anyhow::Result<Vec<String>> {
+        self.flaw.map_or(Ok(self.warnings), |flaw| Err(anyhow!(flaw)))
+    }
+}
+
+/// The configured virtual IPs, if any.
+pub fn virtual_ips(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+    if config.addresses.is_empty() {
+        ensure!(
+            !config.virtual_mac,
+            "a virtual MAC address needs a virtual IP: set one with --address"
+        );
+        return Ok(None);
+    }
+    let addresses = Addresses::parse(&config.addresses, config.interface.clone());
+    Ok(Some(
+        addresses
+            .context("field addresses")?
+            .with_own_hardware(config.virtual_mac),
+    ))
+}
+
+/// The configured virtual IPs, if any, after checking that this machine can hold them.
+pub fn usable_virtual_ips(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+    let addresses = virtual_ips(config)?;
+    addresses
+        .as_ref()
+        .map_or(Ok(()), address::check)
+        .context("field addresses")?;
+    Ok(addresses)
+}

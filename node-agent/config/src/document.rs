@@ -1,0 +1,147 @@
+//! Reads and validates a file that holds a group's configuration: a member's whole file, or only the group's options.
+
+use std::path::Path;
+
+use anyhow::{Context, anyhow, ensure};
+use operator_api::config::group::{GroupConfig, STORED, Scope, placeholder};
+use operator_api::{AgentConfig, ServiceKind};
+use serde_json::Value;
+
+use super::lines;
+use crate::effective::{Effective, Part, stored_text};
+use crate::machine;
+use crate::{Checked, ServiceCheck};
+
+/// A valid file.
+#[derive(Debug)]
+pub struct Document {
+    /// The group's options, with the content of the files that they name.
+    pub config: GroupConfig,
+    /// Its options that had another meaning in earlier versions.
+    pub warnings: Vec<String>,
+}
+
+/// The service that a file names, if any.
+pub fn service_of(file: &Path) -> anyhow::Result<Option<ServiceKind>> {
+    Ok(serde_json::from_value(parse(file)?.1["service"]["kind"].take()).ok())
+}
+
+/// Reads the group's options from a file, with the content of the files that they name. A relative path starts at the
+/// file's directory. An error names the line.
+pub fn read(file: &Path, kind: ServiceKind, service_check: ServiceCheck) -> anyhow::Result<Document> {
+    let (text, fields) = parse(file)?;
+    let directory = file.parent().unwrap_or(Path::new("."));
+    let validate = |fields: &Value| {
+        group_config(fields, kind, directory, service_check).map_err(|error| format!("{error:#}"))
+    };
+    validate(&fields).map_err(|why| {
+        let line = lines::of_error(&text, &fields, &why, &|fields| validate(fields).err());
+        let line = line.map_or_else(String::new, |line| format!(", line {line}"));
+        anyhow!("{}{line}: {why}", file.display())
+    })
+}
+
+/// Validates a file as `read` does. If it is a member's whole file, also validates the machine's settings.
+pub fn check(
+    file: &Path,
+    service: Option<ServiceKind>,
+    service_check: ServiceCheck,
+) -> anyhow::Result<Document> {
+    let kind = service.or(service_of(file)?);
+    let document = read(
+        file,
+        kind.context("the file has no service.kind: name the service with --service")?,
+        service_check,
+    )?;
+    let fields = parse(file)?.1;
+    // Command-line options may supply what a file lacks, so only a complete file is checked as a whole.
+    let has = |names: [&str; 2]| names.iter().all(|name| fields.get(name).is_some());
+    if has(["seeds", "secretFile"]) || has(["peer", "admin"]) {
+        let (own, _) = machine::read(
+            service.filter(|_| has(["seeds", "secretFile"])),
+            Some(file),
+            &machine::Options::default(),
+        )?;
+        service_check(&Effective::own(own), true)
+            .and_then(Checked::refuse_flaw)
+            .with_context(|| format!("in {}", file.display()))?;
+    }
+    Ok(document)
+}
+
+fn parse(file: &Path) -> anyhow::Result<(String, Value)> {
+    let text = String::from_utf8(crate::file::bytes(file)?)
+        .map_err(|_| anyhow!("{} is not text in UTF-8", file.display()))?;
+    let fields: Value = serde_json::from_str(&text).map_err(|error| {
+        let cause = error.to_string();
+        let cause = cause.split(" at line ").next().unwrap_or_default().to_owned();
+        anyhow!(
+            "{}, line {}: {cause}, in column {}",
+            file.display(),
+            error.line(),
+            error.column()
+        )
+    })?;
+    ensure!(fields.is_object(), "{} must hold a JSON object", file.display());
+    Ok((text, fields))
+}
+
+fn group_config(
+    fields: &Value,
+    kind: ServiceKind,
+    directory: &Path,
+    service_check: ServiceCheck,
+) -> anyhow::Result<Document> {
+    let mut group = GroupConfig::of(&typed(fields, kind)?, false);
+    let named = Vec::from_iter(
+        group
+            .file_options()
+            .map(|(option, path)| (option, path.to_owned())),
+    );
+    for (option, path) in named.iter().filter(|(_, path)| path != STORED) {
+        let input = base::TextInput::File(directory.join(path));
+        group.store(option, stored_text(option, &input)?);
+    }
+    Ok(Document {
+        warnings: warnings(&group, kind, service_check)?,
+        config: group,
+    })
+}
+
+/// Validates a configuration as for any machine, and returns its warnings.
+pub fn warnings(
+    group: &GroupConfig,
+    kind: ServiceKind,
+    service_check: ServiceCheck,
+) -> anyhow::Result<Vec<String>> {
+    let anywhere: AgentConfig = crate::file::typed(placeholder(kind))?;
+    service_check(&Effective::of(&anywhere, Some(group), Part::Member)?, false)?.refuse_flaw()
+}
+
+/// Parses the group's options in `fields`, with made-up settings in place of the machine's.
+fn typed(fields: &Value, kind: ServiceKind) -> anyhow::Result<AgentConfig> {
+    let mut whole = placeholder(kind);
+    for (name, value) in fields.as_object().into_iter().flatten() {
+        if name == "service" {
+            for (name, value) in value.as_object().context("field service: it must be an object")? {
+                ensure!(
+                    name != "kind" || *value == kind.name(),
+                    "field service.kind is {value}, but the group runs {kind}"
+                );
+                if Scope::of(kind, &format!("service.{name}"), false) != Scope::Machine {
+                    whole["service"][name] = value.clone();
+                }
+            }
+        } else if Scope::of(kind, name, false) != Scope::Machine || !is_machine_field(name, value, kind) {
+            whole[name] = value.clone();
+        }
+    }
+    crate::file::checked(whole)
+}
+
+/// Whether a member's file may have this top-level field. Any other is a mistake, which the parser then names.
+fn is_machine_field(name: &str, value: &Value, kind: ServiceKind) -> bool {
+    let mut whole = placeholder(kind);
+    whole[name] = value.clone();
+    machine::OWN_FIELDS.contains(&name) || crate::file::typed::<AgentConfig>(whole).is_ok()
+}

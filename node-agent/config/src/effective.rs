@@ -1,0 +1,136 @@
+//! The configuration that a member runs: its own file, overridden by the group's configuration.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow};
+use base::TextInput;
+use operator_api::AgentConfig;
+use operator_api::config::group::{GroupConfig, STORED, Scope};
+
+/// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
+pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// What a process does in its group, which decides the options that apply to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// Votes and serves clients.
+    Member,
+    /// Only votes.
+    Witness,
+    /// An edge cache, which only serves clients.
+    Cache,
+}
+
+impl Part {
+    /// Whether the group's value of `option` applies to this process.
+    pub(super) fn takes(self, option: &str, is_managed: bool) -> bool {
+        let is_one_of = |names: &[&str]| {
+            let is_within = |name: &&str| {
+                option
+                    .strip_prefix(name)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            };
+            names.iter().any(is_within)
+        };
+        match self {
+            Self::Member => true,
+            Self::Witness => is_one_of(&["timing", "service.contentBytesMax", "service.filesMax"]),
+            // An edge cache gets the group's tokens in another way. A tokens file of its own narrows them.
+            Self::Cache if is_one_of(&["service.tokensFile"]) => is_managed,
+            Self::Cache => !is_one_of(&[
+                "addresses",
+                "virtualMac",
+                "timing",
+                "service.sources",
+                "service.uploads",
+                "service.cacheBytesMax",
+            ]),
+        }
+    }
+}
+
+/// A member's configuration, with the content of the files that the group stores.
+#[derive(Clone)]
+pub struct Effective {
+    /// All options in force.
+    pub config: AgentConfig,
+    /// The content of each stored file, by its option.
+    files: BTreeMap<String, Arc<str>>,
+    /// Whether this is the member's own file because the group's configuration is unusable.
+    pub is_fallback: bool,
+}
+
+impl Effective {
+    /// The configuration of a member that runs from its own file.
+    pub const fn own(config: AgentConfig) -> Self {
+        Self {
+            config,
+            files: BTreeMap::new(),
+            is_fallback: false,
+        }
+    }
+
+    /// Combines a member's file with the group's configuration, and validates the options.
+    pub(super) fn of(own: &AgentConfig, group: Option<&GroupConfig>, part: Part) -> anyhow::Result<Self> {
+        let Some(group) = group else {
+            return Ok(Self::own(own.clone()));
+        };
+        let config = group.overlay(own, |option, _| part.takes(option, group.is_managed));
+        let config = config.map_err(|why| anyhow!(why))?;
+        crate::file::validate(&config)?;
+        let files = group.files.iter();
+        Ok(Self {
+            config,
+            files: files
+                .map(|(option, text)| (option.clone(), text.as_str().into()))
+                .collect(),
+            is_fallback: false,
+        })
+    }
+
+    /// As much of `wanted` as a member that runs `self` can adopt without a restart.
+    pub(super) fn changed_to(&self, wanted: &Self) -> anyhow::Result<Self> {
+        let config =
+            GroupConfig::of(&wanted.config, false).overlay(&self.config, |_, scope| scope == Scope::Live);
+        Ok(Self {
+            config: config.map_err(|why| anyhow!(why))?,
+            ..wanted.clone()
+        })
+    }
+
+    /// Where to read the file that `option` names with `path`.
+    pub fn input(&self, option: &str, path: &Path) -> TextInput {
+        match self.files.get(option).filter(|_| path == Path::new(STORED)) {
+            Some(text) => TextInput::Memory {
+                name: format!("the group's {option}"),
+                text: text.clone(),
+            },
+            None => path.into(),
+        }
+    }
+
+    /// The group's options in this configuration, with the content of their files. Blocks while it reads them.
+    pub(super) fn exported(&self, is_managed: bool) -> anyhow::Result<GroupConfig> {
+        let mut group = GroupConfig::of(&self.config, is_managed);
+        let inputs = group
+            .file_options()
+            .map(|(option, path)| (option, self.input(option, Path::new(path))));
+        for (option, input) in Vec::from_iter(inputs) {
+            group.store(option, stored_text(option, &input)?);
+        }
+        Ok(group)
+    }
+}
+
+/// Reads the file of `option` as the text that the group stores.
+pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<String> {
+    let bytes = input
+        .read(FILE_BYTES_MAX)
+        .with_context(|| format!("{option}: reading {input}"))?;
+    if option == operator_api::config::group::MAP_FILE {
+        return Ok(base::bytes::escape(&bytes).into_owned());
+    }
+    String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))
+}

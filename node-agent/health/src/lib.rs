@@ -1,0 +1,209 @@
+//! Gathers the reports from which the group's verdict is judged: writes this member's, and fetches those of the others.
+
+mod backups;
+mod client_port;
+mod differences;
+pub mod discovery;
+mod metrics;
+mod own;
+mod peer_port;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use keys::{KeyReport, PeerKeys};
+use member_config::LiveConfig;
+use operator_api::verdict::{MemberReport, Verdict};
+use replication::{Node, NodeId, ReportError};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::discovery::Discovery;
+pub use backups::Backups;
+pub use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
+
+/// How often a member publishes its report, and fetches the others'.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// A member counts as unreachable after this many failed fetches in a row.
+const FAILURES_MAX: u32 = 2;
+
+/// Returns why the service is not ready yet, or `None` if it is.
+pub type Lacks = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
+/// What the monitor observes.
+pub struct Observed {
+    /// The member's Raft node.
+    pub node: Node,
+    /// Its configuration.
+    pub config: LiveConfig,
+    /// Why its service is not ready.
+    pub lacks: Lacks,
+    /// What gossip knows.
+    pub discovery: Discovery,
+    /// Whether the member only votes.
+    pub is_witness: bool,
+    /// Whether the member serves downloads without a quorum.
+    pub read_only: watch::Receiver<bool>,
+    /// When the group was last backed up.
+    pub backups: Backups,
+}
+
+/// The health monitor of one member. Clones share it.
+#[derive(Clone)]
+pub struct Monitor(Arc<Shared>);
+
+struct Shared {
+    observed: Observed,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    recent: Mutex<own::Recent>,
+}
+
+/// What members exchange. Older versions ignore `keys`.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+struct Report {
+    #[serde(flatten)]
+    member: MemberReport,
+    keys: Option<KeyReport>,
+}
+
+/// What this member knows of another.
+#[derive(Debug, Clone)]
+enum Peer {
+    /// Its last report, and the number of fetches that have failed since.
+    Reported(Box<Report>, u32),
+    /// It runs a version without reports.
+    Older,
+    Unreachable(String),
+}
+
+impl Monitor {
+    /// Creates a monitor, which knows no other member until it [runs](Self::run).
+    pub fn new(observed: Observed) -> Self {
+        Self(Arc::new(Shared {
+            observed,
+            peers: Mutex::default(),
+            recent: Mutex::default(),
+        }))
+    }
+
+    /// The group's verdict, from this member's state now and the others' last reports.
+    pub fn verdict(&self) -> Verdict {
+        Verdict::judge(&self.own_report(), &self.reports(), unix_seconds())
+    }
+
+    /// The last reports of the members that this one reaches.
+    pub fn reports(&self) -> Vec<MemberReport> {
+        let peers = lock(&self.0.peers);
+        let reports = peers.values().filter_map(|peer| match peer {
+            Peer::Reported(report, _) => Some(report.member.clone()),
+            Peer::Older | Peer::Unreachable(_) => None,
+        });
+        reports.collect()
+    }
+
+    /// The credentials of the other members.
+    pub fn peer_keys(&self) -> Vec<PeerKeys> {
+        let (status, peers) = (self.0.observed.node.status(), lock(&self.0.peers));
+        let others = status
+            .members
+            .into_iter()
+            .filter(|member| Some(member.id) != status.node_id);
+        let others = others.map(|member| PeerKeys {
+            name: member.name,
+            is_voter: member.voter,
+            is_reachable: !matches!(peers.get(&member.id), Some(Peer::Unreachable(_))),
+            report: match peers.get(&member.id) {
+                Some(Peer::Reported(report, _)) => report.keys.clone(),
+                _ => None,
+            },
+        });
+        others.collect()
+    }
+
+    /// When the group was last backed up.
+    pub fn backups(&self) -> &Backups {
+        &self.0.observed.backups
+    }
+
+    /// Exchanges reports. `are_sources_agreed` receives whether all members are known to have the same file sources.
+    /// Never returns.
+    pub async fn run(self, are_sources_agreed: watch::Sender<bool>) {
+        tokio::join!(
+            self.publish(&are_sources_agreed),
+            self.fetch(),
+            self.probe_client_port()
+        );
+    }
+
+    async fn publish(&self, are_sources_agreed: &watch::Sender<bool>) {
+        let (observed, mut compared) = (&self.0.observed, differences::Comparison::default());
+        let mut peer_port = peer_port::PeerPort::default();
+        loop {
+            self.sample();
+            let (mut own, others) = (self.own_report(), self.reports());
+            self.backups()
+                .adopt(others.iter().filter_map(|report| report.backup))
+                .await;
+            compared.update(&own, &others, &observed.node.health());
+            peer_port.update(&own, &others, &observed.node.health());
+            let is_same_everywhere = observed.config.is_of_group()
+                || own.is_pod
+                || observed.config.effective().config.exit_with_stdin;
+            are_sources_agreed
+                .send_replace(is_same_everywhere || differences::are_sources_agreed(&own, &others));
+            own.verdict = own.leads.then(|| Verdict::judge(&own, &others, unix_seconds()));
+            let report = Report {
+                member: own,
+                keys: observed.config.keys().report(),
+            };
+            observed
+                .node
+                .publish_report(serde_json::to_vec(&report).unwrap_or_default().into());
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    async fn fetch(&self) {
+        let node = &self.0.observed.node;
+        loop {
+            let status = node.status();
+            let others = Vec::from_iter(
+                status
+                    .members
+                    .iter()
+                    .map(|member| member.id)
+                    .filter(|id| Some(*id) != status.node_id),
+            );
+            lock(&self.0.peers).retain(|id, _| others.contains(id));
+            let fetches = others
+                .iter()
+                .map(async |id| self.record(*id, node.fetch_report(*id).await));
+            tokio::join!(join_all(fetches), sleep(REPORT_INTERVAL));
+        }
+    }
+
+    fn record(&self, id: NodeId, fetched: Result<bytes::Bytes, ReportError>) {
+        let mut peers = lock(&self.0.peers);
+        let peer = match (fetched, peers.remove(&id)) {
+            (Ok(bytes), _) => {
+                serde_json::from_slice(&bytes).map_or(Peer::Older, |report| Peer::Reported(report, 0))
+            }
+            (Err(ReportError::Unsupported), _) => Peer::Older,
+            (Err(_), Some(Peer::Reported(report, failures))) if failures + 1 < FAILURES_MAX => {
+                Peer::Reported(report, failures + 1)
+            }
+            (Err(ReportError::Unreachable(why)), _) => Peer::Unreachable(why),
+        };
+        peers.insert(id, peer);
+    }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn unix_seconds() -> u64 {
+    u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default()
+}

@@ -1,0 +1,87 @@
+//! Encrypts the group's configuration, and wraps its data keys.
+//!
+//! ```text
+//! | format = 1 | nonce, 12 bytes | plaintext, encrypted with ChaCha20-Poly1305 | tag, 16 bytes |
+//! ```
+
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hkdf::{HKDF_SHA256, Salt};
+use ring::hmac;
+
+pub(crate) type Key = [u8; 32];
+
+const FORMAT: u8 = 1;
+/// HKDF salt, which separates these keys from other uses of the token. Stored configurations depend on it.
+const SALT: &[u8] = b"quorate group configuration 1";
+/// Length of a digest. It only has to tell a few values apart.
+const DIGEST_BYTES: usize = 8;
+
+/// Data that cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unreadable {
+    /// No known key decrypts it.
+    #[error("it was encrypted with another secret or admin token")]
+    OtherKey,
+    /// Its format is newer than this build.
+    #[error("it was written by a newer version of Quorate")]
+    Newer,
+}
+
+/// Derives the key for one purpose. Knowing it reveals nothing about `secret`, or about the other keys.
+pub(super) fn derive(secret: &[u8], purpose: &str) -> Key {
+    let (secret, mut key) = (Salt::new(HKDF_SHA256, SALT).extract(secret), Key::default());
+    secret
+        .expand(&[purpose.as_bytes()], HKDF_SHA256)
+        .and_then(|bytes| bytes.fill(&mut key))
+        .expect("one block of the hash is enough for a key");
+    key
+}
+
+/// The key of the configuration in backups, on the way to edge caches, and in a group without data keys.
+pub(super) fn key_of(token: &str) -> Key {
+    derive(token.as_bytes(), "encryption")
+}
+
+/// A digest of `value` that members can compare, and that reveals nothing without the `secret`.
+pub(super) fn digest(secret: &[u8], value: &str) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &derive(secret, "digests"));
+    hex::encode(&hmac::sign(&key, value.as_bytes()).as_ref()[..DIGEST_BYTES])
+}
+
+fn cipher(key: &Key) -> LessSafeKey {
+    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key).expect("the key has the algorithm's length"))
+}
+
+pub(super) fn seal(key: &Key, mut bytes: Vec<u8>) -> Vec<u8> {
+    let nonce: [u8; NONCE_LEN] = rand::random();
+    cipher(key)
+        .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
+        .expect("a configuration is far shorter than the longest message");
+    [&[FORMAT], &nonce[..], &bytes].concat()
+}
+
+/// Decrypts with the first of `keys` that fits.
+pub(super) fn open(keys: &[Key], bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
+    let sealed = bytes.strip_prefix(&[FORMAT]).ok_or(Unreadable::Newer)?;
+    let (nonce, sealed) = sealed.split_first_chunk().ok_or(Unreadable::OtherKey)?;
+    let open = |key| {
+        let mut opened = sealed.to_vec();
+        let opened =
+            cipher(key).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut opened);
+        Some(opened.ok()?.to_vec())
+    };
+    keys.iter().find_map(open).ok_or(Unreadable::OtherKey)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_configuration_opens_only_with_its_token() {
+        let sealed = hex::decode("01070707070707070707070707e41653ee18a7d42a95f2ff8316bba543c5ce80cd53ec246f0e0b36454e701f2b257fc349598bac31332ca87d4677c1e0231f43ba412147f6b598d10113a65966eb093c658d2112583f6528d31eebb06db91782a00b3ebc1580f3557d03562f48b4bd30458476283b56bfdc2be96308185016e247c872787190a0f873cbbac7451228f5643a120bcb3890815926cdb8fa7c868e5027bc3174f2").unwrap();
+        let opened = String::from_utf8(open(&[key_of("token")], &sealed).unwrap()).unwrap();
+        assert!(opened.contains(r#""service.tokensFile":"hush""#), "{opened}");
+        assert_eq!(open(&[key_of("other")], &sealed), Err(Unreadable::OtherKey));
+    }
+}

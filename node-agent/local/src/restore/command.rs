@@ -1,0 +1,37 @@
+//! `quorate-agent restore`, with the check that needs the secret.
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use anyhow::anyhow;
+use cli::output;
+use keys::secret::Secret;
+use replication::Backup;
+
+/// The arguments of `quorate-agent restore`.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Args {
+    #[command(flatten)]
+    restore: super::RestoreArgs,
+    /// With --check or --trial: also verify that this secret decrypts the group's configuration in the backup.
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+}
+
+/// Restores the backup, or only verifies it.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let secret = args.secret_file.as_deref().map(Secret::read).transpose()?;
+    let verify = |backup: &Backup| match (backup.state.config().newest(), &secret) {
+        (None, _) => Ok(()),
+        (Some(_), None) => Ok(writeln!(
+            output::stderr(),
+            "quorate-agent: the group's configuration in this backup was not verified. A restore on machines needs the secret \
+             of the backup's time: verify it with --secret-file"
+        )?),
+        (Some(newest), Some(secret)) => secret
+            .decrypts(&newest.bytes)
+            .map_err(|why| anyhow!("the backup holds the group's configuration, but {why}")),
+    };
+    super::run_with(args.restore, &verify).await
+}

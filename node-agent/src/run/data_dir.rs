@@ -1,0 +1,86 @@
+//! Locks the data directory, so that only one process uses it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+use rustix::fs::FlockOperation;
+
+/// The data directory, owned by this process until it is dropped.
+#[derive(Debug)]
+pub(crate) struct DataDir {
+    path: PathBuf,
+    _lock: fs::File,
+}
+
+impl DataDir {
+    /// Creates the directory when it is missing, and locks it.
+    pub(crate) fn take(path: &Path) -> anyhow::Result<Self> {
+        Self::take_if_free(path)?.with_context(|| {
+            format!(
+                "the data directory {} is in use by another process: stop it, or use another dataDir",
+                path.display()
+            )
+        })
+    }
+
+    /// Does the same as [`Self::take`], but returns `None` when another process uses the directory.
+    pub(crate) fn take_if_free(path: &Path) -> anyhow::Result<Option<Self>> {
+        fs::create_dir_all(path)
+            .with_context(|| format!("creating the data directory {}", path.display()))?;
+        let file = path.join(LOCK_FILE);
+        let lock = fs::OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(&file)
+            .with_context(|| format!("the data directory {} cannot be written", path.display()))?;
+        match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Some(Self {
+                path: path.to_owned(),
+                _lock: lock,
+            })),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+            Err(error) => Err(anyhow!(error).context(format!("locking {}", file.display()))),
+        }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// The lock file in the data directory, held while the member runs. The kernel releases the lock however the process
+/// ends.
+const LOCK_FILE: &str = "agent.lock";
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn data_dir_has_one_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("new/data");
+        let first = DataDir::take(&path).unwrap();
+        let error = DataDir::take(&path).unwrap_err();
+        assert!(error.to_string().contains("in use by another process"), "{error}");
+        drop(first);
+        assert_eq!(DataDir::take(&path).unwrap().path(), path);
+    }
+
+    #[test]
+    fn data_dir_that_is_a_file_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        let error = DataDir::take(&path).unwrap_err();
+        assert!(
+            error.to_string().contains("creating the data directory"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,65 @@
+use member_config::document::read;
+use operator_api::ServiceKind;
+
+use crate::services::check;
+
+fn refusal(text: &str) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("map"), "r ^a b\nr ( c\n").unwrap();
+    std::fs::write(dir.path().join("tftp.json"), text).unwrap();
+    let error = read(&dir.path().join("tftp.json"), ServiceKind::Tftp, check)
+        .unwrap_err()
+        .to_string();
+    error.split_once("tftp.json").unwrap().1.to_owned()
+}
+
+#[test]
+fn a_mistake_is_refused_with_its_line() {
+    let rules = "{\"service\": {\n\"ignoreCase\": true,\n\"names\": [\n{\"pattern\": \"a\"},\n{\"pattern\": \"(\"},\n{}]}}";
+    for (text, line, part) in [
+        (rules, 5, "rule 2"),
+        (
+            &rules.replace(r#""(""#, r#""(a)", "to": ["$1_x"]"#),
+            5,
+            "no group `1_x`",
+        ),
+        ("{\n\"seeds\": [\"a\"],\n\"adresses\": []}", 3, "adresses"),
+        (
+            "{\"service\": {\n\"filesMax\": 1,\n\"sessionMax\": 1}}",
+            3,
+            "sessionMax",
+        ),
+        (
+            "{\"service\": {\n\"filesMax\": 0,\n\"sessionsMax\": 0}}",
+            3,
+            "sessionsMax",
+        ),
+        ("{\"service\": {\n\"filesMax\": \"many\"}}", 2, "many"),
+        ("{\n\"timing\": \"lan\",\n}", 3, "trailing comma"),
+        ("{\"service\": {\n\"mapFile\": \"map\"}}", 2, "line 2"),
+        ("{\"service\": {\n\n\"mapFile\": \"gone\"}}", 3, "gone"),
+    ] {
+        let refusal = refusal(text);
+        assert!(
+            refusal.starts_with(&format!(", line {line}: ")) && refusal[8..].contains(part),
+            "{text}{refusal}"
+        );
+    }
+}
+
+#[test]
+fn refusal_that_admits_uploads_gets_a_warning_unless_they_are_write_only() {
+    let warnings = |pattern: &str, write_only: bool| {
+        let fields = serde_json::json!({"service": {
+            "uploads": [{"prefix": "crash/"}, {"prefix": "backup/", "writeOnly": write_only}],
+            "names": [{"pattern": "^keys/", "refuse": true}, {"pattern": pattern, "refuse": true}],
+        }});
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, fields.to_string()).unwrap();
+        read(file.path(), ServiceKind::Tftp, check).unwrap().warnings
+    };
+    let named = warnings("^backup/", false).concat();
+    assert!(named.contains("rule 2") && named.contains("`backup/`"), "{named}");
+    assert!(warnings("^backup/", true).is_empty());
+    assert!(warnings("^backup/.*$", false).is_empty());
+}
