@@ -1,4 +1,4 @@
-//! The crate `replication` keeps its layers (see its `lib.rs`): imports point down, and never form a cycle.
+//! Imports form no cycle in the daemon, its parts and the boot server. `replication` also keeps the layers in its `lib.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -34,7 +34,7 @@ fn read_modules(dir: &Path, parent: &[String], sources: &mut BTreeMap<Module, St
         let name = path.file_stem().and_then(OsStr::to_str).unwrap_or_default();
         let module = [parent, &[name.to_owned()]].concat();
         match name {
-            "lib" | "tests" => {}
+            "lib" | "main" | "tests" => {}
             _ if path.is_dir() => read_modules(&path, &module, sources)?,
             _ => drop(sources.insert(module, fs::read_to_string(&path)?)),
         }
@@ -153,6 +153,63 @@ fn replication_imports_point_down_and_form_no_cycle() {
     assert!(count > 100, "only {count} imports were found");
     let found = violations(&sources);
     assert!(found.is_empty(), "{found:#?}");
+}
+
+/// The top-level modules that import each other, directly or through others. The files below one module count as one.
+fn cyclic_modules(sources: &BTreeMap<Module, String>) -> Vec<String> {
+    let mut top = Imports::new();
+    for (module, used) in imports(sources) {
+        let used = used
+            .iter()
+            .filter_map(|used| used.first())
+            .filter(|used| **used != module[0]);
+        top.entry(module[..1].to_vec())
+            .or_default()
+            .extend(used.map(|used| vec![used.clone()]));
+    }
+    top.keys()
+        .filter(|module| is_in_cycle(module, &top))
+        .map(|module| module.concat())
+        .collect()
+}
+
+#[test]
+fn modules_of_the_daemon_and_the_boot_server_form_no_cycle() {
+    let agent = source_root().join("node-agent");
+    let daemon = [
+        ".",
+        "admin",
+        "config",
+        "health",
+        "keys",
+        "kubernetes",
+        "status-page",
+        "telemetry",
+    ];
+    let tftp = fs::read_dir(agent.join("services/tftp"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let tftp = Vec::from_iter(tftp.filter(|folder| folder.join("src").is_dir()));
+    assert!(tftp.len() > 5, "{tftp:?}");
+    for folder in daemon.map(|name| agent.join(name)).into_iter().chain(tftp) {
+        let mut sources = BTreeMap::new();
+        read_modules(&folder.join("src"), &[], &mut sources).unwrap();
+        let found = cyclic_modules(&sources);
+        assert!(found.is_empty(), "{}: {found:?}", folder.display());
+    }
+}
+
+#[test]
+fn planted_cycle_through_a_submodule_is_found() {
+    let sources = [
+        ("a", "use inner::I;"),
+        ("a::inner", "use crate::b::B;"),
+        ("b", "use crate::a::A;"),
+        ("c", "use crate::a::A;"),
+    ];
+    let sources =
+        sources.map(|(module, source)| (module.split("::").map(str::to_owned).collect(), source.to_owned()));
+    assert_eq!(cyclic_modules(&sources.into()), ["a", "b"]);
 }
 
 #[test]

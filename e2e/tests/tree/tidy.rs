@@ -7,7 +7,6 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::program::source_root;
-use operator_api::ServiceKind;
 
 /// Maximum lines of a file, excluding its tests. This is an alarm rather than a target: a longer file most likely
 /// covers two subjects.
@@ -65,135 +64,76 @@ const IMPURE: [&str; 10] = [
     "rand::",
 ];
 
-/// Crates that run in members, besides the services. They speak to the API server without the `kube` crate.
-const IN_MEMBERS: &[&str] = &[
-    "node-agent",
-    "admin-client",
-    "backup",
-    "cli",
-    "local",
-    "outbound",
-    "address",
-    "base",
-    "front",
-    "gossip",
-    "heap",
-    "replication",
-    "wal",
-    "kv-api",
-    "kv-store",
-    "kv-requests",
-    "kv-transport",
-    "kv-native",
-    "kv-etcd-server",
-    "kv-cache",
-    "etcd-api",
-    "etcd-snapshot",
-];
+/// The only crates that may use `kube`. Members speak to the API server without it.
+const WITH_KUBE: [&str; 3] = ["operator", "operator-api", "quorate-kubectl"];
 
 /// Dependencies that only a crate's tests may have.
-const TEST_ARROWS: [(&str, &str); 3] = [
+const TEST_ARROWS: [(&str, &str); 4] = [
+    ("admin-server", "cli"),
     ("node-agent", "e2e"),
     ("node-agent", "kv-client"),
     ("e2e", "address"),
 ];
 
-/// Which of our crates each crate may use.
-#[expect(clippy::too_many_lines, reason = "one table with a row for each crate")]
+/// Which of our crates each crate may use, besides `base` and `parse`. `kv-client` uses the store only in its tests.
+const ARROWS: &str = "
+    base:;
+    parse:;
+    operator-api:;
+    admin-client: operator-api;
+    operator: admin-client operator-api;
+    quorate-kubectl: admin-client operator-api;
+    wal:;
+    base2histogram:;
+    replication: wal;
+    address:;
+    gossip:;
+    heap:;
+    outbound:;
+    front: replication;
+    adc: front replication;
+    kv-api:;
+    kv-store: kv-api replication;
+    etcd-api:;
+    etcd-snapshot:;
+    kv-client: kv kv-api replication;
+    tftp-protocol:;
+    tftp-files: replication tftp-protocol;
+    tftp-sources: outbound replication tftp-files;
+    tftp-boot: replication tftp-files;
+    tftp-rules: replication tftp-boot tftp-files tftp-protocol;
+    tftp-requests: replication tftp-boot tftp-files tftp-protocol tftp-rules;
+    tftp-server: front replication tftp-boot tftp-files tftp-protocol tftp-requests tftp-rules;
+    tftp-http: front replication tftp-boot tftp-files tftp-requests tftp-rules;
+    tftp-proxy-dhcp: replication tftp-boot tftp-files tftp-requests;
+    tftp: replication tftp-boot tftp-files tftp-http tftp-protocol tftp-proxy-dhcp tftp-requests tftp-rules
+        tftp-server tftp-sources;
+    backup: adc admin-client etcd-snapshot kv operator-api outbound replication tftp;
+    keys: gossip operator-api replication;
+    member-config: address keys operator-api replication;
+    health: gossip keys member-config operator-api replication tftp-protocol;
+    telemetry: member-config operator-api replication;
+    status-page: admin-client operator-api replication;
+    kubernetes-client: health operator-api outbound replication;
+    admin-server: admin-client backup health member-config operator-api replication status-page telemetry;
+    cli: adc admin-client backup kv-client member-config operator-api replication tftp;
+    local: admin-client backup cli keys member-config operator-api replication;
+    node-agent: adc address admin-server backup cli gossip health heap keys kubernetes-client kv local
+        member-config operator-api outbound replication telemetry tftp;
+    linearizability:;
+    etcd-clients: etcd-api linearizability;
+    simulation: etcd-clients kv linearizability replication wal;
+    e2e: etcd-clients linearizability operator-api;
+    bench: e2e etcd-api operator-api;
+";
+
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
-    let services = ServiceKind::ALL.map(ServiceKind::name);
-    let mut arrows = BTreeMap::from([
-        ("operator", BTreeSet::from(["admin-client", "operator-api"])),
-        ("base", BTreeSet::new()),
-        ("operator-api", BTreeSet::new()),
-        (
-            "quorate-kubectl",
-            BTreeSet::from(["admin-client", "operator-api"]),
-        ),
-        ("admin-client", BTreeSet::from(["operator-api"])),
-        ("outbound", BTreeSet::new()),
-        ("wal", BTreeSet::new()),
-        ("replication", BTreeSet::from(["wal"])),
-        // Stands in for a crate that openraft uses.
-        ("base2histogram", BTreeSet::new()),
-        ("address", BTreeSet::new()),
-        ("front", BTreeSet::from(["replication"])),
-        ("gossip", BTreeSet::new()),
-        ("heap", BTreeSet::new()),
-        ("kv-api", BTreeSet::new()),
-        ("kv-store", BTreeSet::from(["kv-api", "replication"])),
-        ("etcd-api", BTreeSet::new()),
-        ("etcd-snapshot", BTreeSet::new()),
-        // The client's tests start real members.
-        ("kv-client", BTreeSet::from(["kv", "kv-api", "replication"])),
-        (
-            "node-agent",
-            BTreeSet::from_iter(
-                [
-                    "address",
-                    "admin-client",
-                    "backup",
-                    "cli",
-                    "gossip",
-                    "heap",
-                    "local",
-                    "operator-api",
-                    "outbound",
-                    "replication",
-                ]
-                .into_iter()
-                .chain(services),
-            ),
-        ),
-        (
-            "backup",
-            BTreeSet::from_iter(
-                [
-                    "admin-client",
-                    "etcd-snapshot",
-                    "operator-api",
-                    "outbound",
-                    "replication",
-                ]
-                .into_iter()
-                .chain(services),
-            ),
-        ),
-        (
-            "cli",
-            BTreeSet::from([
-                "adc",
-                "admin-client",
-                "backup",
-                "kv-client",
-                "operator-api",
-                "replication",
-                "tftp",
-            ]),
-        ),
-        (
-            "local",
-            BTreeSet::from(["admin-client", "backup", "cli", "operator-api", "replication"]),
-        ),
-        ("bench", BTreeSet::from(["e2e", "etcd-api", "operator-api"])),
-        ("linearizability", BTreeSet::new()),
-        ("etcd-clients", BTreeSet::from(["etcd-api", "linearizability"])),
-        (
-            "simulation",
-            BTreeSet::from(["etcd-clients", "kv", "linearizability", "replication", "wal"]),
-        ),
-        (
-            "e2e",
-            BTreeSet::from(["etcd-clients", "linearizability", "operator-api"]),
-        ),
-    ]);
-    arrows.extend(services.map(|service| (service, BTreeSet::from(["front", "replication"]))));
-    arrows.extend(kv_arrows());
-    // Every crate may use `base`.
-    for (_, allowed) in arrows.iter_mut().filter(|(name, _)| **name != "base") {
-        allowed.insert("base");
+    let rows = ARROWS.split(';').filter_map(|row| row.trim().split_once(':'));
+    let rows = rows.map(|(name, used)| (name, used.split_whitespace().collect()));
+    let mut arrows = BTreeMap::from_iter(rows.chain(kv_arrows()));
+    for allowed in arrows.values_mut() {
+        allowed.extend(["base", "parse"]);
     }
-    arrows.entry("tftp").or_default().insert("outbound");
     arrows
 }
 
@@ -308,7 +248,10 @@ fn is_pure(path: &Path) -> bool {
         return true;
     }
     if let Ok(inside) = path.strip_prefix("node-agent/services") {
-        return stem(inside, 2).is_some_and(|role| PURE.contains(&role));
+        // The boot server's crates are one folder deeper.
+        let has_roles = ["protocol", "files", "rules"].map(|name| Path::new("tftp").join(name));
+        let depth = 2 + usize::from(has_roles.iter().any(|folder| inside.starts_with(folder)));
+        return stem(inside, depth).is_some_and(|role| PURE.contains(&role));
     }
     let programs = [
         ("operator/src", PURE_IN_OPERATOR.as_slice()),
@@ -422,7 +365,6 @@ fn crates_use_only_the_crates_they_may() {
     );
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let arrows = arrows();
-    let in_members = [IN_MEMBERS, &ServiceKind::ALL.map(ServiceKind::name)].concat();
     let packages = metadata["packages"].as_array().unwrap();
     for package in packages {
         let name = package["name"].as_str().unwrap();
@@ -441,7 +383,7 @@ fn crates_use_only_the_crates_they_may() {
                 "{name} must not use {used}: see ARCHITECTURE.md"
             );
             assert!(
-                !matches!(used, "kube" | "k8s-openapi") || !in_members.contains(&name),
+                !matches!(used, "kube" | "k8s-openapi") || WITH_KUBE.contains(&name),
                 "{name} must not use {used}: ARCHITECTURE.md says why"
             );
             assert!(

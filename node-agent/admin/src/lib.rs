@@ -9,6 +9,7 @@ mod backup;
 mod changes;
 mod config;
 pub mod devices;
+mod file_error;
 pub mod files;
 pub mod hub;
 mod keys;

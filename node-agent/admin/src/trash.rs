@@ -11,7 +11,7 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, Undeleted, VERSIONS_MAX};
 
-use super::files::FileError;
+use super::file_error::FileError;
 use super::membership::Body;
 use super::{Admin, Authorized, ErrorResponse, Shared};
 

@@ -7,7 +7,7 @@ use tftp_files::state::SessionId;
 use tftp_protocol::transfer::End;
 
 use crate::positions::PositionTable;
-use crate::request_log::RequestLog;
+use crate::request_log::{RequestLog, end_name};
 
 /// The values of the label `result` of requests.
 const REQUESTS: [&str; 16] = [
@@ -276,16 +276,5 @@ impl Metrics {
     /// The last block that a session's client is known to have acknowledged.
     pub fn position(&self, id: SessionId) -> u64 {
         self.position_table.get(id).map_or(0, |position| position.acked)
-    }
-}
-
-/// The value of the label `end` for a finished download.
-pub(crate) fn end_name(end: End) -> &'static str {
-    match end {
-        End::Complete => "complete",
-        End::ClientFinishedEarly { .. } => "client_finished_early",
-        End::ClientError { .. } => "client_error",
-        End::GaveUp { .. } => "gave_up",
-        End::Idle => "idle",
     }
 }

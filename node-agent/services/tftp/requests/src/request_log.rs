@@ -18,8 +18,6 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::metrics::end_name;
-
 /// The first byte of a message with records. Messages with download positions start with 1.
 const MESSAGE_VERSION: u8 = 2;
 /// The request for a member's whole history. The other peer requests of the service start with 1 to 4.
@@ -230,4 +228,15 @@ fn message(records: &[RequestRecord]) -> Bytes {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The value of the label `end` for a finished download.
+pub(crate) fn end_name(end: End) -> &'static str {
+    match end {
+        End::Complete => "complete",
+        End::ClientFinishedEarly { .. } => "client_finished_early",
+        End::ClientError { .. } => "client_error",
+        End::GaveUp { .. } => "gave_up",
+        End::Idle => "idle",
+    }
 }
