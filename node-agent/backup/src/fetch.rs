@@ -112,12 +112,7 @@ async fn fetch_content(
 }
 
 pub(super) fn time(text: &str) -> anyhow::Result<Timestamp> {
-    text.parse().map_err(|_| {
-        anyhow!(
-            "`{}` is not a time such as 2026-12-21T09:36:15Z",
-            text.escape_debug()
-        )
-    })
+    parse::time(text, None).map_err(|why| anyhow!(why))
 }
 
 /// Marker file in a [`CONTENT`] folder that [`fetch`] created, and that [`discard`] may therefore remove.

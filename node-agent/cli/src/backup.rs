@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context;
 use backup::{Archive, ArchiveArgs, CreateArgs};
@@ -45,32 +46,14 @@ pub struct Args {
     report: Option<PathBuf>,
     /// From now on, report the group as degraded when its last backup is older than this, such as `26h`. `0` turns that
     /// off. Without a FILE or an --archive, the command only sets this limit.
-    #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with_all = ["list", "remove"])]
-    max_age: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration, conflicts_with_all = ["list", "remove"])]
+    max_age: Option<Duration>,
 }
 
 impl Args {
     async fn service(&self) -> anyhow::Result<ServiceKind> {
         self.target.service_or(self.service, ServiceKind::Kv).await
     }
-}
-
-/// Parses a duration such as `26h` or `90m`, into seconds.
-fn seconds(text: &str) -> Result<u64, String> {
-    let (number, unit) = text.split_at(
-        text.find(|digit: char| !digit.is_ascii_digit())
-            .unwrap_or(text.len()),
-    );
-    let unit = match unit {
-        "" if number == "0" => Some(0),
-        "s" => Some(1),
-        "m" => Some(60),
-        "h" => Some(3600),
-        "d" => Some(86_400),
-        _ => None,
-    };
-    let seconds = unit.and_then(|unit| number.parse::<u64>().ok()?.checked_mul(unit));
-    seconds.ok_or_else(|| "expected a number with the unit s, m, h or d, such as 26h".to_owned())
 }
 
 /// Runs the command.
@@ -98,7 +81,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
     let body = RecordBackup {
         is_complete,
-        max_age_seconds: args.max_age,
+        max_age_seconds: args.max_age.map(|age| age.as_secs()),
     };
     let clients = args.target.leader(args.service().await?)?.clients();
     anyhow::ensure!(!clients.is_empty(), "the group has no members");

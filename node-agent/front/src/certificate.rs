@@ -10,8 +10,6 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
-use yasna::models::ObjectIdentifier;
-use yasna::{ASN1Result, BERReader};
 
 /// A certificate chain and its key, for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, changed files are reloaded
 /// for new connections; open connections are not affected. Invalid files are ignored. Clones share the certificate.
@@ -125,44 +123,8 @@ impl Certificate {
 /// the last one counts, as in Go and so in etcd.
 #[must_use]
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let name = yasna::parse_der(certificate, |certificate| {
-        certificate.read_sequence(|parts| {
-            let name = parts.next().read_sequence(|parts| {
-                // The version, serial number, algorithm, issuer and validity precede the subject.
-                for _ in 0..5 {
-                    parts.next().read_der()?;
-                }
-                let name = read_common_name(parts.next());
-                while parts.read_optional(|part| part.read_der())?.is_some() {}
-                name
-            });
-            while parts.read_optional(|part| part.read_der())?.is_some() {}
-            name
-        })
-    });
-    name.ok().flatten()
+    parse::x509::common_name(certificate)
 }
-
-fn read_common_name(subject: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
-    let mut found = None;
-    subject.read_sequence_of(|names| {
-        names.read_set_of(|name| {
-            name.read_sequence(|parts| {
-                let kind = parts.next().read_oid()?;
-                let value = parts.next().read_tagged_der()?;
-                if kind == ObjectIdentifier::from_slice(COMMON_NAME) {
-                    // All string types that CAs use today are UTF-8 or a subset of it.
-                    found = String::from_utf8(value.value().to_vec()).ok();
-                }
-                Ok(())
-            })
-        })
-    })?;
-    Ok(found)
-}
-
-/// The OID of the common name (X.520, `id-at-commonName`).
-const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 
 fn certified_key(
     trust: Trust,

@@ -60,7 +60,7 @@ pub(super) struct Filter {
     #[arg(long, conflicts_with = "name", value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
     /// Only what was removed or overwritten since this time, such as `2026-12-21T09:36:15Z`, or in the last `30m`, `2h` or `3d`.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse::time(text, Some(Timestamp::now())))]
     since: Option<Timestamp>,
     /// Only the version with this ID, which `files history` shows.
     #[arg(long)]
@@ -179,19 +179,6 @@ fn selection(versions: &[TrashedFile]) -> TrashSelection {
 
 fn time_of(old: &TrashedFile) -> Timestamp {
     Timestamp::from_millisecond(i64::try_from(old.unix_ms).unwrap_or_default()).unwrap_or_default()
-}
-
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let ago = || {
-        let span = text.parse::<Span>().ok()?.abs();
-        Timestamp::now()
-            .checked_sub(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?)
-            .ok()
-    };
-    text.parse()
-        .ok()
-        .or_else(ago)
-        .ok_or("expected a time with its zone, such as 2026-12-21T09:36:15Z, or a duration, such as 2h")
 }
 
 fn render(versions: &[TrashedFile]) -> String {

@@ -1,23 +1,16 @@
 //! Formats timestamps for users. Pure.
 
-/// Days from 0000-03-01 to 1970-01-01 in the Gregorian calendar.
-const DAYS_BEFORE_1970: u64 = 719_468;
-/// Days of 400 years, after which the calendar repeats itself.
-const DAYS_OF_400_YEARS: u64 = 146_097;
+use jiff::Timestamp;
 
-/// Seconds since the Unix epoch as a date: `2026-12-18 05:07 UTC`.
+/// Seconds since the Unix epoch as a date: `2026-12-18 05:07 UTC`. Later years than 9999 show as its end.
 #[must_use]
 pub fn utc(unix_s: u64) -> String {
-    let (hour, minute) = (unix_s / 3600 % 24, unix_s / 60 % 60);
-    // Counting years from March puts the leap day at the end of the year.
-    let days = unix_s / 86_400 + DAYS_BEFORE_1970;
-    let (era, day) = (days / DAYS_OF_400_YEARS, days % DAYS_OF_400_YEARS);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + month / 10, (month + 2) % 12 + 1);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02} UTC")
+    let time = i64::try_from(unix_s)
+        .ok()
+        .and_then(|second| Timestamp::from_second(second).ok());
+    time.unwrap_or(Timestamp::MAX)
+        .strftime("%Y-%m-%d %H:%M UTC")
+        .to_string()
 }
 
 #[cfg(test)]

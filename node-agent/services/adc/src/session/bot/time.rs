@@ -7,17 +7,9 @@ const TIMES: &str = "write one like 90s, 30m, 2h, 7d or 1w";
 /// unit may be a whole word. `None` if it is malformed or 0.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
-    let seconds: u64 = match unit.trim_start() {
-        "s" | "sec" | "second" | "seconds" => 1,
-        "m" | "min" | "minute" | "minutes" => 60,
-        "h" | "hour" | "hours" => 3600,
-        "d" | "day" | "days" => 86_400,
-        "w" | "week" | "weeks" => 7 * 86_400,
-        _ => return None,
-    };
-    let number: u64 = number.parse().ok().filter(|number| *number > 0)?;
-    number.checked_mul(seconds * 1000)
+    u64::try_from(parse::duration(text).ok()?.as_millis())
+        .ok()
+        .filter(|ms| *ms > 0)
 }
 
 /// Splits a command's arguments after the nick into a leading duration, in milliseconds, and the rest.
