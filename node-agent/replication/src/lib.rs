@@ -40,6 +40,7 @@ pub use contract::config::{
 };
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
+pub use contract::features::{Feature, LOG_FORMAT};
 pub use contract::group::{
     Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, PeerOutage, Role, Succession,
 };
@@ -59,7 +60,6 @@ pub use node::Node;
 pub use node::replica::Replica;
 pub use node::reports::ReportError;
 pub use node::service::Service;
-pub use raft::capabilities::LOG_FORMAT;
 pub use raft::leadership::Lease;
 pub use storage::backup::{
     Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, ReadBackup,

@@ -13,9 +13,9 @@ use crate::contract::config::{
     CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, KeepsConfig, KeyChange,
 };
 use crate::contract::errors::ProposeError;
+use crate::contract::features::Feature;
 use crate::edge::upstream::UpstreamLink;
 use crate::member::commit::commit;
-use crate::raft::capabilities::{CONFIG_FORMAT, KEYS_FORMAT};
 use crate::storage::codec;
 
 /// Initial and maximum delay before an edge cache watches its group's configuration again. The delay doubles while
@@ -51,7 +51,7 @@ impl Node {
             return Err(ConfigError::TooLarge(next.bytes.len()));
         }
         // Once the log has a configuration, every member has to read it anyway.
-        if follows == 0 && running.group_format() < CONFIG_FORMAT {
+        if follows == 0 && running.group_format() < Feature::GroupConfig.format() {
             return Err(ConfigError::Unsupported);
         }
         let stored = commit(&self.member, running, codec::config_proposal(follows, next)).await;
@@ -67,7 +67,7 @@ impl Node {
         let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
         let running = self.member.running().ok_or(not_joined)?;
         let has_keys = !self.config().borrow().keys().is_empty();
-        if !has_keys && running.group_format() < KEYS_FORMAT {
+        if !has_keys && running.group_format() < Feature::DataKeys.format() {
             return Err(ConfigError::Unsupported);
         }
         commit(&self.member, running, codec::keys_proposal(change))

@@ -13,6 +13,7 @@ use openraft::{Instant as _, LinearizerOption, ServerState};
 use tokio::sync::{mpsc, watch};
 
 use crate::contract::errors::{MembershipError, ProposeError, ReadError};
+use crate::contract::features::Feature;
 use crate::contract::group::{Leadership, NodeId, Peer};
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
@@ -279,6 +280,12 @@ impl<S: State> Replica<S> {
         self.member
             .running()
             .map_or(UNSTATED_FORMAT, Running::group_format)
+    }
+
+    /// Whether every member reads the log format of `feature`.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.group_format() >= feature.format()
     }
 
     /// Whether TLS is configured between members.

@@ -13,15 +13,10 @@ use tonic::metadata::MetadataMap;
 use tracing::warn;
 
 use crate::contract::eligibility::{Eligibility, Rank};
+use crate::contract::features::LOG_FORMAT;
 use crate::contract::group::NodeId;
 use crate::raft::timers::Timers;
 
-/// The newest format of log entries and snapshots that this build reads.
-pub const LOG_FORMAT: u32 = 7;
-/// The format that introduced the group's configuration.
-pub(crate) const CONFIG_FORMAT: u32 = 4;
-/// The format that introduced the group's data keys.
-pub(crate) const KEYS_FORMAT: u32 = 7;
 /// The format assumed for a member that states none.
 pub(crate) const UNSTATED_FORMAT: u32 = 2;
 

@@ -11,7 +11,7 @@ use super::{Account, AdcState, BanTarget, Order, SealedPassword, Visit};
 
 /// The log format that introduced the login history, mutes of persons, address ranges, messages from the hub, bulk
 /// changes of accounts, and the hub's own certificate.
-pub const EXTENDED_FORMAT: u32 = 6;
+pub const EXTENDED_FORMAT: u32 = replication::Feature::HubModeration.format();
 /// Maximum number of the hub's own certificates. It makes another only when the key for passwords has changed.
 const CERTIFICATES_MAX: usize = 8;
 

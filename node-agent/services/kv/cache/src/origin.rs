@@ -23,7 +23,7 @@ use kv_requests::peer::{
 use kv_requests::{Handles, metrics};
 use kv_store::{Event, KvState};
 use kv_transport::outgoing::json;
-use replication::{AskError, Replica, ReplyStream, Shutdown};
+use replication::{AskError, Feature, Replica, ReplyStream, Shutdown};
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -47,8 +47,6 @@ const BURST: Duration = Duration::from_millis(50);
 const LEADER_CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The error that a member returns to an edge cache while the member is new, lagging or partitioned.
 const OUTDATED: &str = "the member is not up to date with a leader";
-/// From this log format on, members accept digests in place of tokens, and check the owners of offline writes.
-const DIGESTS_FORMAT: u32 = 3;
 
 /// The channel for the parts of a streamed response.
 type Parts = mpsc::Sender<Result<Bytes, AskError>>;
@@ -166,7 +164,7 @@ impl CacheOrigin {
             let copy = TokensCopy {
                 tokens: self.handles.authenticator.for_caches(),
                 // After a restart, the format is unknown while another member is down, but the state still shows it.
-                is_upgraded: self.replica.group_format() >= DIGESTS_FORMAT
+                is_upgraded: self.replica.supports(Feature::TokenDigests)
                     || self.replica.local(KvState::is_upgraded),
             };
             if known != Some(copy.fingerprint()) {

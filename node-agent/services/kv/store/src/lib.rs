@@ -79,7 +79,7 @@ pub use span::{End, Span};
 pub use view::View;
 
 /// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
-pub const FORMAT_5: u32 = 5;
+pub const FORMAT_5: u32 = replication::Feature::EtcdUsersAndLeases.format();
 /// 2025-01-01 in microseconds since the Unix epoch: when the revisions of restored groups start to count.
 const REVISION_EPOCH_US: u64 = 1_735_689_600_000_000;
 /// A restored group's revision grows by one for this many microseconds since [`REVISION_EPOCH_US`]. No group sustains

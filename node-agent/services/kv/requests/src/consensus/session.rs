@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kv_api::Ticket;
 use kv_store::{Change, KvState, Outcome, Owner, RequestId};
-use replication::{Leadership, NodeId, Replica};
+use replication::{Feature, Leadership, NodeId, Replica};
 use tokio::sync::{Notify, watch};
 
 use super::batcher::{Batcher, PendingRequest, Proposal};
@@ -15,8 +15,6 @@ use super::sequence::{SequenceNumber, SequenceTracker};
 use crate::Requester;
 use crate::deadline::{Deadline, reached};
 
-/// The log format that introduced [`Change::OpenAbove`].
-const RANGE_FORMAT: u32 = 7;
 /// A new group checks this often, at this interval, whether all members have reported that format.
 const FORMAT_CHECKS_MAX: u32 = 50;
 const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -25,7 +23,7 @@ const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// take an old client's request for the retry of another client's.
 pub(crate) fn opening(replica: &Replica<KvState>, member: Option<NodeId>) -> Change {
     let above = crate::leases::ids_above(replica.group());
-    match replica.local(KvState::last_session) < above && replica.group_format() >= RANGE_FORMAT {
+    match replica.local(KvState::last_session) < above && replica.supports(Feature::SessionRanges) {
         true => Change::OpenAbove { member, above },
         false => Change::Open { member },
     }
@@ -36,7 +34,7 @@ async fn await_formats(replica: &Replica<KvState>) {
     let mut checks = 0;
     while checks < FORMAT_CHECKS_MAX
         && replica.local(KvState::last_session) == 0
-        && replica.group_format() < RANGE_FORMAT
+        && !replica.supports(Feature::SessionRanges)
     {
         checks += u32::from(!matches!(
             *replica.leadership().borrow(),

@@ -4,13 +4,10 @@ use std::borrow::Cow;
 
 use kv_store::etcd::Declined;
 use kv_store::{Change, KvState, Owner};
-use replication::Replica;
+use replication::{Feature, Replica};
 
 use crate::reads::ReadBarrier;
 use crate::{RequestError, Requester};
-
-/// The first log format that has [`Change::Guarded`].
-const GUARDED_FORMAT: u32 = 3;
 
 /// Returns the change to propose for `change`.
 ///
@@ -40,7 +37,7 @@ pub(super) async fn guard<'a>(
     } else {
         Vec::new()
     };
-    if replica.group_format() >= GUARDED_FORMAT {
+    if replica.supports(Feature::LeaseOwners) {
         let change = Box::new(change.clone());
         return Ok(Cow::Owned(Change::Guarded { writable, change }));
     }

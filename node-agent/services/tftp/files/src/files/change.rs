@@ -9,7 +9,7 @@ use std::error::Error;
 use base::error_chain;
 use bytes::Bytes;
 use futures::Stream;
-use replication::{Leadership, NodeId};
+use replication::{Feature, Leadership, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -18,9 +18,6 @@ use super::peer::{ContentResponse, Request, encode_request, next_response};
 use super::{ExpectedContent, FileLimits, FilesOf, Group, Pin, PutError, PutMode};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, NewFile, Outcome};
-
-/// The log format that introduced [`Command::ChangeFrom`].
-pub(super) const CHANGE_FORMAT: u32 = 6;
 
 /// Maximum number of files in one log entry. With the longest names, it then has a third of the largest allowed size.
 pub const FILES_PER_ENTRY_MAX: usize = 10_000;
@@ -167,7 +164,7 @@ impl<'a, G: Group> StagedChange<'a, G> {
                 put,
                 remove,
             };
-            if group.format() >= CHANGE_FORMAT {
+            if group.format() >= Feature::AtomicSourceChanges.format() {
                 match self.files.change_via_leader(change.clone()).await {
                     Ok(()) => continue,
                     // A full disk still has room for the small entries of single removals.
@@ -241,7 +238,7 @@ impl<G: Group> FilesOf<G> {
         }
         self.replicate_all(&put).await?;
         // An older member may have joined since the caller checked.
-        if self.inner.group.format() < CHANGE_FORMAT {
+        if self.inner.group.format() < Feature::AtomicSourceChanges.format() {
             return Err(failed("a member may run an older version".to_owned()));
         }
         let FileLimits {

@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use replication::ProposeError;
+use replication::{Feature, ProposeError};
 use tokio::time::sleep;
 
 use super::{FileLimits, FilesOf, Group, PutError};
 use crate::state::{Actor, Command, ContentHash, NewFile, Outcome, TftpState};
-
-/// The log format that introduced the trash and the sources' records.
-const TRASH_FORMAT: u32 = 7;
 
 /// How long a version stays in the trash, in milliseconds.
 pub(super) const KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -27,7 +24,7 @@ const FETCH_MARGIN_BYTES: u64 = 64 << 20;
 impl<G: Group> FilesOf<G> {
     /// Whether all members read the log format of the trash. They must if the state already needs it.
     pub fn is_upgraded(&self) -> bool {
-        self.inner.group.local(TftpState::is_extended) || self.inner.group.format() >= TRASH_FORMAT
+        self.inner.group.local(TftpState::is_extended) || self.inner.group.format() >= Feature::Trash.format()
     }
 
     /// Proposes a change of files. What it removes or overwrites goes to the trash, unless a member is too old for that.

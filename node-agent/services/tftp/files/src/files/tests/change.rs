@@ -1,5 +1,4 @@
 use super::*;
-use crate::files::change::CHANGE_FORMAT;
 
 impl Fixture {
     /// Stages these files on a member.
@@ -51,7 +50,7 @@ async fn change_is_one_entry_whichever_member_stages_it() {
 async fn with_an_older_member_new_files_come_first_and_removals_last() {
     for id in [1, 2] {
         let fixture = fixture(3).await;
-        *lock(&fixture.net.format) = CHANGE_FORMAT - 1;
+        *lock(&fixture.net.format) = replication::Feature::AtomicSourceChanges.format() - 1;
         assert_eq!(fixture.switch_release(id).await, ("menu@2 y@1".to_owned(), 3));
     }
 }
