@@ -52,6 +52,8 @@ features! {
         "upgraded members keep the old secret in force";
     SessionRanges = 7, "session IDs that no other group uses",
         "they continue to count from 1";
+    BanLinks = 8, "a ban records the nick that it belongs to",
+        "bans belong together if their authors and reasons match";
 }
 
 #[cfg(test)]

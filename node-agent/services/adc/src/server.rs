@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use front::ConnectionLimit;
-use replication::{Replica, ServeError, Service, Shutdown};
+use replication::{Feature, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
@@ -36,7 +36,7 @@ pub use tls::Tls;
 pub use {BackupKey as Keeper, HubAdmin as Desk, HubAdminError as DeskError, StatusCounters as Shown};
 
 use crate::session::Settings;
-use crate::state::{AdcState, BanTarget, EXTENDED_FORMAT, Limits, Order, OrderError};
+use crate::state::{AdcState, BanTarget, Class, EXTENDED_FORMAT, Limits, Order, OrderError};
 use crate::vault::{KEY_BYTES, Vault};
 use accept::Acceptor;
 use counters::Counters;
@@ -210,6 +210,22 @@ fn check_format(replica: &Replica<AdcState>, order: &Order) -> Result<(), OrderE
         return Err(OrderError::Invalid(NOT_UPGRADED));
     }
     Ok(())
+}
+
+/// Expands an operator's order into the orders to propose, in a log format that every member reads.
+fn orders_for(
+    replica: &Replica<AdcState>,
+    class: Class,
+    order: Order,
+    limits: &Limits,
+) -> Result<Vec<Order>, OrderError> {
+    check_format(replica, &order)?;
+    let orders = replica.local(|state| state.orders_for(class, order, limits))?;
+    Ok(if replica.supports(Feature::BanLinks) {
+        Order::linked(orders)
+    } else {
+        orders
+    })
 }
 
 fn threads(options: &Options) -> usize {

@@ -10,6 +10,7 @@
 
 mod accounts;
 mod activity;
+mod ban_links;
 mod claims;
 mod command;
 mod describe;
@@ -55,6 +56,8 @@ const SNAPSHOT_VERSION: u8 = 1;
 const SNAPSHOT_VERSION_LISTED: u8 = 2;
 /// First byte of a snapshot that also has an [`Extension`], after those nicks.
 const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
+/// First byte of a snapshot that also has the links of bans, after the extension.
+const SNAPSHOT_VERSION_LINKED: u8 = 4;
 /// Maximum number of bytes of a user's `INF`. An update that would make it longer is dropped.
 pub const INF_BYTES_MAX: usize = 4096;
 /// Maximum number of lines of chat in the history, even if a command's [`Limits`] allow more.
@@ -75,6 +78,8 @@ pub struct AdcState {
     /// Normalized nicks of the accounts that come from the file of registered users.
     listed: BTreeSet<String>,
     bans: BTreeMap<u64, Ban>,
+    /// For each ban from an [`Order::LinkedBan`]: the folded nick that it belongs to, if any.
+    ban_links: BTreeMap<u64, Option<String>>,
     last_ban: u64,
     mutes: BTreeMap<String, Mute>,
     topic: Option<Arc<str>>,
@@ -445,6 +450,7 @@ impl AdcState {
             self.depart(sid, Departure::Lost);
         }
         self.bans.retain(|_, ban| !over(ban.until_unix_ms));
+        self.ban_links.retain(|id, _| self.bans.contains_key(id));
         self.mutes.retain(|_, mute| !over(mute.until_unix_ms));
         self.forget_lifted_mutes();
         self.expire_visits();
@@ -526,7 +532,12 @@ impl State for AdcState {
             audit: self.audit.clone(),
             effects: self.effects.next(),
         };
-        let encoded = if let Some(extension) = &self.extension {
+        let encoded = if !self.ban_links.is_empty() {
+            postcard::to_extend(
+                &(snapshot, &self.listed, &self.extension, &self.ban_links),
+                vec![SNAPSHOT_VERSION_LINKED],
+            )
+        } else if let Some(extension) = &self.extension {
             postcard::to_extend(
                 &(snapshot, &self.listed, extension),
                 vec![SNAPSHOT_VERSION_EXTENDED],
@@ -543,20 +554,24 @@ impl State for AdcState {
         let unreadable = |reason: String| RestoreError { reason };
         let decoded = match bytes.split_first() {
             Some((&SNAPSHOT_VERSION, body)) => postcard::take_from_bytes::<Snapshot>(body)
-                .map(|(snapshot, rest)| ((snapshot, BTreeSet::new(), None), rest)),
+                .map(|(snapshot, rest)| ((snapshot, BTreeSet::new(), None, BTreeMap::new()), rest)),
             Some((&SNAPSHOT_VERSION_LISTED, body)) => postcard::take_from_bytes(body)
-                .map(|((snapshot, listed), rest)| ((snapshot, listed, None), rest)),
-            Some((&SNAPSHOT_VERSION_EXTENDED, body)) => postcard::take_from_bytes(body)
-                .map(|((snapshot, listed, extension), rest)| ((snapshot, listed, Some(extension)), rest)),
+                .map(|((snapshot, listed), rest)| ((snapshot, listed, None, BTreeMap::new()), rest)),
+            Some((&SNAPSHOT_VERSION_EXTENDED, body)) => {
+                postcard::take_from_bytes(body).map(|((snapshot, listed, extension), rest)| {
+                    ((snapshot, listed, Some(extension), BTreeMap::new()), rest)
+                })
+            }
+            Some((&SNAPSHOT_VERSION_LINKED, body)) => postcard::take_from_bytes(body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
                     "ADC state has version {version}, this binary reads {SNAPSHOT_VERSION} to \
-                     {SNAPSHOT_VERSION_EXTENDED}"
+                     {SNAPSHOT_VERSION_LINKED}"
                 )));
             }
             None => return Err(unreadable("ADC state is empty".to_owned())),
         };
-        let ((snapshot, listed, extension), rest) =
+        let ((snapshot, listed, extension, ban_links), rest) =
             decoded.map_err(|error| unreadable(format!("ADC state does not decode: {error}")))?;
         if !rest.is_empty() {
             return Err(unreadable(format!("{} bytes follow the ADC state", rest.len())));
@@ -567,6 +582,7 @@ impl State for AdcState {
             accounts: snapshot.accounts,
             listed,
             bans: snapshot.bans,
+            ban_links,
             last_ban: snapshot.last_ban,
             mutes: snapshot.mutes,
             topic: snapshot.topic,

@@ -12,7 +12,7 @@ use replication::{Leadership, NodeId, ProposeError, Replica};
 pub use activities::Activities;
 pub use import::Imported;
 
-use super::{PasswordKey, check_format};
+use super::{PasswordKey, orders_for};
 use crate::state::{
     Account, AdcState, Class, Command, Limits, Order, OrderError, Outcome, SealedPassword, folded,
 };
@@ -179,10 +179,8 @@ impl HubAdmin {
     /// # Errors
     /// When the order was refused, or its outcome is unknown.
     pub async fn order(&self, by: &str, order: Order) -> Result<String, HubAdminError> {
-        check_format(&self.replica, &order).map_err(HubAdminError::Refused)?;
-        let orders = self
-            .read(|state| state.orders_for(Class::Owner, order, &self.limits))
-            .map_err(HubAdminError::Refused)?;
+        let orders =
+            orders_for(&self.replica, Class::Owner, order, &self.limits).map_err(HubAdminError::Refused)?;
         let mut done = Vec::new();
         for order in orders {
             done.push(self.order_one(by, order).await?);

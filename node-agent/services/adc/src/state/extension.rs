@@ -90,6 +90,7 @@ impl Order {
                 | Self::ClearHistory
                 | Self::FollowFile { .. }
                 | Self::Import { .. }
+                | Self::LinkedBan { .. }
         )
     }
 }

@@ -156,6 +156,17 @@ pub enum Order {
         /// The targets to ban permanently.
         bans: Vec<BanTarget>,
     },
+    /// Like [`Order::Ban`], and records whether the ban belongs to a nick. Needs [`replication::Feature::BanLinks`].
+    LinkedBan {
+        /// The client or the addresses.
+        target: BanTarget,
+        /// How long the ban lasts, in milliseconds; for ever if `None`.
+        for_ms: Option<u64>,
+        /// The reason that the banned are told.
+        reason: String,
+        /// The nick with whose bans this one is lifted; `None` if it stands alone.
+        nick: Option<String>,
+    },
 }
 
 impl Order {
@@ -266,8 +277,22 @@ impl AdcState {
                 for_ms,
                 reason,
             } => self.ban(at, by, class, target, for_ms, reason, &limits)?,
+            Order::LinkedBan {
+                target,
+                for_ms,
+                reason,
+                nick,
+            } => {
+                let what = self.ban(at, by, class, target, for_ms, reason, &limits)?;
+                self.ban_links
+                    .insert(self.last_ban, nick.map(|nick| folded(&nick, &limits)));
+                what
+            }
             Order::Unban { id } => match self.bans.remove(&id) {
-                Some(ban) => format!("lifted ban {id} of {}", ban.target),
+                Some(ban) => {
+                    self.ban_links.remove(&id);
+                    format!("lifted ban {id} of {}", ban.target)
+                }
                 None => return Err(OrderError::NotFound(format!("ban {id}"))),
             },
             Order::Mute { nick, for_ms } => self.mute_nick(at, by, class, &nick, for_ms, &limits)?,

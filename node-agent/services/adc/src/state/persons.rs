@@ -2,12 +2,13 @@
 //!
 //! A nick is easy to change. Banning or muting a user's nick therefore also covers its CID, and its IP address if no
 //! other user shares that. The user may have left, as long as the login history knows it. Each is a separate ban in the
-//! log, so that members of every version can apply it. Their reasons name the nick, so that they can be lifted together.
+//! log, so that members of every version can apply it. `ban_links.rs` ties them together.
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use super::ban_links::mark;
 use super::orders::check_text;
-use super::{AdcState, Ban, BanTarget, Class, Limits, Mute, Order, OrderError, User, Visit, folded};
+use super::{AdcState, BanTarget, Class, Limits, Mute, Order, OrderError, User, Visit, folded};
 use crate::message::{Cid, Sid};
 
 /// Leading bits of an IPv6 address that are the same for a whole household.
@@ -82,8 +83,7 @@ impl AdcState {
                 ..
             } if self.class_of_client(&cid) >= class => return Err(OrderError::Outranked(cid.to_string())),
             Order::Unban { id } => {
-                let lifted = self.bans.get(&id);
-                let nick = lifted.and_then(|ban| banned_nick(ban, limits));
+                let nick = self.nick_of_ban(id, limits);
                 let all = nick.map_or_else(Vec::new, |nick| self.bans_of(&nick, limits));
                 if all.is_empty() {
                     vec![Order::Unban { id }]
@@ -264,17 +264,6 @@ impl AdcState {
         former.chain(now).max().unwrap_or_default()
     }
 
-    /// The orders that lift all bans that belong to a nick.
-    #[must_use]
-    pub fn bans_of(&self, nick: &str, limits: &Limits) -> Vec<Order> {
-        let nick = Some(folded(nick, limits));
-        let its = self
-            .bans
-            .iter()
-            .filter(|(_, ban)| banned_nick(ban, limits) == nick);
-        its.map(|(id, _)| Order::Unban { id: *id }).collect()
-    }
-
     /// The targets to ban or mute together with a person's nick: its CID, and sometimes its IP address. Addresses get
     /// reassigned, so an address is included only for a limited time, and only if no other user has it. Private addresses
     /// are never included: they belong to load balancers, nodes and gateways. Nothing is included if the client also
@@ -315,20 +304,6 @@ fn mute_key(target: BanTarget) -> BanTarget {
         } => household(Ipv6Addr::from_bits(address.to_bits() & !(u128::MAX >> IPV6_HOUSEHOLD_BITS)).into()),
         target => target,
     }
-}
-
-/// Suffix of a ban's reason that links the ban to a banned nick.
-fn mark(nick: &str) -> String {
-    format!(" (as {nick})")
-}
-
-/// The folded nick that a ban belongs to.
-fn banned_nick(ban: &Ban, limits: &Limits) -> Option<String> {
-    if let BanTarget::Nick(nick) = &ban.target {
-        return Some(nick.clone());
-    }
-    let (_, nick) = ban.reason.strip_suffix(')')?.rsplit_once(" (as ")?;
-    Some(folded(nick, limits))
 }
 
 fn is_public(address: IpAddr) -> bool {

@@ -1,3 +1,4 @@
+mod ban_links;
 mod extended;
 
 use std::net::{IpAddr, Ipv4Addr};

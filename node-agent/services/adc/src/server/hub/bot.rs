@@ -8,7 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use super::super::events::ToWorker;
 use super::super::peer_client::PeerClient;
-use super::super::{NOT_UPGRADED, check_format, is_upgraded, render};
+use super::super::{NOT_UPGRADED, is_upgraded, orders_for, render};
 use super::{Client, Hub, lists};
 use crate::message::Sid;
 use crate::peer::Setting;
@@ -169,11 +169,7 @@ impl Hub {
     /// Proposes an operator's order, or tells the operator why it is invalid.
     fn give(&mut self, sid: Sid, class: Class, order: Order) {
         let lasts = matches!(order, Order::Ban { for_ms: None, .. });
-        let orders = check_format(&self.replica, &order).and_then(|()| {
-            self.replica
-                .local(|state| state.orders_for(class, order, &self.limits))
-        });
-        match orders {
+        match orders_for(&self.replica, class, order, &self.limits) {
             Ok(orders) => {
                 self.put_orders(sid, orders);
                 if lasts {
