@@ -10,7 +10,7 @@ pub struct Validity {
 }
 
 #[doc(hidden)]
-pub use Validity as Life;
+pub use crate::compat::certificate::*;
 
 impl Validity {
     /// Parses the validity of a DER-encoded X.509 certificate (RFC 5280 §4.1); `None` if it is malformed.

@@ -6,6 +6,7 @@
 pub mod admin;
 mod bytes;
 pub mod certificate;
+mod compat;
 pub mod config;
 pub mod epoch;
 pub mod membership;

@@ -5,6 +5,7 @@
 
 pub mod atomic;
 pub mod bytes;
+mod compat;
 mod error;
 mod input;
 pub mod pem;

@@ -106,15 +106,6 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
     ) -> impl Future<Output = ()> + Send + use<T, R> {
         poll(Arc::downgrade(&self.0), report)
     }
-
-    /// The former name of [`Reloadable::watch`].
-    #[doc(hidden)]
-    pub fn follow<R: Fn(Option<&str>) + Send>(
-        &self,
-        report: R,
-    ) -> impl Future<Output = ()> + Send + use<T, R> {
-        self.watch(report)
-    }
 }
 
 async fn poll<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {

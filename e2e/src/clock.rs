@@ -98,7 +98,7 @@ fn note(reasons: &mut Vec<(String, usize)>, reason: String) {
 }
 
 #[doc(hidden)]
-pub use DEADLINE as PATIENCE;
+pub use crate::compat::clock::*;
 
 #[cfg(test)]
 mod tests {

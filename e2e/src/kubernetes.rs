@@ -44,10 +44,4 @@ pub use traffic::Traffic;
 pub const DEADLINE: Duration = Duration::from_secs(180);
 
 #[doc(hidden)]
-pub use DEADLINE as PATIENCE;
-#[doc(hidden)]
-pub use Namespace as Space;
-#[doc(hidden)]
-pub use RequestLoop as Repeated;
-#[doc(hidden)]
-pub use RunningDownload as UnderWay;
+pub use crate::compat::kubernetes::*;

@@ -63,7 +63,7 @@ impl Latencies {
 }
 
 #[doc(hidden)]
-pub use Percentiles as Spread;
+pub use crate::compat::latency::*;
 
 #[cfg(test)]
 mod tests {

@@ -449,4 +449,4 @@ impl Machines {
 }
 
 #[doc(hidden)]
-pub use MachineFault as Loss;
+pub use crate::compat::machines::*;

@@ -110,4 +110,4 @@ pub fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 #[doc(hidden)]
-pub use run_isolated as apart;
+pub use crate::compat::namespace::*;

@@ -188,4 +188,4 @@ pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
 }
 
 #[doc(hidden)]
-pub use cpu_time as processor_time;
+pub use crate::compat::process::*;

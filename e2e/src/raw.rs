@@ -199,4 +199,4 @@ fn granted_number(options: &[(String, String)], name: &str) -> anyhow::Result<Op
 }
 
 #[doc(hidden)]
-pub use RawOutcome as Answer;
+pub use crate::compat::raw::*;

@@ -127,4 +127,4 @@ fn block_at(client: Client, content: &[u8], part: f64) -> u64 {
 }
 
 #[doc(hidden)]
-pub use DisturbedDownload as Disturbed;
+pub use crate::compat::scenario::*;

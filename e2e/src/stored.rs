@@ -119,4 +119,4 @@ fn curl_url(url: &str, options: &[&str]) -> anyhow::Result<String> {
 }
 
 #[doc(hidden)]
-pub use queue_offline_write as remember_kv;
+pub use crate::compat::stored::*;

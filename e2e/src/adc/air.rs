@@ -176,4 +176,4 @@ impl Drop for Air {
 }
 
 #[doc(hidden)]
-pub use SharedFile as Shared;
+pub use crate::compat::adc_air::*;

@@ -268,4 +268,4 @@ fn sockets(group: &Group) -> anyhow::Result<usize> {
 }
 
 #[doc(hidden)]
-pub use ChurnCounts as Done;
+pub use crate::compat::adc_churn::*;

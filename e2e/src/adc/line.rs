@@ -59,7 +59,7 @@ pub fn escape(value: &str) -> String {
 }
 
 #[doc(hidden)]
-pub use AdcLine as Line;
+pub use crate::compat::adc_line::*;
 
 #[cfg(test)]
 mod tests {

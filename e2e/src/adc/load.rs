@@ -389,7 +389,7 @@ pub fn resident(pids: &[u32]) -> anyhow::Result<u64> {
 }
 
 #[doc(hidden)]
-pub use FailoverImpact as Loss;
+pub use crate::compat::adc_load::*;
 
 #[cfg(test)]
 mod tests {

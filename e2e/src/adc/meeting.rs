@@ -353,4 +353,4 @@ fn arrives(original: &Path, copy: &Path) -> anyhow::Result<()> {
 }
 
 #[doc(hidden)]
-pub use HubAddresses as Places;
+pub use crate::compat::adc_meeting::*;

@@ -192,4 +192,4 @@ impl Drop for PausedPod<'_> {
 }
 
 #[doc(hidden)]
-pub use StoppedComponent as StoppedProgram;
+pub use crate::compat::kubernetes_faults::*;

@@ -409,4 +409,4 @@ impl Client {
 }
 
 #[doc(hidden)]
-pub use RunningLoad as Running;
+pub use crate::compat::kv_load::*;

@@ -140,4 +140,4 @@ pub(super) async fn read_one_member(load: Arc<Load>, member: usize) -> anyhow::R
 }
 
 #[doc(hidden)]
-pub use ObservedValue as Sighting;
+pub use crate::compat::kv_local_reads::*;

@@ -26,6 +26,7 @@
 
 mod addresses;
 mod announcement;
+mod compat;
 mod connections;
 mod duplicate;
 mod holder;
@@ -40,13 +41,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 pub use addresses::{ADDRESSES_MAX, Addresses, InvalidAddresses};
+#[doc(hidden)]
+pub use compat::*;
 pub use connections::{Connection, OwnConnections, StaleConnections};
 pub use ipnet::IpNet;
 pub use kernel::tcp::{connections, tickle};
 pub use plan::Obstacle;
 pub use user::drop_root;
-#[doc(hidden)]
-pub use user::drop_root as go_on_as;
 
 use holder::Holder;
 use kernel::{Kernel, Probe};

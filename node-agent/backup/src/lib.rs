@@ -4,6 +4,7 @@
 //! the file that a group is restored from. Only `services.rs` and `etcd.rs` decode a service's state.
 
 // The check is in this crate because it is compiled first, so the message appears before any follow-up errors.
+mod compat;
 #[cfg(not(any(feature = "tftp", feature = "kv", feature = "adc")))]
 compile_error!("quorate-agent needs at least one service: build it with `--features tftp`, `kv` or `adc`");
 
@@ -42,11 +43,12 @@ use replication::BackupHeader;
 pub use archive::{Archive, ArchiveArgs, CONTENT};
 pub use bootstrap::BootstrapArgs;
 use catalog::Catalog;
+pub use compat::reader;
 pub use create::CreateArgs;
 pub use fetch::{Purpose, discard, fetch};
 use lock::Lock;
 use members::SourceMembers;
-pub use restore::{convert_etcd_snapshot, load, read, reader, service_of, verify_contents_beside};
+pub use restore::{convert_etcd_snapshot, load, read, service_of, verify_contents_beside};
 pub use services::verify_state;
 
 /// Writes a backup of the group to `file`. Returns its header, and its size in bytes.

@@ -28,12 +28,6 @@ pub fn load(file: &Path) -> anyhow::Result<Backup> {
     checked(file, read)
 }
 
-/// Use [`read`].
-#[doc(hidden)]
-pub fn reader(_: &AgentConfig) -> ReadBackup {
-    read
-}
-
 /// Reads a backup or an etcd snapshot. `now_ms` (milliseconds since the Unix epoch) becomes the write time of the snapshot's
 /// keys.
 pub fn read(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {

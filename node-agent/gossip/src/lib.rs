@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 mod blocks;
+mod compat;
 mod datagram;
 mod driver;
 mod facts;
@@ -31,9 +32,9 @@ mod seeds;
 mod socket;
 mod view;
 
-pub use facts::{Facts, Lifecycle};
 #[doc(hidden)]
-pub use view::BrokenLink as Silence;
+pub use compat::*;
+pub use facts::{Facts, Lifecycle};
 pub use view::{BrokenLink, Conflict, Member, State, Traffic, View};
 
 /// Maximum number of members that gossip tracks. Further members are ignored.

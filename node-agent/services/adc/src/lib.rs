@@ -13,6 +13,7 @@
 //! | `date.rs` | formats timestamps | no |
 //! | `server.rs` | the front: sockets, tasks and timers | yes |
 
+mod compat;
 pub mod date;
 pub mod message;
 pub mod peer;

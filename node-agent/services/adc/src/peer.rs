@@ -11,7 +11,7 @@ use crate::session::{Reach, Unproved};
 use crate::state::{Command, Front, LinkId};
 
 #[doc(hidden)]
-pub use self::PeerRequest as Question;
+pub use crate::compat::peer::*;
 
 /// A request to another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

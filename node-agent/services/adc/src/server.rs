@@ -26,14 +26,13 @@ use replication::{Feature, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
+#[doc(hidden)]
+pub use crate::compat::server::*;
 pub use admin::{Activities, HubAdmin, HubAdminError, Imported, Registration};
 pub use backup::BackupKey;
 pub use counters::{Metrics, StatusCounters};
 pub use settings::{Configure, Extras, LiveSettings};
 pub use tls::Tls;
-// Former names, kept for existing callers.
-#[doc(hidden)]
-pub use {BackupKey as Keeper, HubAdmin as Desk, HubAdminError as DeskError, StatusCounters as Shown};
 
 use crate::session::Settings;
 use crate::state::{AdcState, BanTarget, Class, EXTENDED_FORMAT, Limits, Order, OrderError};

@@ -32,6 +32,8 @@ use std::sync::Arc;
 use replication::{EntrySummary, LogTime, NodeId, RestoreError, State};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::state::*;
 pub use accounts::FileChange;
 pub use activity::{Activity, ActivityKind};
 pub use claims::{Claim, Refusal, merged_inf};
@@ -40,8 +42,6 @@ pub use effects::{Departure, Effect, EffectsGone, LinkId};
 pub use extension::{EXTENDED_FORMAT, OwnCertificate};
 pub use orders::{AuditEntry, Order, OrderError, Ordered};
 pub use persons::is_reference;
-#[doc(hidden)]
-pub use records::ChatLine as Said;
 pub use records::{Account, Ban, BanTarget, ChatLine, Class, Home, Mute, SealedPassword, User};
 pub use visits::Visit;
 

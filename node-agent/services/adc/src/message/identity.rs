@@ -35,8 +35,6 @@ impl Sid {
     pub const COUNT: u32 = 1 << 20;
     /// The SID of a session that has none yet. Messages to it are for the hub.
     pub const NONE: Self = Self(0);
-    #[doc(hidden)]
-    pub const NOBODY: Self = Self::NONE;
 
     /// The SID with that number; numbers roll over, and 0 is skipped.
     #[must_use]

@@ -8,6 +8,7 @@
 //!
 //! A test generates `docs/openapi.json` from these types and the HTTP parser, so the generator is not in any binary.
 
+mod compat;
 pub mod http;
 #[cfg(test)]
 mod openapi;
@@ -26,9 +27,8 @@ pub use response::{ApiResponse, Outbox, OutboxWrite, RequestOutcome, Row};
 pub use transaction::{Comparison, Condition, STEPS_MAX, Step, Transaction};
 pub use value::Value;
 
-// Former names, kept so that existing code compiles.
 #[doc(hidden)]
-pub use {ApiResponse as Answer, RequestOptions as Terms, RequestOutcome as Fate, RetrySafety as Repeats};
+pub use compat::*;
 
 /// Maximum length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;

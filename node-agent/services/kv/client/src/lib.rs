@@ -16,6 +16,7 @@
 //! on the next one, and the store applies the write only once. A request that timed out is never applied. If the outcome
 //! cannot be determined, the response has `unknown` set, and a ticket for [`Client::outcome`] and [`Client::cancel`].
 
+mod compat;
 mod lease;
 mod operations;
 mod queue;
@@ -39,9 +40,8 @@ use session::Session;
 pub use streams::{Change, Message, Subscription, Watch};
 use transport::Transport;
 
-// Former names, kept so that existing code compiles.
 #[doc(hidden)]
-pub use {CallOptions as Terms, HeldLock as Place, KvResponse as Answer};
+pub use compat::*;
 
 /// Maximum number of writes that one client has in flight; further ones wait. A session keeps more outcomes than this,
 /// so every write in flight can be retried.

@@ -10,3 +10,8 @@ impl KvState {
         self.keyspace.range(&Span::page(prefix, after))
     }
 }
+
+impl crate::Owner {
+    #[doc(hidden)]
+    pub const NOBODY: Self = Self::NONE;
+}

@@ -18,8 +18,6 @@ pub struct Owner(u64);
 impl Owner {
     /// The identity of the members themselves, and of all callers if the store does not require tokens.
     pub const NONE: Self = Self(0);
-    #[doc(hidden)]
-    pub const NOBODY: Self = Self::NONE;
 
     /// The owner of offline writes that an edge cache accepted without a token. It is derived from the empty name,
     /// which no token can have.
