@@ -36,48 +36,12 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run complete groups on this machine, until Ctrl-C.
-    Local(local::Args),
     /// Run one member, on a dedicated machine with seed addresses, or from a configuration file as in a pod.
     Run(run::Args),
-    /// Show the status of all members of a group: a local one, those with a member on this machine, or a remote one.
-    ///
-    /// Exit status: 1 when no member responds; 3, without --json, when a group is down; 4, with --check, when one is
-    /// degraded.
-    Status(cli::status::Args),
-    /// Show, compare, change or roll back the group's configuration, or check a configuration file.
-    Config(cli::config::Args),
-    /// Store, read, list and remove the files of a TFTP group.
-    #[cfg(feature = "tftp")]
-    Files(cli::files::Args),
-    /// Boot machines over the network: store a profile and assign it to them. Without a group, also run a boot server.
-    #[cfg(feature = "tftp")]
-    Boot(local::boot::Args),
-    /// List, assign and remove the boot profiles of a TFTP group.
-    #[cfg(feature = "tftp")]
-    Profiles(cli::profiles::Args),
-    /// Show which device requested which file from a TFTP group, and the names most often missed.
-    #[cfg(feature = "tftp")]
-    Devices(cli::devices::Args),
-    /// List a chat hub's users and bans, and moderate it.
-    #[cfg(feature = "adc")]
-    Adc(cli::adc::Args),
-    /// List, remove or replace members, or transfer leadership.
-    Members(cli::members::Args),
-    /// Read and change the key-value store.
-    ///
-    /// Exit status: 0 done, found or queued; 1 nothing changed or not found; 2 usage error; 3 timed out, and the
-    /// request never takes effect; 4 outcome not known yet; 5 refused, or no member reached.
-    #[cfg(feature = "kv")]
-    Kv(cli::kv::Args),
-    /// Back up a running group of any service to a file or an archive; list or remove backups.
-    Backup(cli::backup::Args),
-    /// Restore a backup or an etcd snapshot as a new group on this machine, or verify it.
-    Restore(local::restore::command::Args),
-    /// Confirm a changed secret or admin token that the group does not put into force by itself, when an alarm asks for it.
-    AcceptSecret(cli::accept_secret::Args),
-    /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
-    Recover(cli::recover::Args),
+    #[command(flatten)]
+    Local(local::Command),
+    #[command(flatten)]
+    Client(cli::Command),
     /// Internal: run as the template-rendering worker process of a TFTP member.
     #[cfg(feature = "tftp")]
     #[command(hide = true)]
@@ -132,31 +96,11 @@ fn reject_command_of_missing_service() {
 
 async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Local(args) => local::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Run(args) => run::run(args).await,
+        Command::Local(command) => command.run().await,
+        Command::Client(command) => command.run(services::check).await,
         #[cfg(feature = "tftp")]
         Command::RenderTemplates => Ok(tftp::render_templates().map(|()| ExitCode::SUCCESS)?),
-        Command::Config(args) => cli::config::run(args, services::check).await,
-        Command::Status(args) => cli::status::run(args).await,
-        #[cfg(feature = "tftp")]
-        Command::Files(args) => cli::files::run(args).await.map(|()| ExitCode::SUCCESS),
-        #[cfg(feature = "tftp")]
-        Command::Boot(args) => local::boot::run(args).await.map(|()| ExitCode::SUCCESS),
-        #[cfg(feature = "tftp")]
-        Command::Profiles(args) => cli::profiles::run(args).await.map(|()| ExitCode::SUCCESS),
-        #[cfg(feature = "tftp")]
-        Command::Devices(args) => cli::devices::run(args).await.map(|()| ExitCode::SUCCESS),
-        #[cfg(feature = "adc")]
-        Command::Adc(args) => cli::adc::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Members(args) => cli::members::run(args).await.map(|()| ExitCode::SUCCESS),
-        #[cfg(feature = "kv")]
-        Command::Kv(args) => cli::kv::run(args).await,
-        Command::Backup(args) => cli::backup::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Recover(args) => cli::recover::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Restore(args) => local::restore::command::run(args)
-            .await
-            .map(|()| ExitCode::SUCCESS),
-        Command::AcceptSecret(args) => cli::accept_secret::run(args).await.map(|()| ExitCode::SUCCESS),
     }
 }
 

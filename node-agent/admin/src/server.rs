@@ -10,6 +10,7 @@ use anyhow::anyhow;
 use axum::Router;
 use axum::extract::ConnectInfo;
 use base::port_refused;
+use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -27,41 +28,43 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     opened.map_err(|error| anyhow!("admin.listen {address}: {}", port_refused("TCP", address, &error)))
 }
 
-/// Serves until shutdown is requested, then gives running requests [`DRAIN_TIMEOUT`] to finish.
-pub async fn serve(listener: TcpListener, routes: Router, until: Shutdown) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut connections = JoinSet::new();
-    loop {
-        while connections.try_join_next().is_some() {}
-        let accept = async {
-            // Waiting clients stay in the listener's backlog until a slot is free.
-            let slot = Arc::clone(&slots).acquire_owned().await;
-            (slot, listener.accept().await)
-        };
-        let (slot, accepted) = tokio::select! {
-            () = until.requested() => break,
-            accepted = accept => accepted,
-        };
-        match accepted {
-            Ok((stream, peer)) => {
-                let (routes, until) = (routes.clone(), until.clone());
-                connections.spawn(async move {
-                    connection(stream, peer, routes, until).await;
-                    drop(slot);
-                });
-            }
-            Err(error) => {
-                // The process is out of file descriptors, or the client has already disconnected. Neither is fatal.
-                tracing::warn!(%error, "cannot accept a connection on the admin port; retrying");
-                tokio::time::sleep(ACCEPT_RETRY_AFTER).await;
+/// Serves until shutdown is requested, then gives running requests `DRAIN_TIMEOUT` to finish.
+pub fn serve(listener: TcpListener, routes: Router, until: Shutdown) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let mut connections = JoinSet::new();
+        loop {
+            while connections.try_join_next().is_some() {}
+            let accept = async {
+                // Waiting clients stay in the listener's backlog until a slot is free.
+                let slot = Arc::clone(&slots).acquire_owned().await;
+                (slot, listener.accept().await)
+            };
+            let (slot, accepted) = tokio::select! {
+                () = until.requested() => break,
+                accepted = accept => accepted,
+            };
+            match accepted {
+                Ok((stream, peer)) => {
+                    let (routes, until) = (routes.clone(), until.clone());
+                    connections.spawn(async move {
+                        connection(stream, peer, routes, until).await;
+                        drop(slot);
+                    });
+                }
+                Err(error) => {
+                    // The process is out of file descriptors, or the client has already disconnected. Neither is fatal.
+                    tracing::warn!(%error, "cannot accept a connection on the admin port; retrying");
+                    tokio::time::sleep(ACCEPT_RETRY_AFTER).await;
+                }
             }
         }
-    }
-    drop(listener);
-    let ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(DRAIN_TIMEOUT, ended).await.is_err() {
-        tracing::debug!("closed the remaining admin connections at shutdown");
-    }
+        drop(listener);
+        let ended = async { while connections.join_next().await.is_some() {} };
+        if tokio::time::timeout(DRAIN_TIMEOUT, ended).await.is_err() {
+            tracing::debug!("closed the remaining admin connections at shutdown");
+        }
+    })
 }
 
 async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: Shutdown) {

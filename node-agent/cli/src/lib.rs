@@ -9,6 +9,7 @@ pub mod adc;
 pub mod backup;
 #[cfg(feature = "tftp")]
 pub mod boot;
+mod command;
 pub mod config;
 #[cfg(feature = "tftp")]
 pub mod devices;
@@ -26,3 +27,5 @@ pub mod services;
 pub mod status;
 pub mod table;
 pub mod target;
+
+pub use command::Command;

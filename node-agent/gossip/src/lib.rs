@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 mod blocks;
@@ -128,8 +129,8 @@ pub struct Gossip {
 
 impl Gossip {
     /// Starts listening and contacting the seeds. Returns as soon as the port is open.
-    pub async fn start(options: Options, facts: Facts) -> Result<Self, StartError> {
-        driver::start(options, facts, |network| Box::new(network)).await
+    pub fn start(options: Options, facts: Facts) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(driver::start(options, facts, |network| Box::new(network)))
     }
 
     /// The address at which the others reach this member.

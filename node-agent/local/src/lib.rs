@@ -7,6 +7,7 @@
 mod agent;
 #[cfg(feature = "tftp")]
 pub mod boot;
+mod command;
 mod directory;
 mod driver;
 mod import;
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use agent::MemberTemplate;
+pub use command::Command;
 use directory::Directory;
 use driver::Driver;
 use layout::{Choices, Layout};

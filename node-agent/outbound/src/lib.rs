@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -123,41 +124,43 @@ impl Client {
     /// # Errors
     /// Permanent for an untrusted certificate and an unusable proxy setting. Transient when the connection fails, or
     /// makes no progress for [`Timing::stall`].
-    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Failure> {
-        let (mut head, content) = request.into_parts();
-        head.headers.insert(header::USER_AGENT, USER_AGENT);
-        // Add the proxy's credentials only for plain http. An https request is tunnelled, so the header would reach the
-        // server instead of the proxy.
-        if let Some(proxy) = self.proxies.for_uri(&head.uri)?
-            && let Some(authorization) = &proxy.authorization
-            && head.uri.scheme_str() == Some("http")
-        {
-            head.headers
-                .insert(header::PROXY_AUTHORIZATION, authorization.clone());
-        }
-        let work = head.extensions.get::<WorkTime>();
-        let after_upload = work.map_or(Duration::ZERO, |work| work.0)
-            + Duration::from_secs(content.len() as u64 / DRAINED_BYTES_PER_SECOND);
-        let (upload, mut unsent) = Upload::new(content);
-        let mut request = Request::from_parts(head, upload);
-        let connection = capture_connection(&mut request);
-        let mut response = pin!(self.http.request(request));
-        let response = loop {
-            let limit = match *unsent.borrow_and_update() {
-                0 => self.timing.stall + after_upload,
-                _ => self.timing.stall,
-            };
-            tokio::select! {
-                biased;
-                response = &mut response => break response.map_err(|error| self.failure(error))?,
-                Ok(()) = unsent.changed() => {}
-                () = tokio::time::sleep(limit) => return Err(body::stalled(&connection, limit)),
+    pub fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, Failure>> {
+        Box::pin(async move {
+            let (mut head, content) = request.into_parts();
+            head.headers.insert(header::USER_AGENT, USER_AGENT);
+            // Add the proxy's credentials only for plain http. An https request is tunnelled, so the header would reach the
+            // server instead of the proxy.
+            if let Some(proxy) = self.proxies.for_uri(&head.uri)?
+                && let Some(authorization) = &proxy.authorization
+                && head.uri.scheme_str() == Some("http")
+            {
+                head.headers
+                    .insert(header::PROXY_AUTHORIZATION, authorization.clone());
             }
-        };
-        if response.status().is_success() {
-            self.has_succeeded.store(true, Ordering::Relaxed);
-        }
-        Ok(response.map(|incoming| Body::new(incoming, connection, self.timing.stall)))
+            let work = head.extensions.get::<WorkTime>();
+            let after_upload = work.map_or(Duration::ZERO, |work| work.0)
+                + Duration::from_secs(content.len() as u64 / DRAINED_BYTES_PER_SECOND);
+            let (upload, mut unsent) = Upload::new(content);
+            let mut request = Request::from_parts(head, upload);
+            let connection = capture_connection(&mut request);
+            let mut response = pin!(self.http.request(request));
+            let response = loop {
+                let limit = match *unsent.borrow_and_update() {
+                    0 => self.timing.stall + after_upload,
+                    _ => self.timing.stall,
+                };
+                tokio::select! {
+                    biased;
+                    response = &mut response => break response.map_err(|error| self.failure(error))?,
+                    Ok(()) = unsent.changed() => {}
+                    () = tokio::time::sleep(limit) => return Err(body::stalled(&connection, limit)),
+                }
+            };
+            if response.status().is_success() {
+                self.has_succeeded.store(true, Ordering::Relaxed);
+            }
+            Ok(response.map(|incoming| Body::new(incoming, connection, self.timing.stall)))
+        })
     }
 
     /// Creates the retry state for one request.

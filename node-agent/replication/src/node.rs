@@ -19,6 +19,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::sync::{broadcast, watch};
 use uuid::Uuid;
 
@@ -48,7 +49,7 @@ use crate::node::lifecycle::{start, stop};
 use crate::node::replica::Replica;
 use crate::platform::RaftRuntime;
 use crate::raft::leadership::Lease;
-use crate::raft::state_machine::Applied;
+use crate::raft::state_machine::{Applied, Machine};
 use crate::storage::backup::{BackupSource, TakenBackup};
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::types::MemberNode;
@@ -75,7 +76,7 @@ impl Node {
     pub async fn start<S: State>(options: NodeOptions) -> Result<(Self, Replica<S>), StartError> {
         let alarm = take_pending_step::<S>(&options).await?;
         let state = Applied::<S>::new();
-        let (member, runtime) = Box::pin(start(options, S::SERVICE, state.clone())).await?;
+        let (member, runtime) = start_boxed(options, S::SERVICE, state.clone()).await?;
         if let Some(alarm) = alarm {
             member.set_alarm(alarm);
         }
@@ -148,8 +149,8 @@ impl Node {
     ///
     /// # Errors
     /// When this member is already in a group, or the backup cannot be used.
-    pub async fn initialize(&self, group_id: Uuid) -> Result<Identity, MembershipError> {
-        Box::pin(initialize(&self.member, group_id)).await
+    pub fn initialize(&self, group_id: Uuid) -> BoxFuture<'_, Result<Identity, MembershipError>> {
+        Box::pin(Box::pin(initialize(&self.member, group_id)))
     }
 
     /// Sets how to fetch the backup that the options name for a restore. Call it before the group is bootstrapped. Only
@@ -163,30 +164,34 @@ impl Node {
     ///
     /// # Errors
     /// When this member does not lead or the change is not committed in time.
-    pub async fn add_learner(
+    pub fn add_learner(
         &self,
         name: String,
         peer_address: String,
         admin_address: String,
-    ) -> Result<Identity, MembershipError> {
-        let node = MemberNode {
-            name,
-            peer_address,
-            admin_address,
-        };
-        Box::pin(add_learner(&self.member, node)).await
+    ) -> BoxFuture<'_, Result<Identity, MembershipError>> {
+        Box::pin(async move {
+            let node = MemberNode {
+                name,
+                peer_address,
+                admin_address,
+            };
+            Box::pin(add_learner(&self.member, node)).await
+        })
     }
 
     /// Joins a group under the identity that its leader returned from [`Node::add_learner`]. Idempotent.
     ///
     /// # Errors
     /// When this member is already in a group under another identity.
-    pub async fn join(&self, identity: Identity) -> Result<(), MembershipError> {
-        let stored = StoredIdentity {
-            identity,
-            is_bootstrapping: false,
-        };
-        Box::pin(become_member(&self.member, stored, None)).await
+    pub fn join(&self, identity: Identity) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move {
+            let stored = StoredIdentity {
+                identity,
+                is_bootstrapping: false,
+            };
+            Box::pin(become_member(&self.member, stored, None)).await
+        })
     }
 
     /// Bootstraps a group with the other members that have the same seeds, or joins theirs. Resolves once this member
@@ -194,8 +199,10 @@ impl Node {
     /// so call it at every start.
     ///
     /// Any client that can connect to the peer port can join the group: use mTLS between peers.
-    pub async fn find_group(&self, seeds: Seeds) {
-        find_group(&self.member, seeds).await;
+    pub fn find_group(&self, seeds: Seeds) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            find_group(&self.member, seeds).await;
+        })
     }
 
     /// Makes this process an edge cache of the group at these seeds, and returns the link to that group. The cache does
@@ -207,13 +214,13 @@ impl Node {
     ///
     /// # Errors
     /// When the data directory belongs to a member, or cannot be used.
-    pub async fn follow(
-        &self,
-        seeds: &Seeds,
+    pub fn follow<'a>(
+        &'a self,
+        seeds: &'a Seeds,
         client_address: String,
         window: u32,
-    ) -> Result<UpstreamLink, StartError> {
-        follow(&self.member, seeds, client_address, window).await
+    ) -> BoxFuture<'a, Result<UpstreamLink, StartError>> {
+        Box::pin(follow(&self.member, seeds, client_address, window))
     }
 
     /// The edge caches that sent requests to this member in the last hour, each with its idle time. The idle time is
@@ -242,57 +249,63 @@ impl Node {
     /// Reports a possible clone: another process with this member's identity is ready at `address` (`host:port` of its
     /// peer port). If a probe confirms the report and no leader contacts this member, this member fails
     /// ([`Node::failed`]). It is then rebuilt as a new member at its next start. Takes up to 2 s.
-    pub async fn sees_twin(&self, address: &str) {
-        self.member.yield_to_successor(address).await;
+    pub fn sees_twin<'a>(&'a self, address: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.member.yield_to_successor(address).await;
+        })
     }
 
     /// Fails this member ([`Node::failed`]) if its group removed it while it was down. It joins as a new member at its
     /// next start. Call it after [`Node::find_group`]. Resolves only when the member fails or stops.
-    pub async fn end_when_removed(&self) {
-        end_when_removed(&self.member).await;
+    pub fn end_when_removed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            end_when_removed(&self.member).await;
+        })
     }
 
     /// Asks the leader to promote this member to a voter, which it does once the member has caught up.
     ///
     /// # Errors
     /// When there is no leader, or the group already has the maximum number of voters.
-    pub async fn request_promotion(&self) -> Result<(), MembershipError> {
-        request_promotion(&self.member).await
+    pub fn request_promotion(&self) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(request_promotion(&self.member))
     }
 
     /// Makes a learner a voter, once it has caught up.
     ///
     /// # Errors
     /// When this member does not lead, the learner is unknown, or it does not catch up in time.
-    pub async fn promote(&self, id: NodeId) -> Result<(), MembershipError> {
-        Box::pin(promote(&self.member, id)).await
+    pub fn promote(&self, id: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(Box::pin(promote(&self.member, id)))
     }
 
     /// Updates a member's name and addresses in the membership. Does nothing if they are unchanged.
     ///
     /// # Errors
     /// When this member is not the leader, `id` is not a member, or the change is not committed in time.
-    pub async fn record(
+    pub fn record(
         &self,
         id: NodeId,
         name: String,
         peer_address: String,
         admin_address: String,
-    ) -> Result<(), MembershipError> {
-        let node = MemberNode {
-            name,
-            peer_address,
-            admin_address,
-        };
-        Box::pin(record(&self.member, id, node)).await
+    ) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move {
+            let node = MemberNode {
+                name,
+                peer_address,
+                admin_address,
+            };
+            Box::pin(record(&self.member, id, node)).await
+        })
     }
 
     /// Removes a member for good: its node id is never used again.
     ///
     /// # Errors
     /// When this member does not lead, or is the one to be removed.
-    pub async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
-        Box::pin(remove(&self.member, id)).await
+    pub fn remove(&self, id: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(Box::pin(remove(&self.member, id)))
     }
 
     /// Transfers leadership to `to`, or to the most eligible voter that is up to date. Stops serving clients
@@ -300,13 +313,15 @@ impl Node {
     ///
     /// # Errors
     /// When this member is not the leader, or no other member takes over.
-    pub async fn transfer(&self, to: Option<NodeId>) -> Result<(), MembershipError> {
-        transfer(&self.member, to).await
+    pub fn transfer(&self, to: Option<NodeId>) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(transfer(&self.member, to))
     }
 
     /// Sends the service the notice of [`Replica::transfer_notices`], and waits as a transfer does.
-    pub async fn notify_of_transfer(&self) {
-        self.member.notify_of_transfer().await;
+    pub fn notify_of_transfer(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.member.notify_of_transfer().await;
+        })
     }
 
     /// Like [`Replica::tell`], but for the other members' agents instead of their service. `message` must not be empty.
@@ -345,13 +360,15 @@ impl Node {
 
     /// Asks the peers, for up to a second, whether disaster recovery has replaced this member's group. If so, fails the
     /// member ([`Node::failed`]) and returns true; its next start sets its data aside. Call it before serving clients.
-    pub async fn end_if_replaced(&self) -> bool {
-        recovery::end_if_replaced(&self.member).await
+    pub fn end_if_replaced(&self) -> BoxFuture<'_, bool> {
+        Box::pin(recovery::end_if_replaced(&self.member))
     }
 
     /// Repeats [`Node::end_if_replaced`] whenever peers are unreachable. Resolves when the member fails or stops.
-    pub async fn end_when_replaced(&self) {
-        recovery::end_when_replaced(&self.member).await;
+    pub fn end_when_replaced(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            recovery::end_when_replaced(&self.member).await;
+        })
     }
 
     /// Whether disaster recovery, or the rebuild of a diverged state, is waiting for the member's next start.
@@ -370,8 +387,12 @@ impl Node {
     ///
     /// # Errors
     /// When this member is not in a group, or has not applied that index in time.
-    pub async fn backup(&self, service: &str, at_least: u64) -> Result<TakenBackup, MembershipError> {
-        backup(&self.member, service.to_owned(), at_least).await
+    pub fn backup<'a>(
+        &'a self,
+        service: &'a str,
+        at_least: u64,
+    ) -> BoxFuture<'a, Result<TakenBackup, MembershipError>> {
+        Box::pin(backup(&self.member, service.to_owned(), at_least))
     }
 
     /// Summarises the newest entries of this member's log, newest first: at most `entries_max`, and fewer if they are
@@ -379,27 +400,41 @@ impl Node {
     ///
     /// # Errors
     /// When the log cannot be read.
-    pub async fn recent(&self, entries_max: u64) -> io::Result<Vec<RecentEntry>> {
-        recent(&self.member, entries_max).await
+    pub fn recent(&self, entries_max: u64) -> BoxFuture<'_, io::Result<Vec<RecentEntry>>> {
+        Box::pin(recent(&self.member, entries_max))
     }
 
     /// Transfers leadership if this member is the leader, then stops the member. Afterwards the log is fsynced, and
     /// another process can use the data directory.
-    pub async fn stop(&self) {
-        stop(&self.member).await;
+    pub fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            stop(&self.member).await;
+        })
     }
 
     /// Resolves with the reason when the member fails fatally, for example after a failed fsync. The process must then
     /// exit.
-    pub async fn failed(&self) -> String {
-        let mut failure = self.member.failure.subscribe();
-        loop {
-            if let Some(reason) = failure.borrow_and_update().clone() {
-                return reason;
+    pub fn failed(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let mut failure = self.member.failure.subscribe();
+            loop {
+                if let Some(reason) = failure.borrow_and_update().clone() {
+                    return reason;
+                }
+                if failure.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
             }
-            if failure.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
+        })
     }
+}
+
+/// The body of an `async fn` is compiled in its caller's crate. This function is not generic, and returns a boxed future
+/// like the methods of [`Node`], so openraft and HTTP/2 are compiled here.
+fn start_boxed(
+    options: NodeOptions,
+    service: &'static str,
+    state: Arc<dyn Machine>,
+) -> BoxFuture<'static, Result<(Arc<Member>, RaftRuntime), StartError>> {
+    Box::pin(start(options, service, state))
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -121,40 +122,42 @@ impl UpstreamLink {
     ///
     /// # Errors
     /// When no seed responds. The message has the error of each seed.
-    pub async fn ask(
+    pub fn ask(
         &self,
         lane: usize,
         request: Bytes,
         lacks: Option<u64>,
-    ) -> Result<ReplyStream, AskError> {
-        let report = lacks.map(|lacks| EdgeCacheReport {
-            lacks,
-            ..self.0.cache.report.clone()
-        });
-        let health = &self.0.cache.health;
-        let seeds = &self.0.seeds;
-        let first = self.0.at.load(Ordering::Relaxed);
-        let mut refusals = Vec::new();
-        for at in (first..first + seeds.len()).map(|at| at % seeds.len()) {
-            let request = Question {
-                bytes: request.clone(),
-                guest: report.clone().map(Into::into),
-            };
-            match self.ask_at((at, lane), request).await {
-                Ok(replies) => {
-                    self.0.at.store(at, Ordering::Relaxed);
-                    health.well(LOCKED_OUT);
-                    return Ok(replies);
+    ) -> BoxFuture<'_, Result<ReplyStream, AskError>> {
+        Box::pin(async move {
+            let report = lacks.map(|lacks| EdgeCacheReport {
+                lacks,
+                ..self.0.cache.report.clone()
+            });
+            let health = &self.0.cache.health;
+            let seeds = &self.0.seeds;
+            let first = self.0.at.load(Ordering::Relaxed);
+            let mut refusals = Vec::new();
+            for at in (first..first + seeds.len()).map(|at| at % seeds.len()) {
+                let request = Question {
+                    bytes: request.clone(),
+                    guest: report.clone().map(Into::into),
+                };
+                match self.ask_at((at, lane), request).await {
+                    Ok(replies) => {
+                        self.0.at.store(at, Ordering::Relaxed);
+                        health.well(LOCKED_OUT);
+                        return Ok(replies);
+                    }
+                    Err(why) => refusals.push(format!("{}: {why}", seeds[at])),
                 }
-                Err(why) => refusals.push(format!("{}: {why}", seeds[at])),
             }
-        }
-        // Name the same seed each time, because each change of an alarm is logged.
-        if let Some(refusal) = refusals.iter().filter(|why| why.contains(OTHER_SECRET)).min() {
-            let alarm = "this edge cache gets no changes until it has the group's secret or certificates";
-            health.trouble(LOCKED_OUT, format!("{alarm}: {refusal}"));
-        }
-        Err(AskError(refusals.join("; ")))
+            // Name the same seed each time, because each change of an alarm is logged.
+            if let Some(refusal) = refusals.iter().filter(|why| why.contains(OTHER_SECRET)).min() {
+                let alarm = "this edge cache gets no changes until it has the group's secret or certificates";
+                health.trouble(LOCKED_OUT, format!("{alarm}: {refusal}"));
+            }
+            Err(AskError(refusals.join("; ")))
+        })
     }
 
     /// Sends a request to the member that responded last, without failover. Use it for requests that are not
@@ -162,14 +165,16 @@ impl UpstreamLink {
     ///
     /// # Errors
     /// When the member does not respond. It may still have executed the request.
-    pub async fn ask_once(&self, lane: usize, request: Bytes) -> Result<ReplyStream, AskError> {
-        let at = self.0.at.load(Ordering::Relaxed);
-        let request = Question {
-            bytes: request,
-            guest: None,
-        };
-        let asked = self.ask_at((at, lane), request).await;
-        asked.map_err(|why| AskError(format!("{}: {why}", self.0.seeds[at])))
+    pub fn ask_once(&self, lane: usize, request: Bytes) -> BoxFuture<'_, Result<ReplyStream, AskError>> {
+        Box::pin(async move {
+            let at = self.0.at.load(Ordering::Relaxed);
+            let request = Question {
+                bytes: request,
+                guest: None,
+            };
+            let asked = self.ask_at((at, lane), request).await;
+            asked.map_err(|why| AskError(format!("{}: {why}", self.0.seeds[at])))
+        })
     }
 
     /// Creates a link to another edge cache at `address`.
@@ -254,24 +259,26 @@ impl UpstreamLink {
     ///
     /// # Errors
     /// When it does not respond, or runs another service.
-    pub async fn introduce(&self, seed: &str) -> Result<UpstreamMember, String> {
-        let channel = self.dial(seed)?;
-        let mut client = BootstrapClient::new(channel);
-        let answer = timeout(RESPONSE_TIMEOUT, client.introduce(Introduction::default()));
-        let host = answer
-            .await
-            .map_err(|_| late())?
-            .map_err(|status| why(&status))?
-            .into_inner();
-        if host.service != self.0.cache.service {
-            return Err(format!(
-                "it runs the service {}, but this edge cache runs {}: check the port",
-                host.service, self.0.cache.service
-            ));
-        }
-        Ok(UpstreamMember {
-            name: host.name,
-            admin_address: host.admin_address,
+    pub fn introduce<'a>(&'a self, seed: &'a str) -> BoxFuture<'a, Result<UpstreamMember, String>> {
+        Box::pin(async move {
+            let channel = self.dial(seed)?;
+            let mut client = BootstrapClient::new(channel);
+            let answer = timeout(RESPONSE_TIMEOUT, client.introduce(Introduction::default()));
+            let host = answer
+                .await
+                .map_err(|_| late())?
+                .map_err(|status| why(&status))?
+                .into_inner();
+            if host.service != self.0.cache.service {
+                return Err(format!(
+                    "it runs the service {}, but this edge cache runs {}: check the port",
+                    host.service, self.0.cache.service
+                ));
+            }
+            Ok(UpstreamMember {
+                name: host.name,
+                admin_address: host.admin_address,
+            })
         })
     }
 

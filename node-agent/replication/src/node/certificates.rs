@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 use super::Node;
 use crate::transport::address_book::AddressBook;
 use crate::transport::dial::UNKNOWN_NODE;
@@ -33,18 +35,20 @@ impl Node {
 
     /// Whether the peer port at `address` presents, within 3 s, a certificate from a CA in `pem`; see
     /// [`Node::set_peer_certificates`].
-    pub async fn peer_presents(&self, address: &str, pem: [&str; 3]) -> bool {
-        let probe = async {
-            let certificates = self.member.certificates.as_ref()?.with(pem).ok()?;
-            let (book, uri) = (
-                std::sync::Arc::<AddressBook>::default(),
-                format!("http://{address}").parse().ok()?,
-            );
-            certificates
-                .connect(book.connect(UNKNOWN_NODE, &uri).await.ok()?)
-                .await
-                .ok()
-        };
-        matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Some(_)))
+    pub fn peer_presents<'a>(&'a self, address: &'a str, pem: [&'a str; 3]) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let probe = async {
+                let certificates = self.member.certificates.as_ref()?.with(pem).ok()?;
+                let (book, uri) = (
+                    std::sync::Arc::<AddressBook>::default(),
+                    format!("http://{address}").parse().ok()?,
+                );
+                certificates
+                    .connect(book.connect(UNKNOWN_NODE, &uri).await.ok()?)
+                    .await
+                    .ok()
+            };
+            matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Some(_)))
+        })
     }
 }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
@@ -35,13 +36,15 @@ impl Node {
     ///
     /// # Errors
     /// See [`ConfigError`].
-    pub async fn change_config(&self, follows: u64, bytes: Bytes) -> Result<u64, ConfigError> {
-        let next = ConfigVersion {
-            version: follows.saturating_add(1),
-            unix_ms: self.member.platform.unix_ms(),
-            bytes,
-        };
-        self.store_config(follows, &next).await.map(|()| next.version)
+    pub fn change_config(&self, follows: u64, bytes: Bytes) -> BoxFuture<'_, Result<u64, ConfigError>> {
+        Box::pin(async move {
+            let next = ConfigVersion {
+                version: follows.saturating_add(1),
+                unix_ms: self.member.platform.unix_ms(),
+                bytes,
+            };
+            self.store_config(follows, &next).await.map(|()| next.version)
+        })
     }
 
     async fn store_config(&self, follows: u64, next: &ConfigVersion) -> Result<(), ConfigError> {
@@ -63,16 +66,18 @@ impl Node {
     ///
     /// # Errors
     /// [`ConfigError::Unsupported`] and [`ConfigError::Propose`].
-    pub async fn change_keys(&self, change: &KeyChange) -> Result<bool, ConfigError> {
-        let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
-        let running = self.member.running().ok_or(not_joined)?;
-        let has_keys = !self.config().borrow().keys().is_empty();
-        if !has_keys && running.group_format() < Feature::DataKeys.format() {
-            return Err(ConfigError::Unsupported);
-        }
-        commit(&self.member, running, codec::keys_proposal(change))
-            .await
-            .map_err(ConfigError::Propose)
+    pub fn change_keys<'a>(&'a self, change: &'a KeyChange) -> BoxFuture<'a, Result<bool, ConfigError>> {
+        Box::pin(async move {
+            let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
+            let running = self.member.running().ok_or(not_joined)?;
+            let has_keys = !self.config().borrow().keys().is_empty();
+            if !has_keys && running.group_format() < Feature::DataKeys.format() {
+                return Err(ConfigError::Unsupported);
+            }
+            commit(&self.member, running, codec::keys_proposal(change))
+                .await
+                .map_err(ConfigError::Propose)
+        })
     }
 
     /// Sets how the configuration leaves this member. By default it is unchanged. Only the first call has an effect.
@@ -88,18 +93,20 @@ impl Node {
 
     /// On an edge cache: copies each version of the followed group's configuration into the cache's own log, where it
     /// survives restarts. Never returns.
-    pub async fn copy_config(&self, upstream: &UpstreamLink) -> Infallible {
-        let (mut pause, mut attempt) = (WATCH_RETRY_MIN, 0);
-        loop {
-            let began = tokio::time::Instant::now();
-            let Err(why) = self.copy_config_from(upstream, attempt).await;
-            debug!(why, "the watch on the group's configuration ended; retrying");
-            if began.elapsed() > WATCH_RETRY_MAX {
-                pause = WATCH_RETRY_MIN;
+    pub fn copy_config<'a>(&'a self, upstream: &'a UpstreamLink) -> BoxFuture<'a, Infallible> {
+        Box::pin(async move {
+            let (mut pause, mut attempt) = (WATCH_RETRY_MIN, 0);
+            loop {
+                let began = tokio::time::Instant::now();
+                let Err(why) = self.copy_config_from(upstream, attempt).await;
+                debug!(why, "the watch on the group's configuration ended; retrying");
+                if began.elapsed() > WATCH_RETRY_MAX {
+                    pause = WATCH_RETRY_MIN;
+                }
+                sleep(pause).await;
+                (pause, attempt) = ((pause * 2).min(WATCH_RETRY_MAX), attempt.wrapping_add(1));
             }
-            sleep(pause).await;
-            (pause, attempt) = ((pause * 2).min(WATCH_RETRY_MAX), attempt.wrapping_add(1));
-        }
+        })
     }
 
     async fn copy_config_from(&self, upstream: &UpstreamLink, attempt: usize) -> Result<Infallible, String> {

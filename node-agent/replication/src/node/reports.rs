@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tonic::Code;
 
@@ -35,20 +36,22 @@ impl Node {
     ///
     /// # Errors
     /// See [`ReportError`].
-    pub async fn fetch_report(&self, peer: NodeId) -> Result<Bytes, ReportError> {
-        let unreachable = ReportError::Unreachable;
-        let running = self.member.running();
-        let found = running.and_then(|running| Some((running, running.node(peer)?)));
-        let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
-        // File content and snapshots use other connections, so they cannot delay the response.
-        let client = running.peers.client(peer, &node.peer_address, Lane::Heartbeat);
-        let mut client = client.map_err(|error| unreachable(error.0))?;
-        match timeout(REPORT_TIMEOUT, client.report(Empty {})).await {
-            Ok(Ok(report)) => Ok(report.into_inner().bytes),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
-            Ok(Err(status)) => Err(unreachable(reason(&status))),
-            Err(_) => Err(unreachable("no response within 1 s".to_owned())),
-        }
+    pub fn fetch_report(&self, peer: NodeId) -> BoxFuture<'_, Result<Bytes, ReportError>> {
+        Box::pin(async move {
+            let unreachable = ReportError::Unreachable;
+            let running = self.member.running();
+            let found = running.and_then(|running| Some((running, running.node(peer)?)));
+            let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
+            // File content and snapshots use other connections, so they cannot delay the response.
+            let client = running.peers.client(peer, &node.peer_address, Lane::Heartbeat);
+            let mut client = client.map_err(|error| unreachable(error.0))?;
+            match timeout(REPORT_TIMEOUT, client.report(Empty {})).await {
+                Ok(Ok(report)) => Ok(report.into_inner().bytes),
+                Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
+                Ok(Err(status)) => Err(unreachable(reason(&status))),
+                Err(_) => Err(unreachable("no response within 1 s".to_owned())),
+            }
+        })
     }
 
     /// Whether the data disk is too full for this member to store further entries for long. While it is, the member

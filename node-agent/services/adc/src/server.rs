@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use front::ConnectionLimit;
+use futures::future::BoxFuture;
 use replication::{Feature, Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
@@ -148,50 +149,53 @@ impl Adc {
     ///
     /// # Errors
     /// When a thread cannot be started.
-    pub async fn serve_with_extras(
+    pub fn serve_with_extras(
         options: Options,
         live: watch::Receiver<Arc<LiveSettings>>,
         extras: Extras,
         replica: Replica<AdcState>,
         until: Shutdown,
-    ) -> Result<(), ServeError> {
-        let counters = Arc::new(Counters::new(options.metrics.clone()));
-        let common = Arc::new(live.borrow().for_workers(counters.clone()));
-        let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
-        let workers = (0..threads(&options))
-            .map(|number| WorkerHandle::start(number, common.clone(), to_hub.clone()))
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| ServeError(format!("starting a thread for connections: {error}")))?;
-        drop(to_hub);
-        let (ready, is_ready) = watch::channel(false);
-        let orders = workers.iter().map(|worker| worker.orders.clone()).collect();
-        let limit = ConnectionLimit::new(0, 0);
-        live.borrow().set_limit(&limit);
-        let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
-        let health = replica.health();
-        let (link, from_peers) = PeerClient::new(replica.clone(), extras.configure.clone());
-        let parts = hub::Parts {
-            replica,
-            link,
-            from_peers,
-            workers,
-            from_workers,
-            live: live.clone(),
-            vault: extras
-                .vault
-                .clone()
-                .or_else(|| Some(Arc::new(Vault::new(&options.password_key.as_ref()?.0)))),
-            extras,
-            counters,
-            ready,
-            tasks: TaskTracker::new(),
-        };
-        let serving = async { tokio::join!(acceptor.run(&options), settings::follow(live, &limit, health)) };
-        tokio::select! {
-            _ = serving => {}
-            () = hub::run(parts, &until) => {}
-        }
-        Ok(())
+    ) -> BoxFuture<'static, Result<(), ServeError>> {
+        Box::pin(async move {
+            let counters = Arc::new(Counters::new(options.metrics.clone()));
+            let common = Arc::new(live.borrow().for_workers(counters.clone()));
+            let (to_hub, from_workers) = mpsc::channel(TO_HUB_MAX);
+            let workers = (0..threads(&options))
+                .map(|number| WorkerHandle::start(number, common.clone(), to_hub.clone()))
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(|error| ServeError(format!("starting a thread for connections: {error}")))?;
+            drop(to_hub);
+            let (ready, is_ready) = watch::channel(false);
+            let orders = workers.iter().map(|worker| worker.orders.clone()).collect();
+            let limit = ConnectionLimit::new(0, 0);
+            live.borrow().set_limit(&limit);
+            let acceptor = Acceptor::new(limit.clone(), replica.clone(), counters.clone(), orders, is_ready);
+            let health = replica.health();
+            let (link, from_peers) = PeerClient::new(replica.clone(), extras.configure.clone());
+            let parts = hub::Parts {
+                replica,
+                link,
+                from_peers,
+                workers,
+                from_workers,
+                live: live.clone(),
+                vault: extras
+                    .vault
+                    .clone()
+                    .or_else(|| Some(Arc::new(Vault::new(&options.password_key.as_ref()?.0)))),
+                extras,
+                counters,
+                ready,
+                tasks: TaskTracker::new(),
+            };
+            let serving =
+                async { tokio::join!(acceptor.run(&options), settings::follow(live, &limit, health)) };
+            tokio::select! {
+                _ = serving => {}
+                () = hub::run(parts, &until) => {}
+            }
+            Ok(())
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use front::{ConnectionLimit, Connections, LeaderPort, Listener};
+use futures::future::BoxFuture;
 use kv_requests::RequestSettings;
 use kv_store::{KvState, Policy};
 use replication::{Replica, ServeError, Service, Shutdown};
@@ -108,45 +109,47 @@ impl Kv {
     ///
     /// # Errors
     /// When the certificate or the outbox cannot be read, or the member's port cannot be bound.
-    pub async fn serve_with(
+    pub fn serve_with(
         options: Options,
         mut live: watch::Receiver<LiveSettings>,
         replica: Replica<KvState>,
         until: Shutdown,
-    ) -> Result<(), ServeError> {
-        let (tasks, first) = (TaskTracker::new(), live.borrow_and_update().clone());
-        let limit = ConnectionLimit::new(first.connections_max, 0);
-        let layers = Layers::start(
-            options.settings(first),
-            options.cache.clone(),
-            &replica,
-            until.clone(),
-            &tasks,
-        )?;
-        let own = Listener::bind(options.member_listen)
-            .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
-        replica.health().well(MEMBER_PORT);
-        let port = LeaderPort::tcp(options.listen, replica);
-        let connections = Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone()));
-        let reconfigure = async {
-            while live.changed().await.is_ok() {
-                let live = live.borrow_and_update().clone();
-                limit.set(live.connections_max, 0);
-                layers.handles.reconfigure(&live, &tasks);
+    ) -> BoxFuture<'static, Result<(), ServeError>> {
+        Box::pin(async move {
+            let (tasks, first) = (TaskTracker::new(), live.borrow_and_update().clone());
+            let limit = ConnectionLimit::new(first.connections_max, 0);
+            let layers = Layers::start(
+                options.settings(first),
+                options.cache.clone(),
+                &replica,
+                until.clone(),
+                &tasks,
+            )?;
+            let own = Listener::bind(options.member_listen)
+                .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
+            replica.health().well(MEMBER_PORT);
+            let port = LeaderPort::tcp(options.listen, replica);
+            let connections = Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone()));
+            let reconfigure = async {
+                while live.changed().await.is_ok() {
+                    let live = live.borrow_and_update().clone();
+                    limit.set(live.connections_max, 0);
+                    layers.handles.reconfigure(&live, &tasks);
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = reconfigure => {}
+                () = connections.accept(&own) => {}
+                () = connections.accept_as_leader(port, options.socket.as_ref()) => {}
+                () = layers.run() => {}
+                () = until.requested() => {}
             }
-            std::future::pending().await
-        };
-        tokio::select! {
-            () = reconfigure => {}
-            () = connections.accept(&own) => {}
-            () = connections.accept_as_leader(port, options.socket.as_ref()) => {}
-            () = layers.run() => {}
-            () = until.requested() => {}
-        }
-        drop(own);
-        connections
-            .ended(listener::IDLE_LINGER + listener::DRAIN_TIMEOUT)
-            .await;
-        Ok(())
+            drop(own);
+            connections
+                .ended(listener::IDLE_LINGER + listener::DRAIN_TIMEOUT)
+                .await;
+            Ok(())
+        })
     }
 }

@@ -22,6 +22,7 @@ use base::error_chain;
 use bytes::{Buf, Bytes, BytesMut};
 use front::{Certificate, ConnectionLimit, Connections, Listener, Port, Serve};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use replication::{Replica, ServeError, Shutdown};
 use sha2::{Digest as _, Sha256};
 use tftp_files::content::CHUNK_BYTES;
@@ -135,51 +136,53 @@ impl HttpServer {
     ///
     /// # Errors
     /// When the TLS certificate cannot be loaded at startup.
-    pub async fn serve(self, until: Shutdown) -> Result<(), ServeError> {
-        let tls = self.options.tls.as_ref();
-        let certificate = tls.map(|(chain, key)| Certificate::open(chain, key, &["http/1.1"]));
-        let certificate = certificate.transpose().map_err(ServeError)?;
-        let following = certificate
-            .as_ref()
-            .map(|certificate| certificate.follow(log_change));
-        let following = async {
-            match following {
-                Some(following) => following.await,
-                None => std::future::pending().await,
+    pub fn serve(self, until: Shutdown) -> BoxFuture<'static, Result<(), ServeError>> {
+        Box::pin(async move {
+            let tls = self.options.tls.as_ref();
+            let certificate = tls.map(|(chain, key)| Certificate::open(chain, key, &["http/1.1"]));
+            let certificate = certificate.transpose().map_err(ServeError)?;
+            let following = certificate
+                .as_ref()
+                .map(|certificate| certificate.follow(log_change));
+            let following = async {
+                match following {
+                    Some(following) => following.await,
+                    None => std::future::pending().await,
+                }
+            };
+            let port = Port::tcp(Self::PORT, self.options.listen, self.replica.health());
+            let mut settings = self.controls.settings.clone();
+            let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max, 0);
+            let resize = async {
+                while settings.changed().await.is_ok() {
+                    limit.set(settings.borrow_and_update().http_connections_max, 0);
+                }
+                std::future::pending().await
+            };
+            let web = Arc::new(self);
+            let handler = ConnectionHandler {
+                web: web.clone(),
+                certificate,
+                until: until.clone(),
+            };
+            let connections = Connections::new(limit.clone(), handler);
+            let accepting = async {
+                let options = &web.options;
+                let listener = port
+                    .open(|| Listener::open(options.listen, options.socket.as_ref()))
+                    .await;
+                info!(address = %options.listen, "serving files over HTTP");
+                connections.accept(&listener).await;
+            };
+            tokio::select! {
+                () = accepting => {}
+                () = following => {}
+                () = resize => {}
+                () = until.requested() => {}
             }
-        };
-        let port = Port::tcp(Self::PORT, self.options.listen, self.replica.health());
-        let mut settings = self.controls.settings.clone();
-        let limit = ConnectionLimit::new(settings.borrow_and_update().http_connections_max, 0);
-        let resize = async {
-            while settings.changed().await.is_ok() {
-                limit.set(settings.borrow_and_update().http_connections_max, 0);
-            }
-            std::future::pending().await
-        };
-        let web = Arc::new(self);
-        let handler = ConnectionHandler {
-            web: web.clone(),
-            certificate,
-            until: until.clone(),
-        };
-        let connections = Connections::new(limit.clone(), handler);
-        let accepting = async {
-            let options = &web.options;
-            let listener = port
-                .open(|| Listener::open(options.listen, options.socket.as_ref()))
-                .await;
-            info!(address = %options.listen, "serving files over HTTP");
-            connections.accept(&listener).await;
-        };
-        tokio::select! {
-            () = accepting => {}
-            () = following => {}
-            () = resize => {}
-            () = until.requested() => {}
-        }
-        connections.ended(DRAIN_TIMEOUT).await;
-        Ok(())
+            connections.ended(DRAIN_TIMEOUT).await;
+            Ok(())
+        })
     }
 
     /// Handles any request but `PUT`. Returns the response and the source of its body. The templates that have

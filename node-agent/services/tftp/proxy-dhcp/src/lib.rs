@@ -9,6 +9,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use replication::Replica;
 use tftp_boot::history::{Protocol, RequestRecord};
@@ -75,21 +76,26 @@ impl ProxyDhcp {
     }
 
     /// Serves while `options` has a value. A port that cannot be opened raises an alarm, and is retried.
-    pub async fn serve(self, mut options: watch::Receiver<Option<ProxyDhcpOptions>>) -> Infallible {
-        loop {
-            let current = *options.borrow_and_update();
-            let serving = async {
-                match current {
-                    Some(current) => self.serve_with(current).await,
-                    None => self.replica.health().well(HEALTH_PART),
+    pub fn serve(
+        self,
+        mut options: watch::Receiver<Option<ProxyDhcpOptions>>,
+    ) -> BoxFuture<'static, Infallible> {
+        Box::pin(async move {
+            loop {
+                let current = *options.borrow_and_update();
+                let serving = async {
+                    match current {
+                        Some(current) => self.serve_with(current).await,
+                        None => self.replica.health().well(HEALTH_PART),
+                    }
+                    std::future::pending().await
+                };
+                tokio::select! {
+                    Ok(()) = options.changed() => {}
+                    never = serving => return never,
                 }
-                std::future::pending().await
-            };
-            tokio::select! {
-                Ok(()) = options.changed() => {}
-                never = serving => return never,
             }
-        }
+        })
     }
 
     async fn serve_with(&self, options: ProxyDhcpOptions) {

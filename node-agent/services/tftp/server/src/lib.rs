@@ -16,6 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use front::{LeaderPort, Turn};
+use futures::future::BoxFuture;
 use replication::{Replica, ServeError, Service, Shutdown};
 use tftp_files::content::ContentStore;
 use tftp_files::files::Files;
@@ -144,48 +145,50 @@ impl Tftp {
     ///
     /// # Errors
     /// When one of the server's tasks panics.
-    pub async fn serve_with(
+    pub fn serve_with(
         options: Options,
         controls: Controls,
         replica: Replica<TftpState>,
         until: Shutdown,
-    ) -> Result<(), ServeError> {
-        let files = options.files.clone();
-        let (answerer, mut relayed) = relay::answerer(&files);
-        let (answerer, handed_over) = read_only::handover::answerer(answerer);
-        let request_log = options.metrics.request_log().clone();
-        replica.set_request_handler(request_log.clone().answerer(answerer));
-        let position_table = options.metrics.position_table();
-        let context = Arc::new(Context {
-            options,
-            controls,
-            replica,
-            position_table,
-        });
-        let told = context.replica.told();
-        // Run background work in separate tasks, so that a packet wakes only the leader's loop.
-        let mut beside = JoinSet::new();
-        let keeping_until = until.clone();
-        beside.spawn(async move { files.run(keeping_until).await });
-        beside.spawn(listen(context.clone(), told));
-        beside.spawn(forget(context.clone()));
-        beside.spawn(request_log.share(context.replica.clone()));
-        beside.spawn(
-            context
-                .controls
-                .clone()
-                .maintain_naming(context.options.files.clone(), context.replica.clone()),
-        );
-        beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
-        let port = LeaderPort::udp(context.options.listen, context.replica.clone());
-        let kept = KeptPort::new(&context.options, &context.controls, port.port());
-        if let Some(kept) = &kept {
-            beside.spawn(kept.notice_pauses());
-        }
-        tokio::select! {
-            Some(ended) = beside.join_next() => ended.map_err(|error| ServeError(error.to_string())),
-            () = alternate(&context, port, kept, &mut relayed, &until) => Ok(()),
-        }
+    ) -> BoxFuture<'static, Result<(), ServeError>> {
+        Box::pin(async move {
+            let files = options.files.clone();
+            let (answerer, mut relayed) = relay::answerer(&files);
+            let (answerer, handed_over) = read_only::handover::answerer(answerer);
+            let request_log = options.metrics.request_log().clone();
+            replica.set_request_handler(request_log.clone().answerer(answerer));
+            let position_table = options.metrics.position_table();
+            let context = Arc::new(Context {
+                options,
+                controls,
+                replica,
+                position_table,
+            });
+            let told = context.replica.told();
+            // Run background work in separate tasks, so that a packet wakes only the leader's loop.
+            let mut beside = JoinSet::new();
+            let keeping_until = until.clone();
+            beside.spawn(async move { files.run(keeping_until).await });
+            beside.spawn(listen(context.clone(), told));
+            beside.spawn(forget(context.clone()));
+            beside.spawn(request_log.share(context.replica.clone()));
+            beside.spawn(
+                context
+                    .controls
+                    .clone()
+                    .maintain_naming(context.options.files.clone(), context.replica.clone()),
+            );
+            beside.spawn(read_only::continue_downloads(context.clone(), handed_over));
+            let port = LeaderPort::udp(context.options.listen, context.replica.clone());
+            let kept = KeptPort::new(&context.options, &context.controls, port.port());
+            if let Some(kept) = &kept {
+                beside.spawn(kept.notice_pauses());
+            }
+            tokio::select! {
+                Some(ended) = beside.join_next() => ended.map_err(|error| ServeError(error.to_string())),
+                () = alternate(&context, port, kept, &mut relayed, &until) => Ok(()),
+            }
+        })
     }
 }
 

@@ -25,6 +25,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use replication::Replica;
 use tftp_files::files::Files;
@@ -169,24 +170,26 @@ impl Sources {
     }
 
     /// Syncs every source that this member is responsible for. Never returns.
-    pub async fn run(self) -> Infallible {
-        // A task ends only by a panic, which is logged, or when its source changes. The other tasks continue.
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
-        let (leadership, mut checks) = (self.orphans.control.replica.leadership(), 0);
-        loop {
-            if let Some(configured) = self.configured.take() {
-                self.replace(&mut tasks, &mut running, configured);
+    pub fn run(self) -> BoxFuture<'static, Infallible> {
+        Box::pin(async move {
+            // A task ends only by a panic, which is logged, or when its source changes. The other tasks continue.
+            let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
+            let (leadership, mut checks) = (self.orphans.control.replica.leadership(), 0);
+            loop {
+                if let Some(configured) = self.configured.take() {
+                    self.replace(&mut tasks, &mut running, configured);
+                }
+                let tidy = async {
+                    let is_leader = leads(&leadership.borrow());
+                    self.orphans.check(is_leader, &mut checks).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                };
+                tokio::select! {
+                    () = self.configured.0.1.notified() => {}
+                    () = tidy => {}
+                }
             }
-            let tidy = async {
-                let is_leader = leads(&leadership.borrow());
-                self.orphans.check(is_leader, &mut checks).await;
-                tokio::time::sleep(POLL_INTERVAL).await;
-            };
-            tokio::select! {
-                () = self.configured.0.1.notified() => {}
-                () = tidy => {}
-            }
-        }
+        })
     }
 
     /// Stops the sources that are gone or have changed, and starts the new ones.
