@@ -69,33 +69,15 @@ pub(crate) struct Member {
     /// This member's certificate and trusted CAs. Without them, peers use plain TCP.
     pub(crate) certificates: Option<Certificates>,
     pub(crate) applied: Arc<dyn Machine>,
-    pub(crate) lease: Lease,
-    pub(crate) leadership: watch::Sender<Leadership>,
-    /// The Raft term in which the service's listener is open to clients.
-    pub(crate) listening: watch::Sender<Option<u64>>,
-    /// The last leadership transfer to this member: the old leader's term and node id.
-    pub(crate) handed_over: Mutex<Option<(u64, NodeId)>>,
-    pub(crate) leader_history: Mutex<LeaderHistory>,
     pub(crate) catch_up: CatchUp,
     pub(crate) readiness: Readiness,
     /// Notified whenever the status may have changed.
     pub(crate) changed: watch::Sender<()>,
-    pub(crate) failure: watch::Sender<Option<String>>,
-    pub(crate) alarm: Mutex<Option<String>>,
-    /// The alarm that explains why this member is being rebuilt under a new node id. It is set when the member leaves
-    /// quarantine, and cleared when the member is ready.
-    pub(crate) rebuilding: Mutex<Option<String>>,
-    /// What the member has found on its disk. It matters until Raft runs.
-    pub(crate) disk: Mutex<Disk>,
-    pub(crate) repairs: Repairs,
     /// Locked while `member.json` is written.
     pub(crate) recording: Arc<tokio::sync::Mutex<()>>,
-    /// The build of the program, once it takes part in comparisons of the state.
-    pub(crate) build: OnceLock<String>,
     /// Faults that the service reported.
     pub(crate) health: Health,
     pub(crate) eligibility: Eligibility,
-    pub(crate) observer: ObserverSlot,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     /// Locked during each change of the identity or the membership, so that they run one at a time.
@@ -107,26 +89,65 @@ pub(crate) struct Member {
     /// Distinguishes this process from all others, including one that runs on a clone of its data directory.
     pub(crate) process_id: Uuid,
     pub(crate) running: OnceLock<Running>,
+    pub(crate) runtime: Handle,
+    pub(crate) platform: Platform,
+    pub(crate) leader: LeaderState,
+    pub(crate) faults: Faults,
+    pub(crate) hooks: Hooks,
+    pub(crate) messages: Messages,
+}
+
+/// Who leads, and who has led, as this member knows it.
+pub(crate) struct LeaderState {
+    pub(crate) lease: Lease,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    /// The Raft term in which the service's listener is open to clients.
+    pub(crate) listening: watch::Sender<Option<u64>>,
+    /// The last leadership transfer to this member: the old leader's term and node id.
+    pub(crate) handed_over: Mutex<Option<(u64, NodeId)>>,
+    pub(crate) history: Mutex<LeaderHistory>,
+}
+
+/// What has gone wrong in this member.
+pub(crate) struct Faults {
+    pub(crate) failure: watch::Sender<Option<String>>,
+    pub(crate) alarm: Mutex<Option<String>>,
+    /// The alarm that explains why this member is being rebuilt under a new node id. It is set when the member leaves
+    /// quarantine, and cleared when the member is ready.
+    pub(crate) rebuilding: Mutex<Option<String>>,
+    /// What the member has found on its disk. It matters until Raft runs.
+    pub(crate) disk: Mutex<Disk>,
+    pub(crate) repairs: Repairs,
+}
+
+/// What the service and the agent install once. They need the running node for that, so it starts without them.
+#[derive(Default)]
+pub(crate) struct Hooks {
+    /// The build of the program, once it takes part in comparisons of the state.
+    pub(crate) build: OnceLock<String>,
+    pub(crate) observer: ObserverSlot,
     request_handler: OnceLock<RequestHandler>,
     backup_hook: OnceLock<Arc<dyn BackupHook>>,
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
     pub(crate) keeps_config: OnceLock<KeepsConfig>,
     pub(crate) export_config: OnceLock<ExportConfig>,
+    /// Where the service expects to be notified before a leadership transfer.
+    pub(crate) transfer_notices: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
+}
+
+/// What members exchange outside the Raft log.
+pub(crate) struct Messages {
     /// The health report that other members fetch; empty until the first is published.
     pub(crate) report: watch::Sender<Bytes>,
     inbox: mpsc::Sender<PeerMessage>,
     inbox_receiver: Mutex<Option<mpsc::Receiver<PeerMessage>>>,
     pub(crate) agent_inbox: broadcast::Sender<Bytes>,
-    /// Where the service expects to be notified before a leadership transfer.
-    pub(crate) transfer_notices: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
-    pub(crate) runtime: Handle,
-    pub(crate) platform: Platform,
 }
 
 impl Member {
     /// A version of the configuration as an edge cache or a backup gets it; `None` if this member cannot decrypt it.
     pub(crate) fn exported(&self, version: &ConfigVersion) -> Option<ConfigVersion> {
-        let bytes = match self.export_config.get() {
+        let bytes = match self.hooks.export_config.get() {
             _ if version.version == 0 => version.bytes.clone(),
             Some(export) => export(&version.bytes)?,
             None => self
@@ -152,28 +173,37 @@ impl Member {
         let (inbox, inbox_receiver) = mpsc::channel(INBOX_MAX);
         let health = Health::default();
         Self {
+            messages: Messages {
+                report: watch::Sender::default(),
+                inbox,
+                inbox_receiver: Mutex::new(Some(inbox_receiver)),
+                agent_inbox: broadcast::Sender::new(AGENT_INBOX_MAX),
+            },
+            hooks: Hooks::default(),
+            faults: Faults {
+                failure: watch::channel(None).0,
+                alarm: Mutex::new(None),
+                rebuilding: Mutex::new(None),
+                disk: Mutex::new(Disk::Unchecked),
+                repairs: Repairs::new(health.clone(), &options.data_dir),
+            },
+            leader: LeaderState {
+                lease: Lease::new(),
+                leadership: watch::channel(Leadership::Follower { leader: None }).0,
+                listening: watch::channel(None).0,
+                handed_over: Mutex::new(None),
+                history: Mutex::default(),
+            },
             data,
             service,
             certificates,
             applied,
-            lease: Lease::new(),
-            leadership: watch::channel(Leadership::Follower { leader: None }).0,
-            listening: watch::channel(None).0,
-            handed_over: Mutex::new(None),
-            leader_history: Mutex::default(),
             catch_up: CatchUp::begin(),
             readiness: Readiness::new(),
             changed: watch::channel(()).0,
-            failure: watch::channel(None).0,
-            alarm: Mutex::new(None),
-            rebuilding: Mutex::new(None),
-            disk: Mutex::new(Disk::Unchecked),
-            repairs: Repairs::new(health.clone(), &options.data_dir),
             recording: Arc::default(),
-            build: OnceLock::new(),
             eligibility: Eligibility::new(health.clone()),
             health,
-            observer: ObserverSlot::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             step: Arc::default(),
@@ -181,16 +211,6 @@ impl Member {
             edge_caches: EdgeCacheRegistry::default(),
             process_id: Uuid::new_v4(),
             running: OnceLock::new(),
-            request_handler: OnceLock::new(),
-            backup_hook: OnceLock::new(),
-            backup_source: OnceLock::new(),
-            keeps_config: OnceLock::new(),
-            export_config: OnceLock::new(),
-            report: watch::Sender::default(),
-            inbox,
-            inbox_receiver: Mutex::new(Some(inbox_receiver)),
-            agent_inbox: broadcast::Sender::new(AGENT_INBOX_MAX),
-            transfer_notices: OnceLock::new(),
             runtime,
             platform: Platform::current(),
             options,
@@ -202,48 +222,56 @@ impl Member {
     }
 
     pub(crate) fn request_handler(&self) -> Option<&RequestHandler> {
-        self.request_handler.get()
+        self.hooks.request_handler.get()
     }
 
     pub(crate) fn set_request_handler(&self, request_handler: RequestHandler) {
-        if self.request_handler.set(request_handler).is_err() {
+        if self.hooks.request_handler.set(request_handler).is_err() {
             warn!("internal error: a second request handler was installed and is ignored");
         }
     }
 
     pub(crate) fn backup_hook(&self) -> Option<Arc<dyn BackupHook>> {
-        self.backup_hook.get().cloned()
+        self.hooks.backup_hook.get().cloned()
     }
 
     pub(crate) fn set_backup_hook(&self, backup_hook: Arc<dyn BackupHook>) {
-        if self.backup_hook.set(backup_hook).is_err() {
+        if self.hooks.backup_hook.set(backup_hook).is_err() {
             warn!("internal error: a second backup hook was installed and is ignored");
         }
     }
 
     pub(crate) fn note_handed_over(&self, term: u64, by: NodeId) {
-        *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, by));
+        *self
+            .leader
+            .handed_over
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some((term, by));
     }
 
     pub(crate) fn leader_history(&self) -> MutexGuard<'_, LeaderHistory> {
-        self.leader_history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leader.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Publishes the Raft term in which the service accepts clients, or `None` if it accepts none. Clients are routed
     /// to a new leader only after it has published its term.
     pub(crate) fn set_listening(&self, term: Option<u64>) {
         if let (Some(term), Some(running)) = (term, self.running()) {
-            let handed_over = *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner);
+            let handed_over = *self
+                .leader
+                .handed_over
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             let handed_over = handed_over.is_some_and(|(its_term, _)| its_term.checked_add(1) == Some(term));
             self.leader_history()
                 .serves(term, handed_over, running.since_leader_contact());
         }
-        self.listening.send_replace(term);
+        self.leader.listening.send_replace(term);
     }
 
     pub(crate) fn hear(&self, message: PeerMessage) {
         // Delivery is best effort: the message is dropped if the service does not keep up.
-        let _ = self.inbox.try_send(message);
+        let _ = self.messages.inbox.try_send(message);
     }
 
     /// Sends a best-effort message to all other members, with this member's Raft term.
@@ -279,6 +307,7 @@ impl Member {
     pub(crate) async fn notify_of_transfer(&self) {
         let (done, is_done) = oneshot::channel();
         if self
+            .hooks
             .transfer_notices
             .get()
             .is_some_and(|notices| notices.try_send(done).is_ok())
@@ -288,7 +317,8 @@ impl Member {
     }
 
     pub(crate) fn take_inbox(&self) -> Option<mpsc::Receiver<PeerMessage>> {
-        self.inbox_receiver
+        self.messages
+            .inbox_receiver
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
@@ -296,14 +326,14 @@ impl Member {
 
     pub(crate) fn set_alarm(&self, alarm: String) {
         warn!(alarm, "this member has raised an alarm");
-        *self.alarm.lock().unwrap_or_else(PoisonError::into_inner) = Some(alarm);
+        *self.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = Some(alarm);
     }
 
     /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds
     /// ago.
     pub(crate) fn is_caught_up(&self) -> bool {
         let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
-        self.lease.is_valid() || self.running().is_some_and(follows)
+        self.leader.lease.is_valid() || self.running().is_some_and(follows)
     }
 
     pub(crate) fn own_node(&self) -> MemberNode {

@@ -117,13 +117,13 @@ impl Node {
     /// Watches the term in which this member is the leader and its service accepts clients; `None` at other times.
     #[must_use]
     pub fn listening(&self) -> watch::Receiver<Option<u64>> {
-        self.member.listening.subscribe()
+        self.member.leader.listening.subscribe()
     }
 
     /// The leader's lease; see [`Lease::is_valid`].
     #[must_use]
     pub fn lease(&self) -> Lease {
-        self.member.lease.clone()
+        self.member.leader.lease.clone()
     }
 
     /// The node id of the member that transferred leadership to this one for `term`. `None` after an ordinary election,
@@ -133,6 +133,7 @@ impl Node {
         let running = self.member.running()?;
         let handed_over = *self
             .member
+            .leader
             .handed_over
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
@@ -156,7 +157,7 @@ impl Node {
     /// Sets how to fetch the backup that the options name for a restore. Call it before the group is bootstrapped. Only
     /// the first call has an effect.
     pub fn fetch_backup_with(&self, source: Arc<dyn BackupSource>) {
-        self.member.backup_source.get_or_init(|| source);
+        self.member.hooks.backup_source.get_or_init(|| source);
     }
 
     /// Admits a member with an empty disk as a learner. Only the leader can call this. To make the new node id unique,
@@ -335,7 +336,7 @@ impl Node {
     /// The messages that other members send with [`Node::tell`] from now on.
     #[must_use]
     pub fn told(&self) -> broadcast::Receiver<Bytes> {
-        self.member.agent_inbox.subscribe()
+        self.member.messages.agent_inbox.subscribe()
     }
 
     /// The last entry of this member's log, committed or not.
@@ -416,7 +417,7 @@ impl Node {
     /// exit.
     pub fn failed(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let mut failure = self.member.failure.subscribe();
+            let mut failure = self.member.faults.failure.subscribe();
             loop {
                 if let Some(reason) = failure.borrow_and_update().clone() {
                     return reason;

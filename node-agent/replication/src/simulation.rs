@@ -92,7 +92,7 @@ pub async fn transfer(node: &Node) -> Result<(), MembershipError> {
     if !is_planted("transfer-abandoned") {
         return node.transfer(None).await;
     }
-    let mut abandoned = Abandoned(Some(node.member.lease.clone()));
+    let mut abandoned = Abandoned(Some(node.member.leader.lease.clone()));
     let handed_over = transfer_now(&node.member, None).await;
     abandoned.0 = None;
     handed_over

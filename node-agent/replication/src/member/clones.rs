@@ -45,7 +45,7 @@ impl Member {
         let Some(running) = self.running() else {
             return;
         };
-        let is_uncalled = || !self.lease.is_valid() && running.since_leader_contact() >= UNCALLED_FOR;
+        let is_uncalled = || !self.leader.lease.is_valid() && running.since_leader_contact() >= UNCALLED_FOR;
         if is_uncalled() && self.has_twin_at(running.identity, address).await && is_uncalled() {
             let evidence = format!("the group now uses the process at {address}");
             self.quarantine(running.identity, Cause::Cloned, &evidence);
@@ -93,7 +93,7 @@ pub(crate) async fn watch_for_original(member: Arc<Member>, running: Running) {
     let is_elsewhere = |recorded: &String| *recorded != member.options.peer_advertise;
     let recorded = || running.node(identity.node_id).map(|node| node.peer_address);
     while let Some(recorded) = recorded().filter(is_elsewhere) {
-        if !member.lease.is_valid() && member.yield_to_original(identity, &recorded).await.is_some() {
+        if !member.leader.lease.is_valid() && member.yield_to_original(identity, &recorded).await.is_some() {
             return;
         }
         sleep(PROBE_PAUSE).await;

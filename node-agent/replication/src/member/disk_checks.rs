@@ -124,7 +124,8 @@ impl Member {
         self.data
             .set_identity(&stored)
             .map_err(start_error("cannot repair identity.json"))?;
-        self.repairs
+        self.faults
+            .repairs
             .record(Repaired::Identity, "identity.json was damaged or missing");
         Ok(Some(stored))
     }

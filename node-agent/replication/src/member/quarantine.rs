@@ -20,11 +20,15 @@ use crate::storage::replacement::Keep;
 
 impl Member {
     pub(crate) fn disk(&self) -> Disk {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.faults
+            .disk
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub(crate) fn set_disk(&self, disk: Disk) {
-        *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = disk;
+        *self.faults.disk.lock().unwrap_or_else(PoisonError::into_inner) = disk;
     }
 
     /// The data that this member keeps in quarantine.
@@ -58,12 +62,16 @@ impl Member {
             match remains.cause {
                 // A member that was killed while it joined has no log yet, which is no fault of the disk.
                 _ if remains.roster.at.is_none() => {}
-                Cause::Damaged(what, _) => self.repairs.record(what, &why),
-                Cause::Unidentified => self.repairs.record(Repaired::Identity, &why),
-                Cause::Diverged => self.repairs.record(Repaired::State, &why),
+                Cause::Damaged(what, _) => self.faults.repairs.record(what, &why),
+                Cause::Unidentified => self.faults.repairs.record(Repaired::Identity, &why),
+                Cause::Diverged => self.faults.repairs.record(Repaired::State, &why),
                 _ => {}
             }
-            *self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner) =
+            *self
+                .faults
+                .rebuilding
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) =
                 Some(format!("this member is being rebuilt: {why}"));
         }
         self.set_disk(Disk::Trusted);
@@ -71,7 +79,11 @@ impl Member {
 
     /// The alarm that explains why this member is being rebuilt. It clears when the member first becomes ready.
     pub(crate) fn rebuilding_alarm(&self, is_ready: bool) -> Option<String> {
-        let mut alarm = self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut alarm = self
+            .faults
+            .rebuilding
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         alarm.take_if(|_| is_ready);
         alarm.clone()
     }
@@ -122,7 +134,7 @@ impl Member {
         if cfg!(simulation) {
             panic!("no simulated fault can cause that {sentence} ({evidence})");
         }
-        self.lease.revoke(u64::MAX);
+        self.leader.lease.revoke(u64::MAX);
         if let Err(error) = cause.mark(&self.data, identity) {
             warn!(
                 %error,
@@ -131,7 +143,7 @@ impl Member {
             );
         }
         let reason = format!("{sentence} ({evidence}); it is rebuilt as a new member at its next start");
-        self.failure.send_replace(Some(reason.clone()));
+        self.faults.failure.send_replace(Some(reason.clone()));
         reason
     }
 }

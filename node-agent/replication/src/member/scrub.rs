@@ -41,7 +41,7 @@ pub(crate) async fn keep_scrubbing(member: Arc<Member>, running: Running) {
     let mut due = Instant::now() + PAUSE_MIN;
     loop {
         let is_urgent = timeout(PAUSE_MIN, running.damage.notified()).await.is_ok();
-        member.repairs.expire();
+        member.faults.repairs.expire();
         let began = Instant::now();
         if (is_urgent || began >= due) && scrub(&member, &running).await.is_ok() {
             due = Instant::now() + PAUSE_MAX.min(began.elapsed() * PAUSE_PER_SCRUB);
@@ -100,7 +100,7 @@ pub(crate) async fn update_record(member: &Member, running: &Running) {
         roster: running.roster(),
         log_reaches: index(running.wal.committed()).min(index(running.wal.last())),
     };
-    let (data, repairs) = (member.data.clone(), member.repairs.clone());
+    let (data, repairs) = (member.data.clone(), member.faults.repairs.clone());
     let written = async {
         stored(&running.wal, Wal::flush_then).await?;
         blocking(move || {
@@ -135,6 +135,7 @@ async fn scrub_snapshot(member: &Member, running: &Running) -> io::Result<()> {
     let (file, applied) = (running.snapshots.clone(), member.applied.clone());
     blocking(move || file.write(&applied.view())).await??;
     member
+        .faults
         .repairs
         .record(Repaired::Snapshot, &describe_damage(&damage));
     Ok(())
@@ -177,7 +178,7 @@ async fn scrub_log(member: &Member, running: &Running) -> io::Result<()> {
                 warn!(damage, "the log is damaged; replacing its entries by a snapshot");
                 let compacted = timeout(COMPACTION_TIMEOUT, compact_away(running, sequence)).await;
                 compacted.map_err(|_| io::Error::other(damage.clone()))??;
-                member.repairs.record(Repaired::Log, &damage);
+                member.faults.repairs.record(Repaired::Log, &damage);
             }
             Err(error) => return Err(error),
         }

@@ -50,9 +50,9 @@ pub(crate) async fn keep_comparing(member: &Member) {
 /// Compares the states once, and quarantines the members that differ from a quorum. Returns how long this member took
 /// to hash its state, or `None` if there was no comparison.
 pub(crate) async fn compare(member: &Member) -> Option<Duration> {
-    let (running, build) = member.running().zip(member.build.get())?;
+    let (running, build) = member.running().zip(member.hooks.build.get())?;
     let (own, roster) = (running.identity.node_id, running.roster());
-    if !member.lease.is_valid() || roster.nodes.len() < 2 {
+    if !member.leader.lease.is_valid() || roster.nodes.len() < 2 {
         member.health.well(HEALTH_PART);
         return None;
     }

@@ -71,7 +71,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         last_log_index: running.wal.last().map_or(0, |last| last.index),
         snapshot_index: index(metrics.snapshot),
         leader,
-        serving: member.lease.is_valid(),
+        serving: member.leader.lease.is_valid(),
         ready,
         cut_off: leader.is_none()
             && running.since_leader_contact() >= patience
@@ -91,6 +91,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
 /// The member's alarms, except those about disk space.
 fn alarm(member: &Member) -> Option<String> {
     let own = member
+        .faults
         .alarm
         .lock()
         .unwrap_or_else(PoisonError::into_inner)

@@ -67,7 +67,7 @@ pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
     {
         let dir = member.data.path().display();
         let reason = format!("{dir} holds the data of an edge cache: a member needs its own directory");
-        member.failure.send_replace(Some(reason));
+        member.faults.failure.send_replace(Some(reason));
         return;
     }
     let finding = rounds(member, seeds);
@@ -210,7 +210,7 @@ pub(crate) async fn end_when_removed(member: &Arc<Member>) {
             };
             // A leader receives no heartbeats, so for a leader a valid lease is the sign of contact with the group.
             let is_alone =
-                !member.lease.is_valid() && running.since_leader_contact() >= REMOVAL_CHECK_INTERVAL;
+                !member.leader.lease.is_valid() && running.since_leader_contact() >= REMOVAL_CHECK_INTERVAL;
             if is_alone && is_removed(member, running.identity).await {
                 return running.identity;
             }

@@ -55,7 +55,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
         is_bootstrapping: true,
     };
     become_member(member, stored, snapshot).await?;
-    if let Some(source) = member.backup_source.get() {
+    if let Some(source) = member.hooks.backup_source.get() {
         source.discard();
     }
     Ok(stored.identity)
@@ -63,7 +63,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
 
 /// The part of a backup's configuration that the restored group gets: all or nothing.
 fn kept_config(member: &Member, config: ConfigHistory) -> Result<ConfigHistory, MembershipError> {
-    let (Some(newest), Some(keeps)) = (config.newest(), member.keeps_config.get()) else {
+    let (Some(newest), Some(keeps)) = (config.newest(), member.hooks.keeps_config.get()) else {
         return Ok(config);
     };
     let is_kept = keeps(newest).map_err(MembershipError::Invalid)?;
@@ -72,7 +72,7 @@ fn kept_config(member: &Member, config: ConfigHistory) -> Result<ConfigHistory, 
 
 /// Fetches the backup to restore. Returns `None` if the group starts empty or exists already.
 async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, MembershipError> {
-    let fetched = match member.backup_source.get() {
+    let fetched = match member.hooks.backup_source.get() {
         _ if member.running().is_some() => Fetched::Nothing,
         Some(source) => source.fetch().await.map_err(MembershipError::Invalid)?,
         None => Fetched::Backup,

@@ -59,7 +59,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
         .quarantined()
         .filter(|kept| kept.identity.group_id == group)
     {
-        *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
         remains.is_recovery_requested.store(true, Ordering::Relaxed);
         return Ok(());
     }
@@ -85,7 +85,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
         return refuse(format!("cannot write recovery.json: {error}"));
     }
     // Clear the alarm, so that the failure of an earlier recovery is not mistaken for the outcome of this one.
-    *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
     end(
         member,
         format!("it restarts as a new group with the data of the group {group}"),
@@ -171,6 +171,6 @@ async fn other_group(running: &Running, id: NodeId, address: String) -> Option<U
 }
 
 fn end(member: &Member, reason: String) {
-    member.lease.revoke(u64::MAX);
-    member.failure.send_replace(Some(reason));
+    member.leader.lease.revoke(u64::MAX);
+    member.faults.failure.send_replace(Some(reason));
 }

@@ -102,7 +102,7 @@ async fn attempt(member: &Arc<Member>, remains: &Arc<Remains>, is_requested: boo
             let identity = rebuild.new_group(&log).await?;
             resume(member, replacement, identity, Keep::SetAside(old.group_id)).await?;
             // A member may have stopped since the administrator read the expected loss.
-            member.repairs.report_loss(&survey.loss());
+            member.faults.repairs.report_loss(&survey.loss());
             return Ok(());
         }
         Decision::Resume { log, term } => rebuild.same_member(&log, term).await?,
@@ -137,6 +137,7 @@ async fn resume(
     };
     if let Err(error) = resumed.await {
         member
+            .faults
             .failure
             .send_replace(Some(format!("cannot start on the repaired files: {error}")));
         member.stop.cancelled().await;

@@ -44,7 +44,7 @@ pub(crate) async fn start_replaced(member: &Arc<Member>, stored: StoredIdentity)
         .await?
         .map_err(StartError)?;
     start_raft(member, stored, wal).await?;
-    *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
     Ok(())
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn start_raft(
     let timers = timers(member.options.timing);
     let eligibility = member.eligibility.clone();
     let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));
-    let (node_id, observer) = (identity.node_id, member.observer.clone());
+    let (node_id, observer) = (identity.node_id, member.hooks.observer.clone());
     let first_kept = FirstKept::default();
     let network = Network::new(
         peers.clone(),
@@ -75,7 +75,7 @@ pub(crate) async fn start_raft(
     let (snapshots, damage) = (open_snapshots(member)?, log_store.damage.clone());
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
-    let (observer, repairs) = (member.observer.clone(), member.repairs.clone());
+    let (observer, repairs) = (member.hooks.observer.clone(), member.faults.repairs.clone());
     let state_machine = StateMachine::new(member.applied.clone(), snapshots.clone(), observer, repairs);
     let config = Arc::new(config(member.options.timing, &identity.group_id)?);
     let promise = Promise::of_former_run();
@@ -215,8 +215,8 @@ fn spawn_watchers(member: &Arc<Member>, running: &Running) {
     let follow = leadership::follow(
         running.raft.metrics(),
         running.capabilities.clone(),
-        member.lease.clone(),
-        member.leadership.clone(),
+        member.leader.lease.clone(),
+        member.leader.leadership.clone(),
         member.stop.clone(),
     );
     member.tasks.spawn_on(follow, &member.runtime);
@@ -256,7 +256,7 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
             if let Err(error) = &metrics.running_state
                 && !member.stop.is_cancelled()
             {
-                member.failure.send_replace(Some(error.to_string()));
+                member.faults.failure.send_replace(Some(error.to_string()));
             }
             if membership != Some(*metrics.membership_config.log_id()) {
                 membership = Some(*metrics.membership_config.log_id());

@@ -106,8 +106,9 @@ pub(crate) fn candidates(metrics: &Metrics, capabilities: &Capabilities) -> Vec<
 async fn trigger_transfer(member: &Member, running: &Running, to: NodeId) -> Step<u64> {
     // Stop serving first, so that two leaders never serve clients at the same time. Raft may be in a later term than
     // its metrics show, so revoke the lease for all terms until the transferred term is known.
-    member.lease.revoke(u64::MAX);
+    member.leader.lease.revoke(u64::MAX);
     member
+        .leader
         .leadership
         .send_replace(Leadership::Follower { leader: None });
     let stopping = |_| MembershipError::Stopping;
@@ -130,7 +131,7 @@ async fn trigger_transfer(member: &Member, running: &Running, to: NodeId) -> Ste
         }
     });
     let term = led.await.map_err(stopping)?;
-    member.lease.revoke(term);
+    member.leader.lease.revoke(term);
     Ok(term)
 }
 

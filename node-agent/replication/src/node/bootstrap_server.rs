@@ -204,7 +204,7 @@ async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::Confi
         let newest = history.borrow_and_update().newest().cloned().unwrap_or_default();
         // A member counts as caught up while it lags by three seconds, so it may still have the previous version.
         // Only the leader may therefore take an edge cache back to a lower version, as after a restore.
-        if newest.version < known.0 && !member.lease.is_valid() {
+        if newest.version < known.0 && !member.leader.lease.is_valid() {
             break;
         }
         // After a rotation, an edge cache that has only the new token needs the version again.
@@ -241,7 +241,7 @@ fn is_removed(member: &Member, place: &Place) -> bool {
         .is_some();
     // A node id is the index of a log entry. If the leader has applied that entry and the node is not in the
     // membership, the node was removed.
-    member.lease.is_valid()
+    member.leader.lease.is_valid()
         && place.group == running.identity.group_id.to_string()
         && metrics
             .last_applied

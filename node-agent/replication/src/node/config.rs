@@ -82,13 +82,13 @@ impl Node {
 
     /// Sets how the configuration leaves this member. By default it is unchanged. Only the first call has an effect.
     pub fn export_config_with(&self, export: ExportConfig) {
-        self.member.export_config.get_or_init(|| export);
+        self.member.hooks.export_config.get_or_init(|| export);
     }
 
     /// Sets who decides whether a restored group keeps the configuration in its backup. By default it does. Call it
     /// before the group is bootstrapped. Only the first call has an effect.
     pub fn restore_config_if(&self, keeps: KeepsConfig) {
-        self.member.keeps_config.get_or_init(|| keeps);
+        self.member.hooks.keeps_config.get_or_init(|| keeps);
     }
 
     /// On an edge cache: copies each version of the followed group's configuration into the cache's own log, where it

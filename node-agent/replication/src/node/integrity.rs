@@ -11,7 +11,7 @@ impl Node {
     /// What this member has repaired since it started.
     #[must_use]
     pub fn repairs(&self) -> Repairs {
-        self.member.repairs.clone()
+        self.member.faults.repairs.clone()
     }
 
     /// Verifies and repairs the log, the snapshot and the identity now. The member also does so periodically.
@@ -28,7 +28,7 @@ impl Node {
     /// Makes this member compare its state periodically with those that name the same `build`. A member that differs
     /// from a quorum fails ([`Node::failed`]), and is rebuilt at its next start. Only the first call has an effect.
     pub fn enable_state_checks(&self, build: String) {
-        if self.member.build.set(build).is_ok() {
+        if self.member.hooks.build.set(build).is_ok() {
             let member = self.member.clone();
             let comparing = async move { member.stop.run_until_cancelled(keep_comparing(&member)).await };
             self.member.tasks.spawn_on(comparing, &self.member.runtime);

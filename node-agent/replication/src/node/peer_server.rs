@@ -55,7 +55,7 @@ impl PeerServer {
                 "this member has not joined a group yet",
             ));
         };
-        if let Some(reason) = &*self.member.failure.borrow() {
+        if let Some(reason) = &*self.member.faults.failure.borrow() {
             return Err(Status::unavailable(format!(
                 "this member is shutting down: {reason}"
             )));
@@ -158,7 +158,7 @@ impl peer_server::Peer for PeerServer {
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Reply<Self::AppendStreamStream> {
         let (running, leader) = self.accept(&request)?;
-        let (checked, observer) = (running.clone(), self.member.observer.clone());
+        let (checked, observer) = (running.clone(), self.member.hooks.observer.clone());
         let requests = request.into_inner().inspect(move |request| {
             let bytes = request.as_ref().map_or(0, prost::Message::encoded_len);
             observer.record(Observation::Received(leader, bytes as u64));
@@ -247,6 +247,7 @@ impl peer_server::Peer for PeerServer {
                 return Err(disk_full());
             }
             self.member
+                .hooks
                 .observer
                 .record(Observation::Received(leader, part.bytes.len() as u64));
             incoming = store(incoming, part.bytes).await?;
@@ -299,7 +300,7 @@ impl peer_server::Peer for PeerServer {
         while let Some(message) = messages.message().await? {
             if !message.for_agent.is_empty() {
                 // Sending fails if the agent does not listen.
-                self.member.agent_inbox.send(message.for_agent).ok();
+                self.member.messages.agent_inbox.send(message.for_agent).ok();
                 continue;
             }
             self.member.hear(PeerMessage {
@@ -339,7 +340,7 @@ impl peer_server::Peer for PeerServer {
 
     async fn report(&self, request: Request<proto::Empty>) -> Reply<proto::Message> {
         self.accept(&request)?;
-        let bytes = self.member.report.borrow().clone();
+        let bytes = self.member.messages.report.borrow().clone();
         if bytes.is_empty() {
             return Err(Status::unavailable("this member is still starting"));
         }
@@ -354,7 +355,7 @@ impl peer_server::Peer for PeerServer {
     async fn hash_state(&self, request: Request<proto::HashRequest>) -> Reply<Self::HashStateStream> {
         self.accept(&request)?;
         let request = request.into_inner();
-        if self.member.build.get() != Some(&request.build) {
+        if self.member.hooks.build.get() != Some(&request.build) {
             return Err(Status::failed_precondition("this member runs another build"));
         }
         let hash = futures::stream::once(state_check::hash_state(&self.member, request.at_next_blank));

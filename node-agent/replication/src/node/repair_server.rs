@@ -23,7 +23,7 @@ pub(crate) struct RepairServer(pub(crate) Arc<Member>);
 impl RepairServer {
     /// This member's data of the requested group; `None` if it has none that others should use.
     fn source(&self, request: &RepairRequest) -> Result<Option<Source>, Status> {
-        if self.0.failure.borrow().is_some() {
+        if self.0.faults.failure.borrow().is_some() {
             return Err(Status::unavailable("this member is shutting down"));
         }
         let (identity, source) = match (self.0.running(), self.0.disk()) {

@@ -205,7 +205,11 @@ impl<S: State> Replica<S> {
     /// Time since a quorum last responded to this member as the leader, or since it last heard from a leader or started.
     #[must_use]
     pub fn since_leader_contact(&self) -> Duration {
-        let Some(running) = self.member.running().filter(|_| !self.member.lease.is_valid()) else {
+        let Some(running) = self
+            .member
+            .running()
+            .filter(|_| !self.member.leader.lease.is_valid())
+        else {
             return Duration::ZERO;
         };
         let acked = running.raft.metrics().borrow_watched().last_quorum_acked;
@@ -222,7 +226,7 @@ impl<S: State> Replica<S> {
 
     /// Installs the receiver of Raft's measurements. Only the first call has an effect.
     pub fn set_observer(&self, observer: Observer) {
-        self.member.observer.set(observer);
+        self.member.hooks.observer.set(observer);
     }
 
     /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds
@@ -269,7 +273,7 @@ impl<S: State> Replica<S> {
     /// Watches who the leader is; see [`Leadership`].
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.member.leadership.subscribe()
+        self.member.leader.leadership.subscribe()
     }
 
     /// The newest format version of log entries and snapshots that every voter and learner is known to read. It is at
@@ -324,13 +328,13 @@ impl<S: State> Replica<S> {
     /// Where the service records repairs of its own files.
     #[must_use]
     pub fn repairs(&self) -> Repairs {
-        self.member.repairs.clone()
+        self.member.faults.repairs.clone()
     }
 
     /// The leader's lease; see [`Lease::is_valid`].
     #[must_use]
     pub fn lease(&self) -> Lease {
-        self.member.lease.clone()
+        self.member.leader.lease.clone()
     }
 
     /// The last applied index; changes when commands were applied or a snapshot was installed.
@@ -398,7 +402,7 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn transfer_notices(&self) -> mpsc::Receiver<tokio::sync::oneshot::Sender<()>> {
         let (notices, receiver) = mpsc::channel(1);
-        self.member.transfer_notices.set(notices).ok();
+        self.member.hooks.transfer_notices.set(notices).ok();
         receiver
     }
 

@@ -29,7 +29,7 @@ pub enum ReportError {
 impl Node {
     /// Replaces the report that other members get from this one.
     pub fn publish_report(&self, report: Bytes) {
-        self.member.report.send_replace(report);
+        self.member.messages.report.send_replace(report);
     }
 
     /// Fetches the report that the member `peer` has published last.

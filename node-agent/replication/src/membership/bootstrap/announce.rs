@@ -46,7 +46,7 @@ async fn call_seed(member: &Member, seeds: &Seeds, seed: &str) {
 fn is_due(member: &Member, seed: &str) -> bool {
     member
         .running()
-        .is_some_and(|running| match member.lease.is_valid() {
+        .is_some_and(|running| match member.leader.lease.is_valid() {
             true => !running.peer_addresses().iter().any(|address| address == seed),
             false => running.since_leader_contact() >= CALL_PAUSE,
         })

@@ -93,44 +93,72 @@ pub(super) struct Hub {
     workers: Vec<WorkerHandle>,
     clients: IdMap<LinkId, Client>,
     roster: Roster,
+    batcher: EventBatcher,
+    relays: Relays,
+    maintenance: Maintenance,
+    virtual_ips: virtual_ips::VirtualIps,
+    heal_at: Instant,
+    uploads: policy::Uploads,
+    certificate: certificate::OwnTls,
+    setter: bot::Setter,
+    started: Instant,
+    vault: Option<Arc<Vault>>,
+    counters: Arc<Counters>,
+    ready: watch::Sender<bool>,
+    sids: SidPool,
+    broadcast: Broadcast,
+    chat: Chat,
+    logins: Logins,
+    options: OptionsInForce,
+}
+
+/// The session IDs that this member may hand out.
+#[derive(Default)]
+struct SidPool {
+    blocks: VecDeque<SidBlock>,
+    is_borrowing: bool,
+    waiting: VecDeque<LinkId>,
+}
+
+/// What is on its way to this member's users.
+#[derive(Default)]
+struct Broadcast {
     /// Number of the next effect to send to the users.
     cursor: u64,
     /// Broadcast lines that have not been passed to the worker threads yet.
     lines: BytesMut,
     lines_count: u32,
-    batcher: EventBatcher,
-    relays: Relays,
     /// Relayed lines from other members. They are held until this member's users have been told about the senders'
     /// logins.
     held: Vec<Incoming>,
-    sids: VecDeque<SidBlock>,
-    is_borrowing: bool,
-    waiting_for_sid: VecDeque<LinkId>,
-    orphans: clients::Orphans,
-    maintenance: Maintenance,
-    seconds: hybrid::SecondAddresses,
-    rights: rights::Rights,
-    throttle: throttle::LoginThrottle,
-    letters: offline::OfflineMessages,
-    virtual_ips: virtual_ips::VirtualIps,
+}
+
+/// Chat lines and private messages that are kept for later.
+#[derive(Default)]
+struct Chat {
+    offline_messages: offline::OfflineMessages,
     /// Users who were notified that their chat lines wait for a quorum.
     waiting: BTreeSet<Sid>,
-    heal_at: Instant,
+    /// The cached response to `+history`, and the number of its newest line. The response can take megabytes, so users
+    /// share one copy.
+    history: (Option<u64>, Bytes),
+}
+
+/// What decides about logins, and about the rights of users.
+struct Logins {
+    orphans: clients::Orphans,
+    second_addresses: hybrid::SecondAddresses,
+    rights: rights::Rights,
+    throttle: throttle::LoginThrottle,
+}
+
+/// The options, in the forms that the hub task and its connections read.
+struct OptionsInForce {
     limits: Limits,
     settings: Arc<Settings>,
     live: Arc<LiveSettings>,
     policy: Arc<Policy>,
-    uploads: policy::Uploads,
-    certificate: certificate::OwnTls,
-    setter: bot::Setter,
-    started: Instant,
     history_on_join: usize,
-    /// The cached response to `+history`, and the number of its newest line. The response can take megabytes, so users
-    /// share one copy.
-    history: (Option<u64>, Bytes),
-    vault: Option<Arc<Vault>>,
-    counters: Arc<Counters>,
-    ready: watch::Sender<bool>,
 }
 
 /// The hub task's input channels, except the channel from the worker threads.
@@ -174,7 +202,7 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             Some(result) = results.responses.recv() => hub.responses(result),
             Some(result) = results.passed.recv() => hub.relays.passed(result),
             Some(result) = results.pulses.recv() => hub.maintenance.pulse(result),
-            Some(lines) = results.incoming.recv() => hub.held.push(lines),
+            Some(lines) = results.incoming.recv() => hub.broadcast.held.push(lines),
             Some(proved) = results.proved.recv() => hub.proved(proved),
             // Sending fails if the peer has stopped waiting.
             Some((proof, done)) = results.proofs.recv() => drop(done.send(hub.prove(&proof))),
@@ -221,39 +249,36 @@ impl Hub {
         let (setter, settings) = bot::Setter::new(link.clone(), tasks.clone());
         let (maintenance, pulses) = Maintenance::new(link, me, limits, tasks);
         let hub = Self {
+            options: OptionsInForce {
+                limits,
+                settings: Arc::new(live.settings.clone()),
+                live: live.clone(),
+                policy: Arc::default(),
+                history_on_join: live.history_lines_on_join,
+            },
+            logins: Logins {
+                orphans: clients::Orphans::default(),
+                second_addresses: seconds,
+                rights: rights::Rights::default(),
+                throttle: throttle::LoginThrottle::default(),
+            },
+            chat: Chat::default(),
+            broadcast: Broadcast::default(),
+            sids: SidPool::default(),
             replica: parts.replica,
             me,
             workers: parts.workers,
             clients: IdMap::default(),
             roster: Roster::default(),
-            cursor: 0,
-            lines: BytesMut::new(),
-            lines_count: 0,
             batcher,
             relays,
-            held: Vec::new(),
-            sids: VecDeque::new(),
-            is_borrowing: false,
-            waiting_for_sid: VecDeque::new(),
-            orphans: clients::Orphans::default(),
             maintenance,
-            seconds,
-            rights: rights::Rights::default(),
-            throttle: throttle::LoginThrottle::default(),
-            letters: offline::OfflineMessages::default(),
             virtual_ips: virtual_ips::VirtualIps::default(),
-            waiting: BTreeSet::new(),
             heal_at: Instant::now(),
-            limits,
-            settings: Arc::new(live.settings.clone()),
-            live: live.clone(),
-            policy: Arc::default(),
             uploads: policy::Uploads::default(),
             certificate: certificate::OwnTls::new(parts.extras.own_certificate),
             setter,
             started: Instant::now(),
-            history_on_join: live.history_lines_on_join,
-            history: Default::default(),
             vault: parts.vault,
             counters: parts.counters,
             ready: parts.ready,
@@ -273,10 +298,10 @@ impl Hub {
 
     /// Puts changed options into force, and tells the users if the hub's name or description has changed.
     fn reconfigure(&mut self, live: Arc<LiveSettings>) {
-        let former = std::mem::replace(&mut self.settings, Arc::new(live.settings.clone()));
-        (self.limits, self.history_on_join) = (live.limits, live.history_lines_on_join);
+        let former = std::mem::replace(&mut self.options.settings, Arc::new(live.settings.clone()));
+        (self.options.limits, self.options.history_on_join) = (live.limits, live.history_lines_on_join);
         (self.batcher.limits, self.maintenance.limits) = (live.limits, live.limits);
-        self.live = live.clone();
+        self.options.live = live.clone();
         self.reconfigure_workers();
         let (name, description) = (&live.settings.name, &live.settings.description);
         if *name != former.name {
@@ -288,13 +313,13 @@ impl Hub {
     }
 
     fn set_policy(&mut self, policy: Arc<Policy>) {
-        self.policy = policy;
+        self.options.policy = policy;
         self.reconfigure_workers();
     }
 
     fn reconfigure_workers(&mut self) {
-        let mut common = self.live.for_workers(self.counters.clone());
-        (common.tls, common.nat) = (self.tls(), Arc::new(self.policy.nat.clone()));
+        let mut common = self.options.live.for_workers(self.counters.clone());
+        (common.tls, common.nat) = (self.tls(), Arc::new(self.options.policy.nat.clone()));
         let common = Arc::new(common);
         self.seal();
         for worker in &mut self.workers {
@@ -306,7 +331,7 @@ impl Hub {
     fn learn(&mut self, news: PeerNotice) {
         match news {
             PeerNotice::Released(sid, link) => self.release(sid, link),
-            PeerNotice::WrongPassword(guess) => self.throttle.count(Instant::now(), &guess),
+            PeerNotice::WrongPassword(guess) => self.logins.throttle.count(Instant::now(), &guess),
         }
     }
 
@@ -327,7 +352,7 @@ impl Hub {
             self.pass_on_offline_messages();
         }
         self.batcher.start();
-        self.relays.start(self.cursor);
+        self.relays.start(self.broadcast.cursor);
         self.flush().await;
     }
 
@@ -363,18 +388,18 @@ impl Hub {
 
     /// Queues lines for all users.
     fn all(&mut self, lines: &[u8]) {
-        self.lines.extend_from_slice(lines);
-        self.lines_count += 1;
+        self.broadcast.lines.extend_from_slice(lines);
+        self.broadcast.lines_count += 1;
     }
 
     /// Passes the collected broadcast lines to the worker threads. Call this before queueing any other message for a
     /// worker, so that users get all lines in order.
     fn seal(&mut self) {
-        if self.lines.is_empty() {
+        if self.broadcast.lines.is_empty() {
             return;
         }
-        let lines: Bytes = self.lines.split().freeze();
-        let count = std::mem::take(&mut self.lines_count);
+        let lines: Bytes = self.broadcast.lines.split().freeze();
+        let count = std::mem::take(&mut self.broadcast.lines_count);
         for worker in &mut self.workers {
             worker.outbox.push(ToWorker::All {
                 lines: lines.clone(),
@@ -407,20 +432,20 @@ impl Hub {
     }
 
     fn borrow(&mut self) {
-        let left: u64 = self.sids.iter().map(|block| u64::from(block.count)).sum();
-        if left < BORROW_BELOW && !self.is_borrowing {
-            self.is_borrowing = true;
+        let left: u64 = self.sids.blocks.iter().map(|block| u64::from(block.count)).sum();
+        if left < BORROW_BELOW && !self.sids.is_borrowing {
+            self.sids.is_borrowing = true;
             self.batcher.put(Event::Borrow { count: BORROW });
         }
     }
 
     fn take_sid(&mut self) -> Option<Sid> {
-        let block = self.sids.front_mut()?;
+        let block = self.sids.blocks.front_mut()?;
         let sid = Sid::from_number(block.first);
         block.first = block.first.wrapping_add(1);
         block.count -= 1;
         if block.count == 0 {
-            self.sids.pop_front();
+            self.sids.blocks.pop_front();
         }
         self.borrow();
         Some(sid)

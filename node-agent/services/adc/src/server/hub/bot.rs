@@ -84,13 +84,15 @@ impl Hub {
                 class,
                 Offers {
                     accounts: self.vault.is_some(),
-                    self_registration: self.settings.self_registration,
+                    self_registration: self.options.settings.self_registration,
                 },
             ),
-            Request::Rules if self.settings.rules.is_empty() => "There are no rules.".to_owned(),
-            Request::Rules => self.settings.rules.clone(),
-            Request::Motd if self.settings.motd.is_empty() => "There is no message of the day.".to_owned(),
-            Request::Motd => self.settings.motd.clone(),
+            Request::Rules if self.options.settings.rules.is_empty() => "There are no rules.".to_owned(),
+            Request::Rules => self.options.settings.rules.clone(),
+            Request::Motd if self.options.settings.motd.is_empty() => {
+                "There is no message of the day.".to_owned()
+            }
+            Request::Motd => self.options.settings.motd.clone(),
             Request::Topic => {
                 let topic = self.replica.local(|state| state.topic().map(ToOwned::to_owned));
                 topic.unwrap_or_else(|| "There is no topic.".to_owned())
@@ -112,8 +114,8 @@ impl Hub {
             },
             Request::Register { password } => match self.register(sid, class, &password) {
                 Ok(password) => {
-                    self.rights.is_told(sid);
-                    self.rights.knows(link, password.clone());
+                    self.logins.rights.is_told(sid);
+                    self.logins.rights.knows(link, password.clone());
                     let order = Order::Register { password };
                     return self.batcher.put(Event::Order { sid, order });
                 }
@@ -126,7 +128,7 @@ impl Hub {
             } => match self.seal_password(&nick, &password) {
                 Ok(password) => {
                     if self.is_nick_of(sid, &nick) {
-                        self.rights.knows(link, password.clone());
+                        self.logins.rights.knows(link, password.clone());
                     }
                     let order = Order::PutAccount {
                         nick,
@@ -153,12 +155,14 @@ impl Hub {
             return NOT_ALLOWED.to_owned();
         }
         self.replica
-            .local(|state| lists::find(state, list, text, &self.limits))
+            .local(|state| lists::find(state, list, text, &self.options.limits))
     }
 
     /// Lifts all bans that belong to a nick.
     fn unban(&mut self, sid: Sid, nick: &str) {
-        let orders = self.replica.local(|state| state.bans_of(nick, &self.limits));
+        let orders = self
+            .replica
+            .local(|state| state.bans_of(nick, &self.options.limits));
         if orders.is_empty() {
             let text = format!("{nick} is not banned; +bans lists the bans.");
             self.say_to(sid, &text);
@@ -169,7 +173,7 @@ impl Hub {
     /// Proposes an operator's order, or tells the operator why it is invalid.
     fn give(&mut self, sid: Sid, class: Class, order: Order) {
         let lasts = matches!(order, Order::Ban { for_ms: None, .. });
-        match orders_for(&self.replica, class, order, &self.limits) {
+        match orders_for(&self.replica, class, order, &self.options.limits) {
             Ok(orders) => {
                 self.put_orders(sid, orders);
                 if lasts {
@@ -184,14 +188,14 @@ impl Hub {
     }
 
     fn is_nick_of(&self, sid: Sid, nick: &str) -> bool {
-        let nick = folded(nick, &self.limits);
+        let nick = folded(nick, &self.options.limits);
         self.replica
             .local(|state| state.user(sid).is_some_and(|user| user.folded_nick == nick))
     }
 
     /// Encrypts the password that a user chose for its own nick, if the user may register it.
     fn register(&self, sid: Sid, class: Class, password: &str) -> Result<SealedPassword, String> {
-        if class == Class::Guest && !self.settings.self_registration {
+        if class == Class::Guest && !self.options.settings.self_registration {
             return Err("Ask an owner of this hub to register you.".to_owned());
         }
         let nick = self.replica.local(|state| {
@@ -199,7 +203,9 @@ impl Hub {
                 .user(sid)
                 .map(|user| user.nick.to_string())
                 .unwrap_or_default();
-            state.check_not_filed(&folded(&nick, &self.limits)).map(|()| nick)
+            state
+                .check_not_filed(&folded(&nick, &self.options.limits))
+                .map(|()| nick)
         });
         Ok(self.seal_password(&nick.map_err(|error| error.to_string())?, password)?)
     }
@@ -213,19 +219,19 @@ impl Hub {
         if vault.keys().is_locked {
             return Err("This hub cannot store passwords at the moment.");
         }
-        Ok(vault.seal(&folded(nick, &self.limits), password, rand::random()))
+        Ok(vault.seal(&folded(nick, &self.options.limits), password, rand::random()))
     }
 
     fn tell_history(&mut self, link: LinkId) {
         self.replica.local(|state| {
             let newest = state.history().next_back().map(|said| said.number);
-            if self.history.0 != newest {
+            if self.chat.history.0 != newest {
                 let lines: String = state.history().map(render::history_line).collect();
-                self.history = (newest, Bytes::from(lines));
+                self.chat.history = (newest, Bytes::from(lines));
             }
         });
         self.seal();
-        let lines = self.history.1.clone();
+        let lines = self.chat.history.1.clone();
         self.order(link, ToWorker::One { link, lines });
     }
 }

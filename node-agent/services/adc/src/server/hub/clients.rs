@@ -60,7 +60,7 @@ impl Hub {
     fn need_sid(&mut self, link: LinkId, offer: &str, address: IpAddr) {
         let guess = self
             .replica
-            .local(|state| self.orphans.guess(state, address, offer));
+            .local(|state| self.logins.orphans.guess(state, address, offer));
         let is_pinger = offer.split(' ').any(|feature| feature == "PING");
         match guess.or_else(|| self.take_sid()) {
             Some(sid) => {
@@ -68,7 +68,7 @@ impl Hub {
                 self.order(link, ToWorker::Sid { link, sid, census });
             }
             None => {
-                self.waiting_for_sid.push_back(link);
+                self.sids.waiting.push_back(link);
                 self.borrow();
             }
         }
@@ -94,14 +94,14 @@ impl Hub {
 
     /// Assigns newly allocated SIDs to the clients that wait for one.
     pub(super) fn serve_waiting(&mut self) {
-        while let Some(link) = self.waiting_for_sid.pop_front() {
+        while let Some(link) = self.sids.waiting.pop_front() {
             match self.take_sid() {
                 Some(sid) => {
                     let census = None;
                     self.order(link, ToWorker::Sid { link, sid, census });
                 }
                 None => {
-                    self.waiting_for_sid.push_front(link);
+                    self.sids.waiting.push_front(link);
                     return;
                 }
             }
@@ -109,11 +109,13 @@ impl Hub {
     }
 
     fn claim(&mut self, link: LinkId, login: Login) {
-        if let Some(prompt) = self.throttle.ends(link) {
-            self.rights.knows(link, prompt.password);
+        if let Some(prompt) = self.logins.throttle.ends(link) {
+            self.logins.rights.knows(link, prompt.password);
         }
-        if let (Some(features), true) = (login.second, self.settings.hybrid.is_some()) {
-            self.seconds.announced(link, login.address, features);
+        if let (Some(features), true) = (login.second, self.options.settings.hybrid.is_some()) {
+            self.logins
+                .second_addresses
+                .announced(link, login.address, features);
         }
         let claim = Claim {
             link,
@@ -222,7 +224,7 @@ impl Hub {
     }
 
     pub(super) fn ended(&mut self, link: LinkId, departure: Departure) {
-        self.throttle.ends(link);
+        self.logins.throttle.ends(link);
         match self.clients.get_mut(&link) {
             Some(Client::User { sid }) => {
                 let sid = *sid;
@@ -332,11 +334,11 @@ impl Hub {
 
     /// Delivers held lines from other members, once this member's users have been told about the senders' logins.
     pub(super) fn deliver_held(&mut self) {
-        let cursor = self.cursor;
-        let (ready, held) = std::mem::take(&mut self.held)
+        let cursor = self.broadcast.cursor;
+        let (ready, held) = std::mem::take(&mut self.broadcast.held)
             .into_iter()
             .partition(|incoming| incoming.seen <= cursor);
-        self.held = held;
+        self.broadcast.held = held;
         for mut incoming in ready {
             let (lines, next) = self.relays.new_lines(&mut incoming);
             for line in lines {

@@ -131,7 +131,7 @@ impl Hub {
 
     /// Retries validations whose users were not known here.
     pub(super) fn prove_early(&mut self) {
-        for early in std::mem::take(&mut self.seconds.early) {
+        for early in std::mem::take(&mut self.logins.second_addresses.early) {
             self.proves_until(early);
         }
     }
@@ -139,15 +139,20 @@ impl Hub {
     fn proves_until(&mut self, early: Early) {
         let sid = named(&early.proof.token);
         let home = sid.and_then(|sid| self.roster.get(sid)?.home);
-        let may_wait = early.until > Instant::now() && self.seconds.early.len() < EARLY_COUNT_MAX;
+        let may_wait =
+            early.until > Instant::now() && self.logins.second_addresses.early.len() < EARLY_COUNT_MAX;
         let Early { link, proof, .. } = early;
         match home {
             Some((front, _)) if front == self.me => {
                 let result = self.prove(&proof);
                 self.order(link, ToWorker::Proved { link, result });
             }
-            Some((front, _)) if self.seconds.asked < ASKED_MAX => self.ask_for_proof(front, link, proof),
-            None if sid.is_some() && may_wait => self.seconds.early.push(Early { proof, ..early }),
+            Some((front, _)) if self.logins.second_addresses.asked < ASKED_MAX => {
+                self.ask_for_proof(front, link, proof)
+            }
+            None if sid.is_some() && may_wait => {
+                self.logins.second_addresses.early.push(Early { proof, ..early })
+            }
             _ => {
                 let result = Err(Unproved::Unknown);
                 self.order(link, ToWorker::Proved { link, result });
@@ -156,9 +161,12 @@ impl Hub {
     }
 
     fn ask_for_proof(&mut self, front: NodeId, link: LinkId, proof: Proof) {
-        self.seconds.asked += 1;
-        let (way, proved) = (self.seconds.link.clone(), self.seconds.proved.clone());
-        self.seconds.tasks.spawn(async move {
+        self.logins.second_addresses.asked += 1;
+        let (way, proved) = (
+            self.logins.second_addresses.link.clone(),
+            self.logins.second_addresses.proved.clone(),
+        );
+        self.logins.second_addresses.tasks.spawn(async move {
             let result = way.prove(front, proof).await;
             // Sending fails only when the service has stopped.
             proved.send((link, result)).await.ok();
@@ -167,7 +175,7 @@ impl Hub {
 
     /// Passes another member's response to the connection that requested the validation.
     pub(super) fn proved(&mut self, (link, result): Proved) {
-        self.seconds.asked -= 1;
+        self.logins.second_addresses.asked -= 1;
         self.order(link, ToWorker::Proved { link, result });
     }
 
@@ -177,15 +185,26 @@ impl Hub {
         let Some((sid, link)) = named(&proof.token).and_then(|sid| Some((sid, self.link_of(sid)?))) else {
             return Err(Unproved::Unknown);
         };
-        let token = self.seconds.token(sid, link);
+        let token = self.logins.second_addresses.token(sid, link);
         if !bool::from(token.as_bytes().ct_eq(proof.token.as_bytes())) {
             return Err(Unproved::Unknown);
         }
         let is_other = |waiting: &Waiting| waiting.first.is_ipv4() != proof.address.is_ipv4();
-        if !self.seconds.waiting.get(&link).is_some_and(is_other) {
+        if !self
+            .logins
+            .second_addresses
+            .waiting
+            .get(&link)
+            .is_some_and(is_other)
+        {
             return Err(Unproved::Unknown);
         }
-        let features = self.seconds.waiting.remove(&link).map(|waiting| waiting.features);
+        let features = self
+            .logins
+            .second_addresses
+            .waiting
+            .remove(&link)
+            .map(|waiting| waiting.features);
         let inf = self.roster.get(sid).map(|entry| entry.inf.clone());
         let inf = inf.unwrap_or_default();
         let fields = second_fields(proof, &features.unwrap_or_default(), &inf);
@@ -205,7 +224,9 @@ impl Hub {
 
     pub(super) fn tidy_seconds(&mut self) {
         let clients: &IdMap<LinkId, Client> = &self.clients;
-        self.seconds.tidy(|link| clients.contains_key(&link));
+        self.logins
+            .second_addresses
+            .tidy(|link| clients.contains_key(&link));
     }
 }
 

@@ -35,7 +35,7 @@ impl Hub {
 
     /// On the leader: commits the configured retention if the directory has another one, or none yet.
     pub(super) fn keep_visits(&self) {
-        let for_ms = self.policy.visits_for_ms;
+        let for_ms = self.options.policy.visits_for_ms;
         if self.replica.local(|state| state.visits_for_ms() != Some(for_ms)) && self.maintenance.may_extend()
         {
             self.maintenance.order(Command::KeepVisits { for_ms });

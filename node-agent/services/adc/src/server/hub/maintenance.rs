@@ -266,7 +266,7 @@ impl Hub {
     pub(super) fn check_front(&mut self) {
         let (front, is_told) = self
             .replica
-            .local(|state| (state.front(self.me), state.next_effect() == self.cursor));
+            .local(|state| (state.front(self.me), state.next_effect() == self.broadcast.cursor));
         if self.batcher.is_lost_in(front) && self.batcher.is_open() {
             warn!(
                 front = self.me,
@@ -286,13 +286,13 @@ impl Hub {
     /// Notifies each user whose chat lines wait for a quorum, once.
     pub(super) fn notify_no_quorum(&mut self) {
         let unheard: BTreeSet<Sid> = self.batcher.unheard(NO_QUORUM_NOTICE_AFTER).collect();
-        for sid in unheard.difference(&self.waiting.clone()) {
+        for sid in unheard.difference(&self.chat.waiting.clone()) {
             self.say_to(
                 *sid,
                 "Your messages are delayed: most servers of this hub are unreachable. They are sent as soon as the servers are back.",
             );
         }
-        self.waiting = unheard;
+        self.chat.waiting = unheard;
     }
 
     /// Reconciles this member's users in the replicated state with its actual connections. Called only when no batch is

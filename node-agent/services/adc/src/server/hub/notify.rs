@@ -44,7 +44,7 @@ impl Hub {
                     self.let_in(&mut newcomers, &read);
                 }
                 self.effect(effect, &mut newcomers);
-                self.cursor += 1;
+                self.broadcast.cursor += 1;
             }
             self.let_in(&mut newcomers, &read);
             if is_all {
@@ -56,11 +56,11 @@ impl Hub {
 
     /// Reads the next effects; `None` if some of them are no longer retained.
     fn read(&self) -> Option<Read> {
-        let (me, kept) = (self.me, self.history_on_join);
+        let (me, kept) = (self.me, self.options.history_on_join);
         self.replica.local(|state| {
-            let left = state.next_effect().checked_sub(self.cursor)?;
+            let left = state.next_effect().checked_sub(self.broadcast.cursor)?;
             let effects: Vec<Effect> = state
-                .effects_since(self.cursor)
+                .effects_since(self.broadcast.cursor)
                 .ok()?
                 .take(EFFECTS_READ_MAX)
                 .cloned()
@@ -85,9 +85,9 @@ impl Hub {
     fn effect(&mut self, effect: &Effect, newcomers: &mut Vec<Newcomer>) {
         match effect {
             Effect::Lent { front, block } => {
-                if *front == self.me && self.is_borrowing {
-                    self.is_borrowing = false;
-                    self.sids.push_back(*block);
+                if *front == self.me && self.sids.is_borrowing {
+                    self.sids.is_borrowing = false;
+                    self.sids.blocks.push_back(*block);
                     self.serve_waiting();
                 }
             }
@@ -110,8 +110,8 @@ impl Hub {
             }
             Effect::Updated { sid, changes } => self.updated(*sid, changes),
             Effect::Said(said) => {
-                render::put_said(&mut self.lines, said);
-                self.lines_count += 1;
+                render::put_said(&mut self.broadcast.lines, said);
+                self.broadcast.lines_count += 1;
             }
             Effect::Left { sid, departure, .. } => self.left(*sid, departure),
             Effect::Topic { topic } => {
@@ -154,8 +154,8 @@ impl Hub {
     }
 
     fn joined(&mut self, sid: Sid, front: NodeId, link: LinkId, inf: &Arc<str>) -> Option<Newcomer> {
-        roster::put_inf(&mut self.lines, sid, inf);
-        self.lines_count += 1;
+        roster::put_inf(&mut self.broadcast.lines, sid, inf);
+        self.broadcast.lines_count += 1;
         self.roster.put(sid, inf.clone(), Some((front, link)));
         self.note_owner(sid, inf);
         (front == self.me).then_some(Newcomer { sid, link })
@@ -163,8 +163,8 @@ impl Hub {
 
     fn returned(&mut self, sid: Sid, front: NodeId, link: LinkId, changes: Option<&str>) -> Option<Newcomer> {
         if let Some(changes) = changes {
-            roster::put_inf(&mut self.lines, sid, changes);
-            self.lines_count += 1;
+            roster::put_inf(&mut self.broadcast.lines, sid, changes);
+            self.broadcast.lines_count += 1;
             self.roster.update(sid, changes);
         }
         let home = Some((front, link));
@@ -216,10 +216,15 @@ impl Hub {
         }
         // Replay only the history before the cursor, because later lines reach the client as live chat. A client that
         // reconnects also needs the replay, since it may have missed lines.
-        let before = read.history.iter().filter(|said| said.number < self.cursor);
+        let before = read
+            .history
+            .iter()
+            .filter(|said| said.number < self.broadcast.cursor);
         welcome.extend(before.map(render::history_line));
-        if let (Some(hybrid), Some((first, token))) = (self.settings.hybrid, self.seconds.request(sid, link))
-        {
+        if let (Some(hybrid), Some((first, token))) = (
+            self.options.settings.hybrid,
+            self.logins.second_addresses.request(sid, link),
+        ) {
             welcome.push_str(&hybrid.request(first, &token));
         }
         let inf = self.roster.get(sid).map(|entry| entry.inf.clone());
@@ -244,8 +249,8 @@ impl Hub {
     }
 
     fn updated(&mut self, sid: Sid, changes: &str) {
-        roster::put_inf(&mut self.lines, sid, changes);
-        self.lines_count += 1;
+        roster::put_inf(&mut self.broadcast.lines, sid, changes);
+        self.broadcast.lines_count += 1;
         self.roster.update(sid, changes);
         if let (Some(features), Some(link)) = (roster::features(changes), self.link_of(sid)) {
             self.seal();
@@ -276,7 +281,7 @@ impl Hub {
             Departure::Kicked { by, .. }
             | Departure::Redirected { by, .. }
             | Departure::RedirectedForGood { by, .. } => {
-                let nick = folded(by, &self.limits);
+                let nick = folded(by, &self.options.limits);
                 // Check the class too: a guest's nick may equal the name of an administrator who uses the admin API.
                 self.replica.local(|state| {
                     let user = state.user_by_nick(&nick);
@@ -296,7 +301,9 @@ impl Hub {
                 .users()
                 .map(|user| (user.sid, (user.inf.clone(), roster::home(user), user.class)))
                 .collect();
-            let missed = state.history().filter(|said| said.number >= self.cursor);
+            let missed = state
+                .history()
+                .filter(|said| said.number >= self.broadcast.cursor);
             (users, state.next_effect(), missed.cloned().collect::<Vec<_>>())
         });
         let is_start = self.roster.len() == 0 && self.clients.is_empty();
@@ -309,7 +316,7 @@ impl Hub {
         for sid in gone {
             self.left(sid, &Departure::Lost);
         }
-        self.cursor = next;
+        self.broadcast.cursor = next;
         let read = Read {
             effects: Vec::new(),
             classes: users.iter().map(|(sid, user)| (*sid, user.2)).collect(),
@@ -321,8 +328,8 @@ impl Hub {
             let claimed = home.filter(|(front, link)| *front == self.me && self.is_claiming(*link));
             let told = self.roster.get(sid).map(|entry| &*entry.inf);
             if told != Some(&*inf) && !is_start {
-                roster::put_inf(&mut self.lines, sid, &inf);
-                self.lines_count += 1;
+                roster::put_inf(&mut self.broadcast.lines, sid, &inf);
+                self.broadcast.lines_count += 1;
             }
             self.note_owner(sid, &inf);
             self.roster.put(sid, inf, home);
@@ -332,8 +339,8 @@ impl Hub {
         }
         if !is_start {
             for said in said {
-                render::put_said(&mut self.lines, &said);
-                self.lines_count += 1;
+                render::put_said(&mut self.broadcast.lines, &said);
+                self.broadcast.lines_count += 1;
             }
         }
     }

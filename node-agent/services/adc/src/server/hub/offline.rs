@@ -77,11 +77,14 @@ enum Reader {
 impl Hub {
     /// Remembers a user who is about to leave the roster.
     pub(super) fn note_departure(&mut self, sid: Sid) {
-        if self.letters.departed.len() == DEPARTED_MAX {
-            self.letters.departed.pop_front();
+        if self.chat.offline_messages.departed.len() == DEPARTED_MAX {
+            self.chat.offline_messages.departed.pop_front();
         }
         let (nick, cid) = (self.nick_of(sid), self.cid_of(sid));
-        self.letters.departed.push_back(Departed { sid, nick, cid });
+        self.chat
+            .offline_messages
+            .departed
+            .push_back(Departed { sid, nick, cid });
     }
 
     /// Makes a relayed line deliverable even if its sender has left. A departure goes through the Raft log and can
@@ -118,7 +121,7 @@ impl Hub {
         };
         let (nick, text) = (self.nick_of(from), text_of(&line));
         let letter = QueuedMessage { from, nick, line };
-        match self.letters.keep(cid, letter) {
+        match self.chat.offline_messages.keep(cid, letter) {
             QueueResult::First if is_away => {
                 let text =
                     format!("{reader} is away for a moment, and gets your message after reconnecting.");
@@ -136,12 +139,18 @@ impl Hub {
 
     /// Delivers messages to recipients who have returned, and notifies the senders if a recipient did not return.
     pub(super) fn deliver_offline_messages(&mut self) {
-        let readers: Vec<Cid> = self.letters.by_reader.keys().copied().collect();
+        let readers: Vec<Cid> = self.chat.offline_messages.by_reader.keys().copied().collect();
         for cid in readers {
             match self.reader(&cid) {
                 Reader::Away => {}
                 Reader::Gone => {
-                    for letter in self.letters.by_reader.remove(&cid).unwrap_or_default() {
+                    for letter in self
+                        .chat
+                        .offline_messages
+                        .by_reader
+                        .remove(&cid)
+                        .unwrap_or_default()
+                    {
                         let text = format!(
                             "Your message was not delivered, its recipient did not come back: {}",
                             text_of(&letter.line)
@@ -150,7 +159,13 @@ impl Hub {
                     }
                 }
                 Reader::Here(sid) => {
-                    for letter in self.letters.by_reader.remove(&cid).unwrap_or_default() {
+                    for letter in self
+                        .chat
+                        .offline_messages
+                        .by_reader
+                        .remove(&cid)
+                        .unwrap_or_default()
+                    {
                         let line = self.delivered(letter, sid);
                         let reach = Reach::One(sid);
                         self.deliver(Relayed { reach, line });
@@ -166,7 +181,7 @@ impl Hub {
         let Some(peer) = peers.max_by_key(|peer| self.maintenance.is_surely_there(*peer)) else {
             return;
         };
-        for (cid, letters) in std::mem::take(&mut self.letters.by_reader) {
+        for (cid, letters) in std::mem::take(&mut self.chat.offline_messages.by_reader) {
             let Some(to) = self.replica.local(|state| Some(state.user_by_cid(&cid)?.sid)) else {
                 continue;
             };
@@ -234,7 +249,11 @@ impl Hub {
     }
 
     fn departed(&self, sid: Sid) -> Option<&Departed> {
-        self.letters.departed.iter().rfind(|user| user.sid == sid)
+        self.chat
+            .offline_messages
+            .departed
+            .iter()
+            .rfind(|user| user.sid == sid)
     }
 }
 

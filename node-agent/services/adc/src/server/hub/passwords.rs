@@ -21,7 +21,7 @@ const KEPT_OUT: Duration = Duration::from_secs(10);
 
 impl Hub {
     pub(super) fn look_up(&mut self, link: LinkId, nick: &str, cid: Cid, address: IpAddr) {
-        let key = folded(nick, &self.limits);
+        let key = folded(nick, &self.options.limits);
         let sealed = self
             .replica
             .local(|state| state.account(&key).map(|account| account.password.clone()));
@@ -29,7 +29,7 @@ impl Hub {
             if self.is_lookalike(nick) {
                 let barred = Barred::Lookalike;
                 self.order(link, ToWorker::Barred { link, barred });
-            } else if is_reference(nick) || self.policy.forbids_nick(nick) {
+            } else if is_reference(nick) || self.options.policy.forbids_nick(nick) {
                 let barred = Barred::Forbidden;
                 self.order(link, ToWorker::Barred { link, barred });
             } else {
@@ -42,7 +42,7 @@ impl Hub {
             guess: Guess { address, cid, nick },
             password,
         };
-        match self.throttle.want(Instant::now(), link, prompt) {
+        match self.logins.throttle.want(Instant::now(), link, prompt) {
             Ok(Some(prompt)) => self.ask_for_password(link, prompt),
             Ok(None) => {}
             Err(wait) => {
@@ -55,7 +55,7 @@ impl Hub {
 
     /// Records a wrong password, which delays the client's next attempts on all members.
     pub(super) fn wrong_password(&mut self, link: LinkId) {
-        if let Some(guess) = self.throttle.wrong(Instant::now(), link) {
+        if let Some(guess) = self.logins.throttle.wrong(Instant::now(), link) {
             self.maintenance.tell_all(&PeerRequest::WrongPassword(guess));
         }
     }
@@ -68,7 +68,7 @@ impl Hub {
                 .replica
                 .local(|state| state.user(sid).map(|user| (user.folded_nick.clone(), user.cid)));
             if let Some((nick, cid)) = user {
-                self.throttle.has_nick(nick, cid);
+                self.logins.throttle.has_nick(nick, cid);
             }
         }
     }
@@ -76,10 +76,10 @@ impl Hub {
     /// Sends the challenges whose delay has passed, and reports wrong passwords.
     pub(super) fn tend_passwords(&mut self) {
         let now = Instant::now();
-        while let Some((link, prompt)) = self.throttle.due(now) {
+        while let Some((link, prompt)) = self.logins.throttle.due(now) {
             self.ask_for_password(link, prompt);
         }
-        if let Some((count, last)) = self.throttle.report(now) {
+        if let Some((count, last)) = self.logins.throttle.report(now) {
             self.report_guesses(count, &last);
         }
     }
@@ -92,15 +92,15 @@ impl Hub {
             tracing::warn!("cannot decrypt a password: is passwordKeyFile the same on every member?");
             random_text()
         });
-        self.throttle.asks(link, prompt);
+        self.logins.throttle.asks(link, prompt);
         let account = Some((password, rand::random()));
         self.order(link, ToWorker::Account { link, account });
     }
 
     /// Whether a guest's nick could be confused with the hub's name or a registered nick.
     fn is_lookalike(&self, nick: &str) -> bool {
-        let look = look_of(nick, self.limits.exact_nicks);
-        let is_hubs = look_of(nick, false) == look_of(&self.settings.name, false);
+        let look = look_of(nick, self.options.limits.exact_nicks);
+        let is_hubs = look_of(nick, false) == look_of(&self.options.settings.name, false);
         look.is_empty() || is_hubs || self.replica.local(|state| state.account(&look).is_some())
     }
 
@@ -115,7 +115,7 @@ impl Hub {
                 for_ms: u64::try_from(KEPT_OUT.as_millis()).ok(),
                 reason: format!("{count} wrong passwords, the last one for {nick} from {address}"),
             },
-            limits: self.limits,
+            limits: self.options.limits,
         };
         self.maintenance.report(command);
     }

@@ -25,7 +25,11 @@ impl Hub {
             (state.class_now(sid), mute.map(|mute| mute.until_unix_ms))
         });
         let text = unescape(fields(parameters).next().unwrap_or_default());
-        let lines_max = self.policy.chat_lines_max.filter(|_| class < Class::Operator);
+        let lines_max = self
+            .options
+            .policy
+            .chat_lines_max
+            .filter(|_| class < Class::Operator);
         let refusal = if let Some(until) = muted {
             let left_s = until.map(|until| until.saturating_sub(self.replica.unix_ms()).div_ceil(1000));
             let for_long = left_s.map_or_else(String::new, |left_s| format!(" for {left_s} seconds more"));
@@ -35,7 +39,8 @@ impl Hub {
                 "A message may have at most {lines_max} lines: yours was not sent"
             ))
         } else {
-            needs(class, self.policy.chat, "write in the main chat").or_else(|| self.filter(class, &text))
+            needs(class, self.options.policy.chat, "write in the main chat")
+                .or_else(|| self.filter(class, &text))
         };
         self.passes(sid, refusal)
     }
@@ -48,13 +53,13 @@ impl Hub {
         };
         let refusal = match (line.get(1..4), to) {
             (Some("MSG"), _) => return self.may_send_message(sid, to, line),
-            (Some("SCH"), _) if self.policy.search > Class::Guest => {
-                needs(self.class_of(sid), self.policy.search, "search")
+            (Some("SCH"), _) if self.options.policy.search > Class::Guest => {
+                needs(self.class_of(sid), self.options.policy.search, "search")
             }
             (Some(command @ ("CTM" | "RCM" | "NAT" | "RNT")), Some(to))
-                if self.policy.download > Class::Guest =>
+                if self.options.policy.download > Class::Guest =>
             {
-                let refusal = needs(self.class_of(sid), self.policy.download, "download");
+                let refusal = needs(self.class_of(sid), self.options.policy.download, "download");
                 refusal.filter(|_| command == "RCM" || !self.is_answer(sid, to))
             }
             _ => None,
@@ -63,7 +68,7 @@ impl Hub {
     }
 
     fn may_send_message(&mut self, sid: Sid, to: Option<Sid>, line: &str) -> bool {
-        let is_free = self.policy.private == Class::Guest && !self.policy.has_words();
+        let is_free = self.options.policy.private == Class::Guest && !self.options.policy.has_words();
         // The named parameters follow the command, two SIDs and the text.
         let is_private = to.is_some() && line.split(' ').skip(4).any(|field| field.starts_with("PM"));
         if is_private && is_free {
@@ -79,7 +84,7 @@ impl Hub {
         let class = self.class_of(sid);
         let refusal = needs(
             class,
-            self.policy.private,
+            self.options.policy.private,
             "send private messages, except to operators",
         )
         .filter(|_| self.class_of(to) < Class::Operator)
@@ -89,7 +94,7 @@ impl Hub {
 
     /// Remembers that a user of this member is asked for a connection.
     pub(super) fn note_request(&mut self, to: Sid, line: &str) {
-        if self.policy.download > Class::Guest
+        if self.options.policy.download > Class::Guest
             && line.get(1..4) == Some("RCM")
             && let Some(from) = line.get(5..9).and_then(|from| from.parse().ok())
         {
@@ -108,17 +113,17 @@ impl Hub {
 
     /// Redirects a client without TLS to `adcs://` if its nick's class needs TLS. Returns whether it did.
     pub(super) fn sends_to_tls(&mut self, link: LinkId, nick: &str, plain: Plain) -> bool {
-        let Some(least) = self.policy.tls else {
+        let Some(least) = self.options.policy.tls else {
             return false;
         };
-        let key = folded(nick, &self.limits);
+        let key = folded(nick, &self.options.limits);
         let class = self
             .replica
             .local(|state| state.account(&key).map(|account| account.class));
         if class.unwrap_or_default() < least {
             return false;
         }
-        let public = self.settings.about.address.split_once("://");
+        let public = self.options.settings.about.address.split_once("://");
         let host = public
             .and_then(|(_, rest)| rest.split(['/', '?']).next())
             .map(str::to_owned);
@@ -146,7 +151,7 @@ impl Hub {
     }
 
     fn filter(&self, class: Class, text: &str) -> Option<String> {
-        let is_refused = class < Class::Operator && self.policy.forbids_text(text);
+        let is_refused = class < Class::Operator && self.options.policy.forbids_text(text);
         is_refused.then(|| "Your message contains a word that this hub forbids: it was not sent".to_owned())
     }
 

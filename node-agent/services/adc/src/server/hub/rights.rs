@@ -62,7 +62,7 @@ impl Hub {
     /// Checks the rights of this member's users if any account changed.
     pub(super) fn follow_accounts(&mut self) {
         let changes = self.replica.local(AdcState::account_changes);
-        if std::mem::replace(&mut self.rights.seen, changes) != changes {
+        if std::mem::replace(&mut self.logins.rights.seen, changes) != changes {
             self.check_rights();
         }
     }
@@ -78,7 +78,7 @@ impl Hub {
                 let account = state.account(&user.folded_nick);
                 let is_changed = account.is_some_and(|account| {
                     user.class == account.class
-                        && self.rights.has_old_password(
+                        && self.logins.rights.has_old_password(
                             *link,
                             &user.folded_nick,
                             &account.password,
@@ -98,9 +98,9 @@ impl Hub {
             let departure = Departure::Moved;
             self.batcher.put(Event::Leave { sid, departure });
         }
-        let known = std::mem::take(&mut self.rights.told);
+        let known = std::mem::take(&mut self.logins.rights.told);
         for (sid, class) in to_come {
-            self.rights.told.insert(sid);
+            self.logins.rights.told.insert(sid);
             if !known.contains(&sid) {
                 let class = class.name();
                 let text =
@@ -108,6 +108,6 @@ impl Hub {
                 self.say_to(sid, &text);
             }
         }
-        self.rights.tidy(&self.clients);
+        self.logins.rights.tidy(&self.clients);
     }
 }

@@ -33,7 +33,7 @@ impl Hub {
     /// proves the CID, but every hub that the client has visited knows that PID. Taking over a registered user's
     /// session therefore also requires the password.
     fn may_have_place(&self, state: &AdcState, claim: &Claim) -> bool {
-        let nick = folded(&claim.nick, &self.limits);
+        let nick = folded(&claim.nick, &self.options.limits);
         let is_others = state
             .user_by_nick(&nick)
             .is_some_and(|user| user.cid != claim.cid);
