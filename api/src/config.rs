@@ -10,26 +10,31 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::services::adc::{
-    AdcAdmission, AdcClass, AdcConfig, AdcFloodLimits, AdcFrontends, AdcHubOptions, AdcHybrid, AdcLimits,
-    AdcRate,
+pub use crate::compat::config::{
+    AdcAdmission, AdcConfig, AdcHubOptions, AdcLimits, AgentConfig, HttpConfig, HttpLimits, KvConfig,
+    KvLimits, ServiceConfig, TftpConfig, TftpLimits,
 };
-pub use crate::services::kv::{KV_STORAGE_BYTES_MAX, KvConfig, KvConflictPolicy, KvConflicts, KvLimits};
+pub use crate::services::adc::{
+    AdcAdmissionOptions, AdcClass, AdcFloodLimits, AdcFrontends, AdcGeneralOptions, AdcHybrid,
+    AdcLimitOptions, AdcRate, AdcSettings,
+};
+pub use crate::services::kv::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings};
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};
-pub use crate::services::tftp::http::{HttpConfig, HttpLimits};
+pub use crate::services::tftp::http::{HttpPortOptions, HttpSettings};
 pub use crate::services::tftp::names::{NameRule, Template};
 pub use crate::services::tftp::proxy_dhcp::ProxyDhcp;
 pub use crate::services::tftp::sources::{FileSource, LOCAL_ROOT};
 pub use crate::services::tftp::uploads::UploadRule;
-pub use crate::services::tftp::{TftpConfig, TftpLimits};
-pub use crate::services::{Protocol, ServiceConfig, ServiceKind, Unknown};
+pub use crate::services::tftp::{TftpOptions, TftpSettings};
+pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
 pub use archive::{ArchiveConfig, ArchivedBackup};
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 
 /// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AgentConfig {
+#[non_exhaustive]
+pub struct MemberConfig {
     /// The member's name, unique in its group and stable over restarts: a pod's name, or `tftp-0` under
     /// `local`.
     pub name: String,
@@ -97,10 +102,45 @@ pub struct AgentConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_archived: Option<ArchivedBackup>,
     /// The service this member runs, with its options.
-    pub service: ServiceConfig,
+    pub service: ServiceSettings,
 }
 
-impl AgentConfig {
+impl MemberConfig {
+    /// A configuration whose other options have their defaults.
+    #[must_use]
+    pub fn new(
+        name: String,
+        data_dir: PathBuf,
+        peer: Endpoint,
+        admin: Endpoint,
+        service: ServiceSettings,
+    ) -> Self {
+        Self {
+            name,
+            data_dir,
+            peer,
+            admin,
+            timing: Timing::default(),
+            durability: Durability::default(),
+            peer_tls: None,
+            token_file: None,
+            log_format: LogFormat::default(),
+            log_level: default_log_level(),
+            drain_seconds: default_drain_seconds(),
+            client_address: None,
+            addresses: Vec::new(),
+            interface: None,
+            virtual_mac: false,
+            kubernetes: None,
+            cache: None,
+            exit_with_stdin: false,
+            restore_from: None,
+            accepts_backup: false,
+            restore_archived: None,
+            service,
+        }
+    }
+
     /// The virtual IPs of [`Self::addresses`] without their prefix lengths. Skips malformed entries, which members
     /// reject at startup.
     pub fn leader_addresses(&self) -> impl Iterator<Item = IpAddr> {
@@ -230,16 +270,16 @@ mod tests {
 
     #[test]
     fn minimal_config_reads_with_defaults() {
-        let config: AgentConfig = serde_json::from_str(
+        let config: MemberConfig = serde_json::from_str(
             r#"{"name":"tftp-0","dataDir":"d","peer":{"listen":"127.0.0.1:1","advertise":"127.0.0.1:1"},
                 "admin":{"listen":"127.0.0.1:2","advertise":"127.0.0.1:2"},
                 "service":{"kind":"tftp","listen":"127.0.0.1:6969"}}"#,
         )
         .unwrap();
-        let ServiceConfig::Tftp(tftp) = &config.service else {
+        let ServiceSettings::Tftp(tftp) = &config.service else {
             panic!("{config:?}");
         };
-        assert_eq!(*tftp, TftpConfig::at("127.0.0.1:6969".parse().unwrap()));
+        assert_eq!(*tftp, TftpSettings::at("127.0.0.1:6969".parse().unwrap()));
         assert_eq!(config.timing, Timing::Lan);
         assert_eq!((&config.client_address, &config.kubernetes), (&None, &None));
         tftp.validate().unwrap();

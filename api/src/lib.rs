@@ -26,9 +26,10 @@ pub mod resources;
 pub mod services;
 pub mod verdict;
 
+pub use crate::compat::config::AgentConfig;
 pub use admin::{GroupMember, MemberStatus, Role};
 pub use bytes::Bytes;
-pub use config::{AgentConfig, ServiceKind};
+pub use config::{MemberConfig, ServiceKind};
 pub use epoch::LeaderEpoch;
 
 /// Scheme of the request header that carries the group's token: `Authorization: Bearer <token>`.

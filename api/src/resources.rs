@@ -22,13 +22,16 @@ mod storage;
 mod tls;
 mod upgrade;
 
+pub use crate::compat::resources::{
+    AdcHub, AdcHubSpec, Affinity, KvCluster, KvClusterSpec, TftpCluster, TftpClusterSpec, TftpHttp,
+};
 pub use crate::config::{Durability, LogFormat, Timing};
 pub use crate::services::KINDS;
-pub use crate::services::adc::resource::{AdcHub, AdcHubSpec, AdcRegisteredUsers};
-pub use crate::services::kv::resource::{KvCache, KvCluster, KvClusterSpec, KvTokens};
+pub use crate::services::adc::resource::{AdcRegisteredUsers, AdcResource, AdcSpec};
+pub use crate::services::kv::resource::{KvCache, KvResource, KvSpec, KvTokens};
 pub use crate::services::tftp::resource::{
-    ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCache, TftpCluster, TftpClusterSpec,
-    TftpHttp, TftpSource, TftpSourceType, VolumeFiles,
+    ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCache, TftpHttpSpec, TftpResource,
+    TftpSource, TftpSourceType, TftpSpec, VolumeFiles,
 };
 pub(crate) use backup::archive_is_named;
 pub use backup::{
@@ -44,8 +47,6 @@ pub use pods::{
     EnvVar, InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodPart, PodSecurityContext, PodSpec,
     SeccompProfile, SeccompProfileType, Volume, VolumeMount,
 };
-// Former name of [`PodPart`], kept for compatibility.
-pub use pods::PodPart as Affinity;
 pub use quantity::Quantity;
 pub(crate) use restore::restore_from_stays;
 pub use restore::{BackupSecret, BackupVolume, FromArchive, RestoreFrom, RestoreType};

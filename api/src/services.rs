@@ -11,10 +11,11 @@ pub mod tftp;
 
 use serde::{Deserialize, Serialize};
 
-use adc::AdcConfig;
-use kv::KvConfig;
-use tftp::TftpConfig;
+use adc::AdcSettings;
+use kv::KvSettings;
+use tftp::TftpSettings;
 
+pub use crate::compat::config::ServiceConfig;
 pub use options::Unknown;
 
 /// Generates every item that enumerates the services. Each line gives a service's name, its configuration type, and the
@@ -42,11 +43,11 @@ macro_rules! services {
         /// The service of a group and its options: a union with the discriminator `kind`.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(tag = "kind", rename_all = "lowercase")]
-        pub enum ServiceConfig {
+        pub enum ServiceSettings {
             $($(#[$about])* $kind($config),)+
         }
 
-        impl ServiceConfig {
+        impl ServiceSettings {
             /// Which service this configures.
             #[must_use]
             pub const fn kind(&self) -> ServiceKind {
@@ -80,11 +81,11 @@ macro_rules! services {
 // Add new services at the end: `quorate-agent local` derives each service's ports from its position in this list.
 services! {
     /// A TFTP server (RFC 1350 and its extensions).
-    Tftp(TftpConfig) in tftp;
+    Tftp(TftpSettings) in tftp;
     /// A key-value store over HTTP.
-    Kv(KvConfig) in kv;
+    Kv(KvSettings) in kv;
     /// A hub for clients of the ADC protocol.
-    Adc(Box<AdcConfig>) in adc;
+    Adc(Box<AdcSettings>) in adc;
 }
 
 /// A service's static properties, such as its name and ports.
@@ -109,7 +110,7 @@ pub enum Protocol {
     Tcp,
 }
 
-impl ServiceConfig {
+impl ServiceSettings {
     /// Like [`Self::validate`], but accepts the mistakes with which earlier versions ran. A member starts with them, and
     /// raises an alarm.
     pub fn validate_runnable(&self) -> Result<(), String> {

@@ -24,7 +24,7 @@ use kubernetes_client::Route;
 use listenfd::ListenFd;
 use member_config::machine::{self, Cache, Machine};
 use member_config::{LiveConfig, Part, Setup};
-use operator_api::{AgentConfig, ServiceKind};
+use operator_api::{MemberConfig, ServiceKind};
 use replication::{Candidacy, Node, ServeError, Shutdown};
 use telemetry::Metrics;
 use tokio::net::TcpListener;
@@ -55,14 +55,14 @@ pub(crate) struct Args {
 
 impl Args {
     /// Reads the member's own configuration. Blocks while it resolves the seeds.
-    fn read(&self) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
+    fn read(&self) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
         let (mut config, machine) = machine::read(self.service, self.config.as_deref(), &self.machine)?;
         cli::services::require(config.service.kind())?;
-        self.at_bootstrap.apply(&mut config);
+        self.at_bootstrap.apply_to(&mut config);
         Ok((config, machine))
     }
 
-    fn setup(&self, own: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Setup> {
+    fn setup(&self, own: &MemberConfig, machine: Option<&Machine>) -> anyhow::Result<Setup> {
         let part = match machine.map(Machine::candidacy) {
             _ if own.cache.is_some() => Part::Cache,
             Some(Candidacy::Witness) => Part::Witness,
@@ -132,7 +132,7 @@ enum End {
 }
 
 impl Member {
-    async fn start(args: Args, config: &AgentConfig, machine: Option<Machine>) -> anyhow::Result<Self> {
+    async fn start(args: Args, config: &MemberConfig, machine: Option<Machine>) -> anyhow::Result<Self> {
         // Signals are caught before anything else, so that none is lost during the start.
         let (mut stop, hangups) = (StopRequests::new(config.exit_with_stdin)?, reload::catch()?);
         let has_addresses = member_config::usable_virtual_ips(config)?.is_some();
@@ -195,7 +195,7 @@ impl Member {
         })
     }
 
-    async fn live(mut self, config: &AgentConfig) -> ExitCode {
+    async fn live(mut self, config: &MemberConfig) -> ExitCode {
         let end = tokio::select! {
             // The order matters: a failed node also makes its service end, and the node's failure is the
             // reason to report.
@@ -242,7 +242,7 @@ impl Member {
     }
 
     /// Shuts down gracefully. A second stop request ends the process at once.
-    async fn end(mut self, config: &AgentConfig) -> ExitCode {
+    async fn end(mut self, config: &MemberConfig) -> ExitCode {
         self.phase.send_replace(Phase::Stopping);
         let drain = Duration::from_secs(config.drain_seconds.into());
         let orderly = async {
@@ -338,7 +338,7 @@ fn admin_of(
 }
 
 /// Makes the node fetch a backup from an archive when it bootstraps the group, if the configuration names one.
-fn archived(config: &AgentConfig, node: &Node, has_seeds: bool) -> Option<Arc<Archived>> {
+fn archived(config: &MemberConfig, node: &Node, has_seeds: bool) -> Option<Arc<Archived>> {
     let from = config.restore_archived.clone()?;
     let archived = Arc::new(Archived::new(from, config.restore_from.clone()?, has_seeds));
     node.fetch_backup_with(archived.clone());
@@ -346,7 +346,7 @@ fn archived(config: &AgentConfig, node: &Node, has_seeds: bool) -> Option<Arc<Ar
 }
 
 /// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.
-async fn await_space(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::Result<()> {
+async fn await_space(config: &MemberConfig, stop: &mut StopRequests) -> anyhow::Result<()> {
     let lacking = || replication::no_space_for_first_start(&config.data_dir, config.cache.is_some());
     if let Some(why) = lacking() {
         tracing::warn!(
@@ -366,7 +366,7 @@ async fn await_space(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::R
 
 /// Locks the data directory. In a pod, this waits for up to [`PREDECESSOR_ENDS`], because Kubernetes replaces a
 /// force-deleted pod before its process has exited. Exiting instead would cost a restart with the kubelet's backoff.
-async fn take_data_dir(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::Result<DataDir> {
+async fn take_data_dir(config: &MemberConfig, stop: &mut StopRequests) -> anyhow::Result<DataDir> {
     if config.kubernetes.is_some() {
         let end = Instant::now() + PREDECESSOR_ENDS;
         while Instant::now() < end {

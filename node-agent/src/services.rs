@@ -28,7 +28,7 @@ use listenfd::ListenFd;
 use member_config::Checked;
 use member_config::machine::Cache;
 use member_config::{Effective, LiveConfig, Reconfigure, Setup};
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::{Durability, ServiceKind, Timing};
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
@@ -217,7 +217,7 @@ fn serve(
     })
 }
 
-fn node_options(config: &AgentConfig, timing: Timing) -> NodeOptions {
+fn node_options(config: &MemberConfig, timing: Timing) -> NodeOptions {
     NodeOptions {
         name: config.name.clone(),
         data_dir: config.data_dir.clone(),

@@ -21,7 +21,15 @@ fn crds() -> Vec<CustomResourceDefinition> {
     struct CrdCollector(Vec<CustomResourceDefinition>);
     impl kinds::Visitor for CrdCollector {
         fn visit<K: Group>(&mut self) {
-            self.0.push(K::crd());
+            let mut crd = K::crd();
+            // The derived title is the name of the Rust type, and generators of clients name their types after it.
+            let schemas = crd
+                .spec
+                .versions
+                .iter_mut()
+                .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut());
+            schemas.for_each(|schema| schema.title = Some(crd.spec.names.kind.clone()));
+            self.0.push(crd);
         }
     }
     let mut crds = CrdCollector(Vec::new());

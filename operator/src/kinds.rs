@@ -16,10 +16,10 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{KeyToPath, SecretVolumeSource, Volume};
 use kube::{CustomResourceExt, Resource};
 use operator_api::ServiceKind;
-use operator_api::config::{CacheLimits, Protocol, ServerTls, ServiceConfig};
+use operator_api::config::{CacheLimits, Protocol, ServerTls, ServiceSettings};
 use operator_api::resources::{
-    AdcHub, GroupSpec, GroupStatus, KvCluster, LocalName, RestoreFrom, Scheduling, ServiceSpec, StorageSpec,
-    TftpCluster,
+    AdcResource, GroupSpec, GroupStatus, KvResource, LocalName, RestoreFrom, Scheduling, ServiceSpec,
+    StorageSpec, TftpResource,
 };
 use serde::de::DeserializeOwned;
 
@@ -49,7 +49,7 @@ pub(crate) trait Group:
     fn status(&self) -> Option<&GroupStatus>;
 
     /// The service's part of the members' configuration.
-    fn service_config(&self, listen: IpAddr) -> Result<ServiceConfig, Invalid>;
+    fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid>;
 
     /// The port that every member serves, leader or not, if the service has one.
     fn member_port(&self) -> Option<u16> {
@@ -128,9 +128,9 @@ pub(crate) trait Visitor {
 
 /// Calls the visitor for every kind.
 pub(crate) fn each(visitor: &mut impl Visitor) {
-    visitor.visit::<TftpCluster>();
-    visitor.visit::<KvCluster>();
-    visitor.visit::<AdcHub>();
+    visitor.visit::<TftpResource>();
+    visitor.visit::<KvResource>();
+    visitor.visit::<AdcResource>();
 }
 
 /// A port that clients use.

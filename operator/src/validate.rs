@@ -18,7 +18,7 @@ use std::path::Path;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use kube::ResourceExt;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::{Endpoint, KubernetesConfig, PeerTls};
 use operator_api::resources::{
@@ -87,7 +87,7 @@ pub(crate) struct Validated {
     pub serves_everywhere: bool,
     /// Whether the group's Secret also holds a key that encrypts user passwords.
     pub keeps_passwords: bool,
-    pub agent: AgentConfig,
+    pub agent: MemberConfig,
     /// The agent's configuration, serialized for the ConfigMap.
     pub config_text: String,
     /// Hash of `config_text`, or of the text with which the pods were started: see `plan/live_config.rs`. It is a part
@@ -131,7 +131,7 @@ impl Validated {
             files: BTreeMap::new(),
             is_managed: true,
         };
-        let fixed = defaults.overlay(&self.agent, |_, _| true);
+        let fixed = defaults.overlay_on(&self.agent, |_, _| true);
         fixed.map_or_else(
             |_| self.config_text.clone(),
             |fixed| config_text::config_text(&fixed),
@@ -300,57 +300,54 @@ fn agent_config<K: Group>(
     resource: &K,
     names: &Names,
     service: &ServiceShape,
-) -> Result<AgentConfig, Invalid> {
+) -> Result<MemberConfig, Invalid> {
     let spec = resource.group();
     let listen = listen_address(service, &spec.service.addresses);
     let endpoint = |port, advertise| Endpoint {
         listen: SocketAddr::new(listen, port),
         advertise,
     };
-    Ok(AgentConfig {
-        name: "$(POD_NAME)".to_owned(),
-        data_dir: Path::new(DATA_DIR).join("data"),
-        peer: endpoint(names.peer_port(), names.peer_address("$(POD_NAME)")),
-        admin: endpoint(names.admin_port(), names.admin_address("$(POD_NAME)")),
-        timing: spec.timing,
-        durability: spec.durability,
-        peer_tls: None,
-        token_file: Some(Path::new(TOKEN_DIR).join(TOKEN_KEY)),
-        log_format: spec.log_format,
-        log_level: spec.log_level.clone(),
-        drain_seconds: u32::try_from(spec.drain_seconds).map_err(|_| Invalid::OutOfRange {
-            field: "drainSeconds",
-            value: spec.drain_seconds.into(),
-            expected: "at least 0",
-        })?,
-        client_address: None,
-        addresses: spec.service.addresses.clone(),
-        interface: spec.service.interface.clone(),
-        virtual_mac: spec.service.virtual_mac,
-        kubernetes: Some(KubernetesConfig {
-            namespace: "$(POD_NAMESPACE)".to_owned(),
-            leader_slices: service.slices.iter().map(|family| names.slice(*family)).collect(),
-            pod_name: "$(POD_NAME)".to_owned(),
-            pod_uid: "$(POD_UID)".to_owned(),
-            pod_ips: "$(POD_IPS)".to_owned(),
-            node_name: "$(NODE_NAME)".to_owned(),
-            api_server: None,
-            service_account_dir: SERVICE_ACCOUNT_DIR.into(),
-        }),
-        cache: None,
-        exit_with_stdin: false,
-        restore_from: resource.restore_from().map(restore_file),
-        accepts_backup: resource
-            .restore_from()
-            .is_some_and(|from| from.type_ == RestoreType::Upload),
-        restore_archived: archived(resource).map(|(archive, from)| archive::backup(archive, from, names)),
-        service: resource.service_config(listen)?,
-    })
+    let mut config = MemberConfig::new(
+        "$(POD_NAME)".to_owned(),
+        Path::new(DATA_DIR).join("data"),
+        endpoint(names.peer_port(), names.peer_address("$(POD_NAME)")),
+        endpoint(names.admin_port(), names.admin_address("$(POD_NAME)")),
+        resource.service_config(listen)?,
+    );
+    config.timing = spec.timing;
+    config.durability = spec.durability;
+    config.token_file = Some(Path::new(TOKEN_DIR).join(TOKEN_KEY));
+    config.log_format = spec.log_format;
+    config.log_level = spec.log_level.clone();
+    config.drain_seconds = u32::try_from(spec.drain_seconds).map_err(|_| Invalid::OutOfRange {
+        field: "drainSeconds",
+        value: spec.drain_seconds.into(),
+        expected: "at least 0",
+    })?;
+    config.addresses = spec.service.addresses.clone();
+    config.interface = spec.service.interface.clone();
+    config.virtual_mac = spec.service.virtual_mac;
+    config.kubernetes = Some(KubernetesConfig {
+        namespace: "$(POD_NAMESPACE)".to_owned(),
+        leader_slices: service.slices.iter().map(|family| names.slice(*family)).collect(),
+        pod_name: "$(POD_NAME)".to_owned(),
+        pod_uid: "$(POD_UID)".to_owned(),
+        pod_ips: "$(POD_IPS)".to_owned(),
+        node_name: "$(NODE_NAME)".to_owned(),
+        api_server: None,
+        service_account_dir: SERVICE_ACCOUNT_DIR.into(),
+    });
+    config.restore_from = resource.restore_from().map(restore_file);
+    config.accepts_backup = resource
+        .restore_from()
+        .is_some_and(|from| from.type_ == RestoreType::Upload);
+    config.restore_archived = archived(resource).map(|(archive, from)| archive::backup(archive, from, names));
+    Ok(config)
 }
 
 /// Rejects a virtual IP that is listed twice with different prefix lengths. Members would refuse it, and the status
 /// cannot list it twice.
-fn check_addresses(agent: &AgentConfig) -> Result<(), Invalid> {
+fn check_addresses(agent: &MemberConfig) -> Result<(), Invalid> {
     let mut seen = BTreeSet::new();
     match agent.leader_addresses().find(|address| !seen.insert(*address)) {
         Some(twice) => Err(Invalid::Service(format!(
@@ -361,7 +358,7 @@ fn check_addresses(agent: &AgentConfig) -> Result<(), Invalid> {
 }
 
 /// `host:port` where clients reach the leader: a virtual IP, or else the Service.
-fn client_address(agent: &AgentConfig, names: &Names, port: u16) -> String {
+fn client_address(agent: &MemberConfig, names: &Names, port: u16) -> String {
     match agent.leader_addresses().next() {
         Some(address) => SocketAddr::new(address, port).to_string(),
         None => names.client_address(port),

@@ -9,7 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{AgentConfig, LOCAL_ROOT, ServiceKind};
+use super::{LOCAL_ROOT, MemberConfig, ServiceKind};
+pub use crate::compat::config::differences;
 
 /// Stands in for the path of a file whose content the group stores.
 pub const STORED: &str = "@stored";
@@ -84,7 +85,7 @@ impl Scope {
 impl GroupConfig {
     /// Extracts the group's options from a member's configuration. Files keep their paths; see [`GroupConfig::store`].
     #[must_use]
-    pub fn of(config: &AgentConfig, is_managed: bool) -> Self {
+    pub fn of_member(config: &MemberConfig, is_managed: bool) -> Self {
         let kind = config.service.kind();
         let (mut options, defaults) = (flatten(config), defaults(kind));
         set_local_root(&mut options, None);
@@ -131,11 +132,11 @@ impl GroupConfig {
     ///
     /// # Errors
     /// When this configures another service, or has an option that this version does not know.
-    pub fn overlay(
+    pub fn overlay_on(
         &self,
-        own: &AgentConfig,
+        own: &MemberConfig,
         takes: impl Fn(&str, Scope) -> bool,
-    ) -> Result<AgentConfig, String> {
+    ) -> Result<MemberConfig, String> {
         let kind = own.service.kind();
         if self.kind() != Some(kind) {
             return Err(format!("it is not a configuration of a {kind} group"));
@@ -167,7 +168,7 @@ impl GroupConfig {
         {
             options.remove("service.memberListen");
         }
-        let mut config = AgentConfig::deserialize(unflatten(&options)).map_err(|error| error.to_string())?;
+        let mut config = MemberConfig::deserialize(unflatten(&options)).map_err(|error| error.to_string())?;
         if own.client_address == own.virtual_client_address() {
             config.client_address = config.virtual_client_address();
         }
@@ -201,7 +202,7 @@ impl fmt::Debug for GroupConfig {
 
 /// The options in which two members' configurations differ, in any scope.
 #[must_use]
-pub fn differences(one: &AgentConfig, other: &AgentConfig) -> Vec<String> {
+pub fn differing_options(one: &MemberConfig, other: &MemberConfig) -> Vec<String> {
     let whole = |config| GroupConfig {
         options: flatten(config),
         ..GroupConfig::default()
@@ -228,11 +229,11 @@ fn defaults(kind: ServiceKind) -> Options {
     if kind.has_web() {
         fields["service"]["http"] = json!({"listen": ANYWHERE});
     }
-    flatten(&AgentConfig::deserialize(fields).expect("the placeholder is a configuration"))
+    flatten(&MemberConfig::deserialize(fields).expect("the placeholder is a configuration"))
 }
 
 /// Lists all options. The objects in [`NESTED`] appear as `{}`, followed by their fields.
-fn flatten(config: &AgentConfig) -> Options {
+fn flatten(config: &MemberConfig) -> Options {
     fn add(options: &mut Options, prefix: &str, fields: Map<String, Value>) {
         for (name, mut value) in fields {
             let name = format!("{prefix}{name}");
@@ -305,7 +306,7 @@ const ANYWHERE: &str = "0.0.0.0:1";
 mod tests {
     use super::*;
 
-    fn member(kind: ServiceKind, top: &Value, service: &Value) -> AgentConfig {
+    fn member(kind: ServiceKind, top: &Value, service: &Value) -> MemberConfig {
         let mut fields = placeholder(kind);
         fields
             .as_object_mut()
@@ -315,17 +316,17 @@ mod tests {
             .as_object_mut()
             .unwrap()
             .extend(service.as_object().unwrap().clone());
-        AgentConfig::deserialize(fields).unwrap()
+        MemberConfig::deserialize(fields).unwrap()
     }
 
-    fn tftp(top: &Value, service: &Value) -> AgentConfig {
+    fn tftp(top: &Value, service: &Value) -> MemberConfig {
         member(ServiceKind::Tftp, top, service)
     }
 
     #[test]
     fn a_document_has_only_group_options_that_are_not_defaults() {
         let service = json!({"listen": "10.0.0.1:69", "ignoreCase": true, "filesMax": 100_000, "http": {"listen": "10.0.0.1:80"}});
-        let group = GroupConfig::of(&tftp(&json!({"name": "a", "timing": "edge"}), &service), false);
+        let group = GroupConfig::of_member(&tftp(&json!({"name": "a", "timing": "edge"}), &service), false);
         let service = json!({"kind": "tftp", "ignoreCase": true, "http": {"listen": "0.0.0.0:80"}});
         assert_eq!(group.document(), json!({"timing": "edge", "service": service}));
     }
@@ -335,31 +336,31 @@ mod tests {
         let own = json!({"listen": "10.0.0.2:69", "ignoreCase": true});
         let own = tftp(&json!({"name": "b", "interface": "eth1"}), &own);
         let top = json!({"addresses": ["10.0.0.9/24"]});
-        let group = GroupConfig::of(&tftp(&top, &json!({"http": {"listen": "10.0.0.1:80"}})), false);
+        let group = GroupConfig::of_member(&tftp(&top, &json!({"http": {"listen": "10.0.0.1:80"}})), false);
         let top = json!({"name": "b", "interface": "eth1", "addresses": ["10.0.0.9/24"], "clientAddress": "10.0.0.9:69"});
         let live = json!({"listen": "10.0.0.2:69"});
         assert_eq!(
-            group.overlay(&own, |_, scope| scope == Scope::Live),
+            group.overlay_on(&own, |_, scope| scope == Scope::Live),
             Ok(tftp(&top, &live))
         );
         let all = json!({"listen": "10.0.0.2:69", "http": {"listen": "10.0.0.2:80"}});
-        assert_eq!(group.overlay(&own, |_, _| true), Ok(tftp(&top, &all)));
+        assert_eq!(group.overlay_on(&own, |_, _| true), Ok(tftp(&top, &all)));
     }
 
     #[test]
     fn a_managed_configuration_leaves_the_pods_options_alone() {
         let top = json!({"addresses": ["10.0.0.9/24"], "timing": "edge", "clientAddress": "service:69"});
         let own = tftp(&top, &json!({"cacheBytesMax": 1}));
-        let group = GroupConfig::of(&tftp(&json!({}), &json!({"filesMax": 5})), true);
+        let group = GroupConfig::of_member(&tftp(&json!({}), &json!({"filesMax": 5})), true);
         let expected = tftp(&top, &json!({"cacheBytesMax": 1, "filesMax": 5}));
-        assert_eq!(group.overlay(&own, |_, _| true), Ok(expected));
+        assert_eq!(group.overlay_on(&own, |_, _| true), Ok(expected));
     }
 
     #[test]
     fn only_a_hubs_certificate_belongs_to_the_group() {
         let tls = json!({"tls": {"certFile": "/c", "keyFile": "/k"}});
         let files = |kind| {
-            GroupConfig::of(&member(kind, &json!({}), &tls), false)
+            GroupConfig::of_member(&member(kind, &json!({}), &tls), false)
                 .file_options()
                 .count()
         };

@@ -32,7 +32,7 @@ impl Kind {
 ///
 /// ```ignore
 /// resource! {
-///     Echo, "EchoServer", "echoservers", "echo", "A highly available echo server.";
+///     Echo, "EchoServer" as "EchoResource", "echoservers", "echo", "A highly available echo server.";
 ///     /// The desired state of an echo server.
 ///     pub struct EchoServerSpec {
 ///         /// Limits for packets and clients.
@@ -43,7 +43,7 @@ impl Kind {
 /// ```
 macro_rules! resource {
     (
-        $service:ident, $kind:tt, $plural:tt, $short:tt, $about:tt;
+        $service:ident, $kind:tt as $root:tt, $plural:tt, $short:tt, $about:tt;
         $(#[$attribute:meta])*
         pub struct $spec:ident { $($fields:tt)* }
     ) => {
@@ -61,6 +61,7 @@ macro_rules! resource {
             group = "quorate.dev",
             version = "v1alpha1",
             kind = $kind,
+            root = $root,
             plural = $plural,
             shortname = $short,
             category = "quorate",
@@ -107,6 +108,7 @@ macro_rules! resource {
             "`replicas` may not be lowered while the group hibernates: members must be running to leave it"
         ))]
         $(#[$attribute])*
+        #[non_exhaustive]
         pub struct $spec {
             /// The fields that all kinds share.
             #[serde(flatten)]

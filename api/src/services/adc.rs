@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::options::options;
 use super::{Description, Protocol, Unknown};
 use crate::Bytes;
+pub use crate::compat::config::{AdcAdmission, AdcConfig, AdcHubOptions, AdcLimits};
 use crate::config::ServerTls;
 
 pub(super) const DESCRIPTION: Description = Description {
@@ -27,7 +28,7 @@ pub(super) const DESCRIPTION: Description = Description {
 
 options! {
     /// The hub's name and description, its addresses, and its chat history.
-    pub struct AdcHubOptions {
+    pub struct AdcGeneralOptions {
         /// The hub's name, 1 to 64 bytes.
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 64)))]
         name: String = "Quorate hub".to_owned();
@@ -97,7 +98,7 @@ options! {
         "rule": "self.usersMax + self.reservedPlaces <= 100000",
         "message": "`admission.usersMax` and `admission.reservedPlaces` may be at most 100000 together",
     }])))]
-    pub struct AdcAdmission {
+    pub struct AdcAdmissionOptions {
         /// Maximum concurrent users, at most 100000 together with `reservedPlaces`.
         users_max: u32 = 20_000, 1..=100_000;
 
@@ -216,7 +217,7 @@ options! {
 
 options! {
     /// A hub's limits on connections, messages and stored data.
-    pub struct AdcLimits {
+    pub struct AdcLimitOptions {
         /// Maximum concurrent connections per member. Further clients get an error that asks them to retry later.
         connections_max: u32 = 25_000, 1..=1_000_000;
 
@@ -277,7 +278,8 @@ options! {
 /// The options of a member of an ADC hub.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AdcConfig {
+#[non_exhaustive]
+pub struct AdcSettings {
     /// The TCP address for clients, plain and TLS. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
     /// An additional TCP address that this member serves whether or not it is the leader. Not allowed if only the
@@ -289,13 +291,13 @@ pub struct AdcConfig {
     pub frontends: AdcFrontends,
     /// The hub's name and description. Flattened into this struct, like `admission` and `limits`.
     #[serde(flatten)]
-    pub hub: AdcHubOptions,
+    pub hub: AdcGeneralOptions,
     /// Who may log in, and the requirements for users.
     #[serde(flatten)]
-    pub admission: AdcAdmission,
+    pub admission: AdcAdmissionOptions,
     /// Limits on connections, messages and stored data.
     #[serde(flatten)]
-    pub limits: AdcLimits,
+    pub limits: AdcLimitOptions,
     /// File with the 32-byte key, in hex, that encrypts passwords in logs and snapshots; the same on every member.
     /// Without it, registration is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -434,7 +436,7 @@ pub struct AdcHybrid {
     pub unknown: Unknown,
 }
 
-impl AdcConfig {
+impl AdcSettings {
     /// Maximum of `usersMax` plus `reservedPlaces`. ADC has 2^20 session ids (SIDs), and most must stay free so that
     /// none is reused soon.
     const PLACES_MAX: u32 = 100_000;
@@ -451,9 +453,9 @@ impl AdcConfig {
             listen,
             member_listen,
             frontends: AdcFrontends::default(),
-            hub: AdcHubOptions::default(),
-            admission: AdcAdmission::default(),
-            limits: AdcLimits::default(),
+            hub: AdcGeneralOptions::default(),
+            admission: AdcAdmissionOptions::default(),
+            limits: AdcLimitOptions::default(),
             password_key_file: None,
             users_file: None,
             tls: None,
@@ -545,21 +547,21 @@ impl AdcFloodLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServiceConfig;
+    use crate::config::ServiceSettings;
 
     #[test]
     fn minimal_adc_service_reads_with_defaults() {
-        let service: ServiceConfig =
+        let service: ServiceSettings =
             serde_json::from_str(r#"{"kind":"adc","listen":"127.0.0.1:1511"}"#).unwrap();
-        let config = AdcConfig::at("127.0.0.1:1511".parse().unwrap(), None);
+        let config = AdcSettings::at("127.0.0.1:1511".parse().unwrap(), None);
         config.validate().unwrap();
-        assert_eq!(service, ServiceConfig::Adc(Box::new(config)));
+        assert_eq!(service, ServiceSettings::Adc(Box::new(config)));
     }
 
     #[test]
     fn options_out_of_range_are_named() {
-        let refused = |change: fn(&mut AdcConfig), field: &str| {
-            let mut config = AdcConfig::at("127.0.0.1:1511".parse().unwrap(), None);
+        let refused = |change: fn(&mut AdcSettings), field: &str| {
+            let mut config = AdcSettings::at("127.0.0.1:1511".parse().unwrap(), None);
             change(&mut config);
             let error = config.validate().unwrap_err();
             assert!(error.contains(field), "{error}");
@@ -599,7 +601,7 @@ mod tests {
             ),
         ] {
             let text = format!(r#"{{"kind":"adc","listen":"127.0.0.1:1511",{options}}}"#);
-            let config: ServiceConfig = serde_json::from_str(&text).unwrap();
+            let config: ServiceSettings = serde_json::from_str(&text).unwrap();
             let error = config.validate().unwrap_err();
             assert!(error.contains(field), "{error}");
         }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::options::options;
 use super::{Description, Protocol};
 use crate::Bytes;
+pub use crate::compat::config::{KvConfig, KvLimits};
 use crate::config::ServerTls;
 
 pub(super) const DESCRIPTION: Description = Description {
@@ -31,7 +32,7 @@ pub const KV_STORAGE_BYTES_MAX: Bytes = Bytes::gibi(8);
 
 options! {
     /// Limits of a key-value store.
-    pub struct KvLimits {
+    pub struct KvOptions {
         /// Maximum size of a value, and of a key in etcd's API. Like etcd's `--max-request-bytes`.
         value_bytes_max: Bytes = Bytes::kibi(1536), Bytes(1)..=Bytes::mebi(10), "a value must fit into one log entry";
 
@@ -80,14 +81,15 @@ options! {
 /// The options of a member of a key-value store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct KvConfig {
+#[non_exhaustive]
+pub struct KvSettings {
     /// The TCP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
     /// The TCP address that this member serves whether or not it is the leader.
     pub member_listen: SocketAddr,
     /// Limits for values, clients and storage. Flattened into this struct.
     #[serde(flatten)]
-    pub limits: KvLimits,
+    pub limits: KvOptions,
     /// Conflict policies by key prefix. A policy decides what happens to a queued offline write if the quorum has
     /// changed the same key in the meantime. The longest matching prefix applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -141,14 +143,14 @@ pub enum KvConflictPolicy {
     KeepQuorum,
 }
 
-impl KvConfig {
+impl KvSettings {
     /// The default options. The member serves `listen` only while it is the leader, and `member_listen` at all times.
     #[must_use]
     pub fn at(listen: SocketAddr, member_listen: SocketAddr) -> Self {
         Self {
             listen,
             member_listen,
-            limits: KvLimits::default(),
+            limits: KvOptions::default(),
             conflicts: Vec::new(),
             tokens_file: None,
             tls: None,
@@ -190,11 +192,11 @@ impl KvConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServiceConfig;
+    use crate::config::ServiceSettings;
 
     #[test]
     fn minimal_kv_service_reads_with_defaults() {
-        let service: ServiceConfig = serde_json::from_str(
+        let service: ServiceSettings = serde_json::from_str(
             r#"{"kind":"kv","listen":"127.0.0.1:2390","memberListen":"127.0.0.1:2391"}"#,
         )
         .unwrap();
@@ -202,8 +204,8 @@ mod tests {
             "127.0.0.1:2390".parse().unwrap(),
             "127.0.0.1:2391".parse().unwrap(),
         );
-        assert_eq!(service, ServiceConfig::Kv(KvConfig::at(listen, member)));
-        let mut config = KvConfig::at(listen, member);
+        assert_eq!(service, ServiceSettings::Kv(KvSettings::at(listen, member)));
+        let mut config = KvSettings::at(listen, member);
         config.validate().unwrap();
         config.limits.value_bytes_max.0 = Bytes::mebi(10).0 + 1;
         assert!(
@@ -212,7 +214,7 @@ mod tests {
                 .unwrap_err()
                 .contains("valueBytesMax is 10485761")
         );
-        let mut config = KvConfig::at(listen, member);
+        let mut config = KvSettings::at(listen, member);
         config.client_ca_file = Some("ca.pem".into());
         assert!(config.validate().unwrap_err().contains("set `tls`, too"));
     }

@@ -39,6 +39,7 @@ macro_rules! options {
         #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
         $(#[$about])*
         #[serde(rename_all = "camelCase", default)]
+        #[non_exhaustive]
         pub struct $name {
             $(
                 $(#[$attribute])*
@@ -120,15 +121,15 @@ impl Unknown {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::TftpLimits;
+    use crate::config::TftpOptions;
 
     #[test]
     fn numbers_outside_their_range_are_named() {
         let refused = |sessions_max, block_size_max| {
-            let limits = TftpLimits {
+            let limits = TftpOptions {
                 sessions_max,
                 block_size_max,
-                ..TftpLimits::default()
+                ..TftpOptions::default()
             };
             limits.validate("tftp").err()
         };

@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use super::options::options;
 use super::{Description, Protocol};
 use crate::Bytes;
+pub use crate::compat::config::{TftpConfig, TftpLimits};
 use crate::config::ServerTls;
-use http::HttpConfig;
+use http::HttpSettings;
 use names::NameRule;
 use proxy_dhcp::ProxyDhcp;
 use sources::FileSource;
@@ -44,7 +45,7 @@ options! {
         "rule": "self.sessionsPerClientMax <= self.sessionsMax",
         "message": "`limits.sessionsPerClientMax` may not be larger than `limits.sessionsMax`",
     }])))]
-    pub struct TftpLimits {
+    pub struct TftpOptions {
         /// Maximum concurrent transfers. Further requests get an ERROR (code 0).
         sessions_max: u32 = 10_000, 1..=1_000_000;
 
@@ -96,12 +97,13 @@ options! {
 /// The options of a member of a TFTP server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct TftpConfig {
+#[non_exhaustive]
+pub struct TftpSettings {
     /// The UDP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
     /// Limits for transfers and files. Flattened into this struct.
     #[serde(flatten)]
-    pub limits: TftpLimits,
+    pub limits: TftpOptions,
     /// Directories and web servers from which the leader syncs files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<FileSource>,
@@ -122,19 +124,19 @@ pub struct TftpConfig {
     pub ignore_case: bool,
     /// Also serve the files over HTTP. Disabled if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub http: Option<HttpConfig>,
+    pub http: Option<HttpSettings>,
     /// Tell network boot clients where to boot from, beside the site's DHCP server. Disabled if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy_dhcp: Option<ProxyDhcp>,
 }
 
-impl TftpConfig {
+impl TftpSettings {
     /// The defaults, listening on `listen`.
     #[must_use]
     pub fn at(listen: SocketAddr) -> Self {
         Self {
             listen,
-            limits: TftpLimits::default(),
+            limits: TftpOptions::default(),
             sources: Vec::new(),
             uploads: Vec::new(),
             names: Vec::new(),
@@ -189,7 +191,7 @@ mod tests {
 
     #[test]
     fn block_size_outside_rfc_2348_is_refused() {
-        let mut config = TftpConfig::at("127.0.0.1:6969".parse().unwrap());
+        let mut config = TftpSettings::at("127.0.0.1:6969".parse().unwrap());
         config.limits.block_size_max = 7;
         assert!(config.validate().unwrap_err().contains("blockSizeMax is 7"));
     }
@@ -198,7 +200,7 @@ mod tests {
     fn amounts_are_numbers_or_text_and_typing_errors_are_refused() {
         let read = |options: &str| {
             let text = format!(r#"{{"kind":"tftp","listen":"127.0.0.1:6969",{options}}}"#);
-            serde_json::from_str::<crate::config::ServiceConfig>(&text)
+            serde_json::from_str::<crate::config::ServiceSettings>(&text)
         };
         let text = read(r#""cacheBytesMax":"8Mi""#).unwrap();
         assert_eq!(text, read(r#""cacheBytesMax":8388608"#).unwrap());
@@ -210,7 +212,7 @@ mod tests {
 
     #[test]
     fn upload_limit_may_be_zero() {
-        let mut config = TftpConfig::at("127.0.0.1:6969".parse().unwrap());
+        let mut config = TftpSettings::at("127.0.0.1:6969".parse().unwrap());
         config.limits.upload_bytes_max = Bytes(0);
         assert_eq!(config.validate(), Ok(()));
     }

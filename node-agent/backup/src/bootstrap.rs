@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use operator_api::config::{AgentConfig, ArchivedBackup};
+use operator_api::config::{ArchivedBackup, MemberConfig};
 
 use super::archive::ArchiveAccess;
 use super::fetch::time;
@@ -37,7 +37,7 @@ pub struct BootstrapArgs {
 
 impl BootstrapArgs {
     /// Overrides `restoreFrom` and `restoreArchived` of the configuration with these options, if any is given.
-    pub fn apply(&self, config: &mut AgentConfig) {
+    pub fn apply_to(&self, config: &mut MemberConfig) {
         if let Some(file) = &self.restore {
             (config.restore_from, config.restore_archived) = (Some(file.clone()), None);
         } else if let Some(place) = &self.restore_archive {

@@ -10,3 +10,13 @@ use crate::read;
 pub fn reader(_: &AgentConfig) -> ReadBackup {
     read
 }
+
+impl crate::BootstrapArgs {
+    /// Use [`Self::apply_to`].
+    #[doc(hidden)]
+    pub fn apply(&self, config: &mut AgentConfig) {
+        let mut current = config.clone().into();
+        self.apply_to(&mut current);
+        *config = current.into();
+    }
+}

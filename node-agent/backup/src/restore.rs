@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use jiff::Timestamp;
-use operator_api::config::{AgentConfig, ServiceKind};
+use operator_api::config::ServiceKind;
 use replication::{Backup, BackupError, BackupHeader, ReadBackup, TakenBackup};
 
 use super::archive::CONTENT;

@@ -204,7 +204,7 @@ impl LiveConfig {
         // Drop machine options and defaults, so that equal configurations compare equal.
         Ok(GroupConfig {
             files: config.files,
-            ..GroupConfig::of(&wanted.config, config.is_managed)
+            ..GroupConfig::of_member(&wanted.config, config.is_managed)
         })
     }
 

@@ -2,7 +2,7 @@
 
 use address::Addresses;
 use anyhow::{Context, anyhow, ensure};
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 
 use super::effective::Effective;
 
@@ -28,7 +28,7 @@ impl Checked {
 }
 
 /// The configured virtual IPs, if any.
-pub fn virtual_ips(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+pub fn virtual_ips(config: &MemberConfig) -> anyhow::Result<Option<Addresses>> {
     if config.addresses.is_empty() {
         ensure!(
             !config.virtual_mac,
@@ -45,7 +45,7 @@ pub fn virtual_ips(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
 }
 
 /// The configured virtual IPs, if any, after checking that this machine can hold them.
-pub fn usable_virtual_ips(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
+pub fn usable_virtual_ips(config: &MemberConfig) -> anyhow::Result<Option<Addresses>> {
     let addresses = virtual_ips(config)?;
     addresses
         .as_ref()

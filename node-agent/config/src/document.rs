@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use operator_api::config::group::{GroupConfig, STORED, Scope, placeholder};
-use operator_api::{AgentConfig, ServiceKind};
+use operator_api::{MemberConfig, ServiceKind};
 use serde_json::Value;
 
 use super::lines;
@@ -92,7 +92,7 @@ fn group_config(
     directory: &Path,
     service_check: ServiceCheck,
 ) -> anyhow::Result<Document> {
-    let mut group = GroupConfig::of(&typed(fields, kind)?, false);
+    let mut group = GroupConfig::of_member(&typed(fields, kind)?, false);
     let named = Vec::from_iter(
         group
             .file_options()
@@ -114,12 +114,12 @@ pub fn warnings(
     kind: ServiceKind,
     service_check: ServiceCheck,
 ) -> anyhow::Result<Vec<String>> {
-    let anywhere: AgentConfig = crate::file::typed(placeholder(kind))?;
+    let anywhere: MemberConfig = crate::file::typed(placeholder(kind))?;
     service_check(&Effective::of(&anywhere, Some(group), Part::Member)?, false)?.refuse_flaw()
 }
 
 /// Parses the group's options in `fields`, with made-up settings in place of the machine's.
-fn typed(fields: &Value, kind: ServiceKind) -> anyhow::Result<AgentConfig> {
+fn typed(fields: &Value, kind: ServiceKind) -> anyhow::Result<MemberConfig> {
     let mut whole = placeholder(kind);
     for (name, value) in fields.as_object().into_iter().flatten() {
         if name == "service" {
@@ -143,5 +143,5 @@ fn typed(fields: &Value, kind: ServiceKind) -> anyhow::Result<AgentConfig> {
 fn is_machine_field(name: &str, value: &Value, kind: ServiceKind) -> bool {
     let mut whole = placeholder(kind);
     whole[name] = value.clone();
-    machine::OWN_FIELDS.contains(&name) || crate::file::typed::<AgentConfig>(whole).is_ok()
+    machine::OWN_FIELDS.contains(&name) || crate::file::typed::<MemberConfig>(whole).is_ok()
 }

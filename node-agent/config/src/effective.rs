@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use base::TextInput;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::group::{GroupConfig, STORED, Scope};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
@@ -55,7 +55,7 @@ impl Part {
 #[derive(Clone)]
 pub struct Effective {
     /// All options in force.
-    pub config: AgentConfig,
+    pub config: MemberConfig,
     /// The content of each stored file, by its option.
     files: BTreeMap<String, Arc<str>>,
     /// Whether this is the member's own file because the group's configuration is unusable.
@@ -64,7 +64,7 @@ pub struct Effective {
 
 impl Effective {
     /// The configuration of a member that runs from its own file.
-    pub const fn own(config: AgentConfig) -> Self {
+    pub const fn own(config: MemberConfig) -> Self {
         Self {
             config,
             files: BTreeMap::new(),
@@ -73,11 +73,11 @@ impl Effective {
     }
 
     /// Combines a member's file with the group's configuration, and validates the options.
-    pub(super) fn of(own: &AgentConfig, group: Option<&GroupConfig>, part: Part) -> anyhow::Result<Self> {
+    pub(super) fn of(own: &MemberConfig, group: Option<&GroupConfig>, part: Part) -> anyhow::Result<Self> {
         let Some(group) = group else {
             return Ok(Self::own(own.clone()));
         };
-        let config = group.overlay(own, |option, _| part.takes(option, group.is_managed));
+        let config = group.overlay_on(own, |option, _| part.takes(option, group.is_managed));
         let config = config.map_err(|why| anyhow!(why))?;
         crate::file::validate(&config)?;
         let files = group.files.iter();
@@ -92,8 +92,8 @@ impl Effective {
 
     /// As much of `wanted` as a member that runs `self` can adopt without a restart.
     pub(super) fn changed_to(&self, wanted: &Self) -> anyhow::Result<Self> {
-        let config =
-            GroupConfig::of(&wanted.config, false).overlay(&self.config, |_, scope| scope == Scope::Live);
+        let config = GroupConfig::of_member(&wanted.config, false)
+            .overlay_on(&self.config, |_, scope| scope == Scope::Live);
         Ok(Self {
             config: config.map_err(|why| anyhow!(why))?,
             ..wanted.clone()
@@ -113,7 +113,7 @@ impl Effective {
 
     /// The group's options in this configuration, with the content of their files. Blocks while it reads them.
     pub(super) fn exported(&self, is_managed: bool) -> anyhow::Result<GroupConfig> {
-        let mut group = GroupConfig::of(&self.config, is_managed);
+        let mut group = GroupConfig::of_member(&self.config, is_managed);
         let inputs = group
             .file_options()
             .map(|(option, path)| (option, self.input(option, Path::new(path))));

@@ -7,14 +7,14 @@ use std::path::Path;
 
 use address::Addresses;
 use anyhow::{Context, anyhow, bail, ensure};
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::{CacheConfig, ServiceKind, VARIABLES};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tracing_subscriber::filter::Targets;
 
 /// Reads and checks the configuration file.
-pub fn read(path: &Path) -> anyhow::Result<AgentConfig> {
+pub fn read(path: &Path) -> anyhow::Result<MemberConfig> {
     let bytes = bytes(path)?;
     parse(&bytes, environment).with_context(|| format!("in the configuration file {}", path.display()))
 }
@@ -27,7 +27,7 @@ pub fn fields(path: &Path) -> anyhow::Result<Map<String, Value>> {
 }
 
 /// Validates a configuration that was assembled from several inputs, such as a file and command-line options.
-pub fn checked(fields: Value) -> anyhow::Result<AgentConfig> {
+pub fn checked(fields: Value) -> anyhow::Result<MemberConfig> {
     let config = typed(fields)?;
     validate(&config)?;
     Ok(config)
@@ -61,10 +61,10 @@ pub fn environment(name: &str) -> Option<String> {
 }
 
 /// Parses and checks a configuration.
-fn parse(bytes: &[u8], environment: impl Fn(&str) -> Option<String>) -> anyhow::Result<AgentConfig> {
+fn parse(bytes: &[u8], environment: impl Fn(&str) -> Option<String>) -> anyhow::Result<MemberConfig> {
     let text = text(bytes, environment)?;
     let mut json = serde_json::Deserializer::from_str(&text);
-    let config: AgentConfig = serde_path_to_error::deserialize(&mut json).map_err(located)?;
+    let config: MemberConfig = serde_path_to_error::deserialize(&mut json).map_err(located)?;
     json.end().context("after the configuration's closing brace")?;
     validate(&config)?;
     Ok(config)
@@ -108,7 +108,7 @@ fn expand(text: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::R
 }
 
 /// Checks the constraints that the types cannot express. Accepts the flaws with which a member still starts.
-pub fn validate(config: &AgentConfig) -> anyhow::Result<()> {
+pub fn validate(config: &MemberConfig) -> anyhow::Result<()> {
     validate_name(&config.name)?;
     ensure!(
         !config.data_dir.as_os_str().is_empty(),

@@ -9,9 +9,9 @@ use anyhow::{Context, anyhow};
 use base::blocking;
 use jiff::Timestamp;
 use keys::{Keys, Unreadable};
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::admin::config::ConfigStatus;
-use operator_api::config::group::{GroupConfig, differences};
+use operator_api::config::group::{GroupConfig, differing_options};
 use replication::{ConfigVersion, Node, Shutdown};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -35,7 +35,7 @@ const IGNORED_HEALTH_PART: &str = "own configuration file";
 #[derive(Clone)]
 pub struct Setup {
     /// The member's own configuration.
-    pub own: AgentConfig,
+    pub own: MemberConfig,
     /// The file that it was read from, if any.
     pub file: Option<PathBuf>,
     /// Decrypt the group's configuration.
@@ -58,7 +58,7 @@ pub(super) struct Shared {
     pub(super) check: ServiceCheck,
     keys: Keys,
     file: Option<PathBuf>,
-    pub(super) own: watch::Sender<Arc<AgentConfig>>,
+    pub(super) own: watch::Sender<Arc<MemberConfig>>,
     effective: watch::Sender<Arc<Effective>>,
     state: watch::Sender<State>,
     started_ms: u64,
@@ -156,7 +156,7 @@ impl LiveConfig {
     }
 
     /// Replaces the member's own configuration after its file was read again.
-    pub fn reload(&self, own: AgentConfig, has_new_machine_settings: bool) {
+    pub fn reload(&self, own: MemberConfig, has_new_machine_settings: bool) {
         self.0
             .state
             .send_modify(|state| state.has_new_machine_settings = has_new_machine_settings);
@@ -223,7 +223,7 @@ impl LiveConfig {
         let next = self.effective().changed_to(&wanted)?;
         reconfigure(&next)?;
         let (version, since_ms) = newest.map_or((0, 0), |newest| (newest.version, newest.unix_ms));
-        let needs_restart = differences(&wanted.config, &next.config);
+        let needs_restart = differing_options(&wanted.config, &next.config);
         let mut hints = Hints::read(&next.config.data_dir);
         hints.timing = group
             .as_ref()
@@ -309,7 +309,7 @@ impl LiveConfig {
     }
 
     /// Describes the options in the member's own files that were changed after `since_ms`, and differ from the group's.
-    fn ignored_edits(&self, own: &AgentConfig, group: &GroupConfig, since_ms: u64) -> Option<String> {
+    fn ignored_edits(&self, own: &MemberConfig, group: &GroupConfig, since_ms: u64) -> Option<String> {
         let is_newer = |path: &std::path::Path| {
             let modified = std::fs::metadata(path)
                 .and_then(|metadata| metadata.modified())
@@ -320,7 +320,7 @@ impl LiveConfig {
             })
         };
         let (named, is_edited) = (
-            GroupConfig::of(own, false),
+            GroupConfig::of_member(own, false),
             self.0.file.as_deref().is_some_and(is_newer),
         );
         let edited_files = named.file_options().filter(|(_, path)| is_newer(path.as_ref()));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use keys::secret::{self, Secret};
 use operator_api::Bytes;
-use operator_api::config::{AgentConfig, ServiceKind};
+use operator_api::config::{MemberConfig, ServiceKind};
 use replication::{Candidacy, Seeds};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -140,7 +140,7 @@ pub fn read(
     service: Option<ServiceKind>,
     file: Option<&Path>,
     options: &Options,
-) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
+) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
     let Value::Object(chosen) = serde_json::to_value(options)? else {
         bail!("internal error: the command-line options are not a JSON object");
     };
@@ -349,7 +349,7 @@ const REMOVE_AFTER_SECONDS_MIN: i64 = 10;
 mod tests {
     use super::*;
 
-    fn read_options(options: Value) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
+    fn read_options(options: Value) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
         read(
             Some(ServiceKind::Tftp),
             None,
@@ -374,7 +374,7 @@ mod tests {
         assert_eq!(config.peer.advertise, "127.0.0.1:7402");
         assert_eq!(config.admin.advertise, "127.0.0.1:9402");
         assert_eq!(config.data_dir, Path::new("/var/lib/quorate/tftp"));
-        let operator_api::config::ServiceConfig::Tftp(tftp) = &config.service else {
+        let operator_api::config::ServiceSettings::Tftp(tftp) = &config.service else {
             panic!("{config:?}");
         };
         assert_eq!(tftp.listen.port(), 69);
@@ -466,7 +466,7 @@ mod tests {
             (config.name.as_str(), config.timing),
             ("in-line", operator_api::config::Timing::Edge)
         );
-        let operator_api::config::ServiceConfig::Tftp(tftp) = &config.service else {
+        let operator_api::config::ServiceSettings::Tftp(tftp) = &config.service else {
             panic!("{config:?}");
         };
         assert_eq!((tftp.listen.port(), tftp.limits.block_size_max), (6969, 1428));

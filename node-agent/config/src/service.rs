@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::anyhow;
-use operator_api::config::{AdcConfig, AdcFrontends, KvConfig, ServiceConfig, ServiceKind, TftpConfig};
+use operator_api::config::{
+    AdcFrontends, AdcSettings, KvSettings, ServiceKind, ServiceSettings, TftpSettings,
+};
 use serde_json::{Map, Value};
 
 /// The settings that follow from a member's machine.
@@ -26,11 +28,11 @@ pub fn configure(
     kind: ServiceKind,
     member: &Listeners<'_>,
     options: Map<String, Value>,
-) -> anyhow::Result<ServiceConfig> {
+) -> anyhow::Result<ServiceSettings> {
     let own = member.own.unwrap_or(member.leader);
     match kind {
-        ServiceKind::Tftp => with_options(&ServiceConfig::Tftp(TftpConfig::at(member.leader)), options),
-        ServiceKind::Kv => with_options(&ServiceConfig::Kv(KvConfig::at(member.leader, own)), options),
+        ServiceKind::Tftp => with_options(&ServiceSettings::Tftp(TftpSettings::at(member.leader)), options),
+        ServiceKind::Kv => with_options(&ServiceSettings::Kv(KvSettings::at(member.leader, own)), options),
         ServiceKind::Adc => {
             let mut config = hub(options, member.leader)?;
             config.member_listen = member
@@ -39,13 +41,16 @@ pub fn configure(
             config
                 .password_key_file
                 .get_or_insert_with(|| member.password_key_file.to_owned());
-            Ok(ServiceConfig::Adc(Box::new(config)))
+            Ok(ServiceSettings::Adc(Box::new(config)))
         }
     }
 }
 
 /// Overrides the top-level fields of `config` with `options`.
-pub fn with_options(config: &ServiceConfig, options: Map<String, Value>) -> anyhow::Result<ServiceConfig> {
+pub fn with_options(
+    config: &ServiceSettings,
+    options: Map<String, Value>,
+) -> anyhow::Result<ServiceSettings> {
     let mut config = serde_json::to_value(config)?;
     if let Some(fields) = config.as_object_mut() {
         fields.extend(options);
@@ -54,7 +59,7 @@ pub fn with_options(config: &ServiceConfig, options: Map<String, Value>) -> anyh
 }
 
 /// Builds the configuration of a hub that serves clients at `listen`.
-pub fn hub(mut fields: Map<String, Value>, listen: SocketAddr) -> anyhow::Result<AdcConfig> {
+pub fn hub(mut fields: Map<String, Value>, listen: SocketAddr) -> anyhow::Result<AdcSettings> {
     fields.insert("listen".to_owned(), listen.to_string().into());
     if listen.ip().is_loopback() {
         // All users connect from loopback, so disable the per-address limit by default.
@@ -62,7 +67,7 @@ pub fn hub(mut fields: Map<String, Value>, listen: SocketAddr) -> anyhow::Result
             .entry("connectionsPerAddressMax")
             .or_insert_with(|| 0.into());
     }
-    let config: AdcConfig = serde_json::from_value(fields.into())?;
+    let config: AdcSettings = serde_json::from_value(fields.into())?;
     config.validate().map_err(|reason| anyhow!(reason))?;
     Ok(config)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use base::atomic::Fsync;
 use base::small_file;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::Timing;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,6 @@ impl Hints {
 }
 
 /// The timing with which to start Raft.
-pub fn timing(own: &AgentConfig) -> Timing {
+pub fn timing(own: &MemberConfig) -> Timing {
     Hints::read(&own.data_dir).timing.unwrap_or(own.timing)
 }

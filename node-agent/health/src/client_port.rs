@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use operator_api::config::ServiceConfig;
+use operator_api::config::ServiceSettings;
 use operator_api::verdict::MemberReport;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, sleep, timeout};
@@ -95,7 +95,7 @@ impl Monitor {
     }
 
     /// The address to probe; `None` if this member is in no position to.
-    fn leaders_port(&self) -> Option<(ServiceConfig, SocketAddr)> {
+    fn leaders_port(&self) -> Option<(ServiceSettings, SocketAddr)> {
         let observed = &self.0.observed;
         let config = &observed.config.effective().config;
         // Network policies may keep pods from the client port, and a member without a carrier reaches no address.
@@ -107,17 +107,17 @@ impl Monitor {
             return None;
         }
         let port = match &config.service {
-            ServiceConfig::Tftp(tftp) => tftp.listen.port(),
-            ServiceConfig::Kv(kv) => kv.listen.port(),
-            ServiceConfig::Adc(adc) => adc.listen.port(),
+            ServiceSettings::Tftp(tftp) => tftp.listen.port(),
+            ServiceSettings::Kv(kv) => kv.listen.port(),
+            ServiceSettings::Adc(adc) => adc.listen.port(),
         };
         Some((config.service.clone(), SocketAddr::new(address, port)))
     }
 }
 
-async fn probe(service: &ServiceConfig, address: SocketAddr) -> io::Result<()> {
+async fn probe(service: &ServiceSettings, address: SocketAddr) -> io::Result<()> {
     match service {
-        ServiceConfig::Tftp(_) => {
+        ServiceSettings::Tftp(_) => {
             let any = if address.is_ipv4() {
                 Ipv4Addr::UNSPECIFIED.into()
             } else {

@@ -12,7 +12,7 @@ use anyhow::Context;
 use gossip::{Facts, Gossip, Lifecycle, Member, Options, Secret, State, View};
 use member_config::LiveConfig;
 use member_config::machine::seen_by_others;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::admin::{Neighbour, Neighbours, Phi};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -49,7 +49,7 @@ impl Discovery {
     /// Starts gossiping with `seeds` (`host:port`). Gossip uses UDP, with the same port number as the TCP peer port.
     pub async fn begin(
         &self,
-        config: &AgentConfig,
+        config: &MemberConfig,
         seeds: Vec<String>,
         secret: Secret,
         registry: &Registry,
@@ -168,7 +168,7 @@ impl Discovery {
 }
 
 /// Passes the members' addresses, and any other groups seen in gossip, to the Raft node.
-async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &AgentConfig) {
+async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &MemberConfig) {
     // Ignore gossip entries with this machine's own address. They may be stale ones from before the machine lost its
     // disk, which other members still relay.
     let is_other = |member: &&Member| member.facts.peer_address != config.peer.advertise;
@@ -211,7 +211,7 @@ fn twin<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
 }
 
 /// Resolves this member's own peer address, as the other members reach it.
-async fn own_address(config: &AgentConfig, seeds: &[String]) -> anyhow::Result<SocketAddr> {
+async fn own_address(config: &MemberConfig, seeds: &[String]) -> anyhow::Result<SocketAddr> {
     let host = &config.peer.advertise;
     // In a pod, use the pod's IP address: a new pod's DNS name does not resolve yet, or still resolves to the previous
     // pod.
@@ -244,7 +244,7 @@ fn silent(view: &View, status: &NodeStatus) -> String {
     names.join(",")
 }
 
-fn facts(status: &NodeStatus, config: &AgentConfig) -> Facts {
+fn facts(status: &NodeStatus, config: &MemberConfig) -> Facts {
     let role = match status.role {
         Role::Leader => LEADER,
         Role::Follower => "follower",

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-use operator_api::AgentConfig;
-use operator_api::config::ServiceConfig;
+use operator_api::MemberConfig;
+use operator_api::config::ServiceSettings;
 
 use super::cipher::{self, Key};
 use super::keyring::Fingerprint;
@@ -65,13 +65,13 @@ pub struct CredentialFiles {
 
 impl CredentialFiles {
     /// The files of a member. `secret` is set on a machine that has seeds.
-    pub fn of(config: &AgentConfig, secret: Option<Secret>) -> Self {
+    pub fn of(config: &MemberConfig, secret: Option<Secret>) -> Self {
         let derived = Files::in_dir(&config.data_dir);
         Self {
             data_dir: config.data_dir.clone(),
             token: config.token_file.clone(),
             password_key: match &config.service {
-                ServiceConfig::Adc(adc) => adc.password_key_file.clone(),
+                ServiceSettings::Adc(adc) => adc.password_key_file.clone(),
                 _ => None,
             },
             has_derived_certificates: secret.is_some() && config.peer_tls == Some(derived.peer_tls()),

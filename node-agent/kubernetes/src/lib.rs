@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use health::discovery::Discovery;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use prometheus::Registry;
 use replication::Node;
 use tokio::sync::watch;
@@ -38,7 +38,7 @@ pub struct Route {
 
 impl Route {
     /// Creates the routing state, before any EndpointSlice has been read. Returns `None` outside a pod.
-    pub fn new(config: &AgentConfig) -> Option<Self> {
+    pub fn new(config: &MemberConfig) -> Option<Self> {
         let slices = &config.kubernetes.as_ref()?.leader_slices;
         let drain = Duration::from_secs(config.drain_seconds.into());
         let nowhere = || watch::channel((PodRouting::Elsewhere, Instant::now())).0;
@@ -102,7 +102,7 @@ impl Routing {
     /// Starts the tasks that write this pod into the EndpointSlices whenever `node` leads, and that keep `route` up to
     /// date. Returns `None` outside a pod.
     pub fn start(
-        config: &AgentConfig,
+        config: &MemberConfig,
         route: Option<Route>,
         (node, discovery): (&Node, &Discovery),
         metrics: &Registry,

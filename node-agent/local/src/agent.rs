@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use operator_api::config::{AgentConfig, Durability, Endpoint, LogFormat, Timing};
+use operator_api::config::{Durability, Endpoint, LogFormat, MemberConfig, Timing};
 
 use super::layout::MemberLayout;
 use super::service::Service;
@@ -31,35 +31,27 @@ pub(crate) struct MemberTemplate {
 
 impl MemberTemplate {
     /// The configuration of one member.
-    fn config(&self, slot: &MemberLayout, token_file: PathBuf) -> anyhow::Result<AgentConfig> {
+    fn config(&self, slot: &MemberLayout, token_file: PathBuf) -> anyhow::Result<MemberConfig> {
         let at = |address: SocketAddr| Endpoint {
             listen: address,
             advertise: address.to_string(),
         };
-        Ok(AgentConfig {
-            name: slot.name.clone(),
-            data_dir: slot.data_dir(),
-            peer: at(slot.peer),
-            admin: at(slot.admin),
-            timing: self.timing,
-            durability: self.durability,
-            peer_tls: None,
-            token_file: Some(token_file),
-            log_format: LogFormat::Json,
-            log_level: self.log_level.clone(),
-            drain_seconds: DRAIN_SECONDS,
-            client_address: None,
-            addresses: Vec::new(),
-            interface: None,
-            virtual_mac: false,
-            kubernetes: None,
-            cache: None,
-            exit_with_stdin: true,
-            restore_from: self.restore_from.clone(),
-            accepts_backup: false,
-            restore_archived: None,
-            service: self.service.config(slot)?,
-        })
+        let mut config = MemberConfig::new(
+            slot.name.clone(),
+            slot.data_dir(),
+            at(slot.peer),
+            at(slot.admin),
+            self.service.config(slot)?,
+        );
+        config.timing = self.timing;
+        config.durability = self.durability;
+        config.token_file = Some(token_file);
+        config.log_format = LogFormat::Json;
+        config.log_level = self.log_level.clone();
+        config.drain_seconds = DRAIN_SECONDS;
+        config.exit_with_stdin = true;
+        config.restore_from = self.restore_from.clone();
+        Ok(config)
     }
 
     /// Describes one member's process for the supervisor.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use cli::group::MemberAddress;
 use operator_api::MemberStatus;
-use operator_api::config::{AgentConfig, ServiceKind};
+use operator_api::config::{MemberConfig, ServiceKind};
 use operator_api::membership::{Initialization, WantedMember};
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +108,7 @@ impl MemberLayout {
         remove_dir(&self.dir)
     }
 
-    pub(crate) fn write_config(&self, config: &AgentConfig) -> anyhow::Result<()> {
+    pub(crate) fn write_config(&self, config: &MemberConfig) -> anyhow::Result<()> {
         fs::create_dir_all(&self.dir).with_context(|| format!("creating {}", self.dir.display()))?;
         write_durably(&self.config_file(), config)
     }

@@ -75,7 +75,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use operator_api::config::{AdcConfig, ServiceConfig};
+    use operator_api::config::{AdcSettings, ServiceSettings};
     use serde_json::json;
 
     use super::*;
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(other.own["uploads"], json!(["backup/"]));
     }
 
-    fn hub_config(options: &Options, listen: SocketAddr) -> Box<AdcConfig> {
+    fn hub_config(options: &Options, listen: SocketAddr) -> Box<AdcSettings> {
         let member = LocalMember {
             leader: listen,
             own: None,
@@ -119,7 +119,7 @@ mod tests {
             password_key_file: "password-key".as_ref(),
         };
         match local_config(ServiceKind::Adc, &member).unwrap() {
-            ServiceConfig::Adc(config) => config,
+            ServiceSettings::Adc(config) => config,
             other => panic!("{other:?}"),
         }
     }

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
-use operator_api::config::{ServiceConfig, ServiceKind};
+use operator_api::config::{ServiceKind, ServiceSettings};
 use serde_json::{Map, Value};
 
 use super::layout::MemberLayout;
@@ -27,7 +27,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// The service's part of one member's configuration.
-    pub(crate) fn config(&self, slot: &MemberLayout) -> anyhow::Result<ServiceConfig> {
+    pub(crate) fn config(&self, slot: &MemberLayout) -> anyhow::Result<ServiceSettings> {
         let member = LocalMember {
             leader: self.client,
             own: slot.own_client,

@@ -10,11 +10,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use member_config::service::{Listeners, configure, with_options};
-use operator_api::config::{ServiceConfig, ServiceKind};
+use member_config::service::Listeners;
+use operator_api::config::{ServiceKind, ServiceSettings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+
+pub use crate::compat::machine_config;
 
 /// Generates the items that dispatch on the service.
 macro_rules! services {
@@ -43,7 +45,7 @@ macro_rules! services {
         pub(crate) fn local_config(
             service: ServiceKind,
             member: &LocalMember<'_>,
-        ) -> anyhow::Result<ServiceConfig> {
+        ) -> anyhow::Result<ServiceSettings> {
             match service {
                 $(ServiceKind::$service => $file::local_config(member),)+
             }
@@ -121,27 +123,18 @@ pub struct LocalMember<'a> {
 }
 
 impl LocalMember<'_> {
+    pub(crate) const fn listeners(&self) -> Listeners<'_> {
+        Listeners {
+            leader: self.leader,
+            own: self.own,
+            password_key_file: self.password_key_file,
+        }
+    }
+
     /// Deserializes the service-specific options.
     fn chosen<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         serde_json::from_value(Value::Object(self.chosen.clone())).context("in the options saved in --dir")
     }
-}
-
-/// Builds the service configuration of a member: the defaults, overridden by `options`.
-pub fn machine_config(
-    service: ServiceKind,
-    member: &LocalMember<'_>,
-    options: Map<String, Value>,
-) -> anyhow::Result<ServiceConfig> {
-    if service != ServiceKind::Adc {
-        return with_options(&local_config(service, member)?, options);
-    }
-    let listeners = Listeners {
-        leader: member.leader,
-        own: member.own,
-        password_key_file: member.password_key_file,
-    };
-    configure(service, &listeners, options)
 }
 
 /// Makes the paths in these fields absolute, because the next start may have another working directory.

@@ -9,7 +9,7 @@ use admin_client::AdminClient;
 use anyhow::{Context, ensure};
 use base::read_token;
 use operator_api::admin::Initialize;
-use operator_api::config::{AgentConfig, Durability, Endpoint, LogFormat, ServiceKind, Timing};
+use operator_api::config::{Endpoint, LogFormat, MemberConfig, ServiceKind};
 use serde_json::Map;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
     }
 }
 
-fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::Result<AgentConfig> {
+fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::Result<MemberConfig> {
     let [peer, admin, leader, own] = free_ports()?;
     let at = |address: SocketAddr| Endpoint {
         listen: address,
@@ -99,30 +99,20 @@ fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::R
         root: None,
         password_key_file: &directory.password_key_file(),
     };
-    Ok(AgentConfig {
-        name: "trial".to_owned(),
-        data_dir: directory.path().join("data"),
-        peer: at(peer),
-        admin: at(admin),
-        timing: Timing::default(),
-        durability: Durability::default(),
-        peer_tls: None,
-        token_file: Some(directory.token_file()),
-        log_format: LogFormat::Text,
-        log_level: "error".to_owned(),
-        drain_seconds: 1,
-        client_address: None,
-        addresses: Vec::new(),
-        interface: None,
-        virtual_mac: false,
-        kubernetes: None,
-        cache: None,
-        exit_with_stdin: true,
-        restore_from: Some(std::path::absolute(file)?),
-        accepts_backup: false,
-        restore_archived: None,
-        service: services::local_config(service, &member)?,
-    })
+    let mut config = MemberConfig::new(
+        "trial".to_owned(),
+        directory.path().join("data"),
+        at(peer),
+        at(admin),
+        services::local_config(service, &member)?,
+    );
+    config.token_file = Some(directory.token_file());
+    config.log_format = LogFormat::Text;
+    config.log_level = "error".to_owned();
+    config.drain_seconds = 1;
+    config.exit_with_stdin = true;
+    config.restore_from = Some(std::path::absolute(file)?);
+    Ok(config)
 }
 
 /// Finds four loopback ports that are free for both TCP and UDP.

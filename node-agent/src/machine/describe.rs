@@ -3,14 +3,14 @@
 
 use cli::group::{GroupDescription, MemberAddress};
 use member_config::machine::Cache;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use replication::Node;
 use replication::edge::UpstreamLink;
 use tokio::time::{Duration, sleep};
 
 /// Lists this machine in `group.json` before any other has responded, which a WAN link can delay for minutes. The
 /// members of the last run stay listed: in quarantine, `status` and `recover` have no other way to find them.
-pub(super) fn begin(config: &AgentConfig) {
+pub(super) fn begin(config: &MemberConfig) {
     let former = GroupDescription::read(&config.data_dir).ok();
     let former = former.filter(|_| replication::has_trace_of_group(&config.data_dir));
     write(
@@ -28,7 +28,7 @@ fn with_own(mut members: Vec<MemberAddress>, own: MemberAddress) -> Vec<MemberAd
     members
 }
 
-pub(super) fn own(config: &AgentConfig) -> MemberAddress {
+pub(super) fn own(config: &MemberConfig) -> MemberAddress {
     MemberAddress {
         service: config.service.kind(),
         name: config.name.clone(),
@@ -38,7 +38,7 @@ pub(super) fn own(config: &AgentConfig) -> MemberAddress {
 }
 
 /// Writes `group.json` into the data directory whenever the membership changes.
-pub(super) async fn follow(node: Node, config: AgentConfig) {
+pub(super) async fn follow(node: Node, config: MemberConfig) {
     let mut changed = node.watch();
     let mut described = Vec::new();
     loop {
@@ -54,7 +54,7 @@ pub(super) async fn follow(node: Node, config: AgentConfig) {
 }
 
 /// Writes `group.json` with these members.
-pub(super) fn write(config: &AgentConfig, members: Vec<MemberAddress>) {
+pub(super) fn write(config: &MemberConfig, members: Vec<MemberAddress>) {
     let description = GroupDescription {
         members,
         token_file: config.token_file.clone().unwrap_or_default(),
@@ -70,7 +70,7 @@ pub(super) fn write(config: &AgentConfig, members: Vec<MemberAddress>) {
 }
 
 /// Lists all members; none while this one has no group.
-fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
+fn members(node: &Node, config: &MemberConfig) -> Vec<MemberAddress> {
     let status = node.status();
     let known = status.members.into_iter().map(|known| {
         // Use this member's configured address. The Raft membership may have an old one, because recording an address
@@ -90,7 +90,7 @@ fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
 
 /// Writes the members' addresses to `group.json` for the CLI commands on this machine, once the members have
 /// responded.
-pub(super) async fn follow_seeds(cache: Cache, line: UpstreamLink, config: AgentConfig) {
+pub(super) async fn follow_seeds(cache: Cache, line: UpstreamLink, config: MemberConfig) {
     let kind = config.service.kind();
     let mut members = vec![own(&config)];
     let mut unknown = cache.seeds.addresses().to_vec();

@@ -8,7 +8,7 @@ use anyhow::Context;
 use base::error_chain;
 use member_config::machine::Hooks;
 use member_config::{Effective, LiveConfig};
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::POD_USER;
 use prometheus::IntGauge;
 use replication::{Health, Node, Shutdown};
@@ -20,7 +20,7 @@ use super::read_only::LastMember;
 use crate::machine::commands::{HOOK_TIMEOUT, run_hooks};
 
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
-pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
+pub(super) fn leave_root(config: &MemberConfig) -> anyhow::Result<()> {
     if config.kubernetes.is_none() || config.addresses.is_empty() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use address::Addresses;
 use health::Monitor;
 use member_config::LiveConfig;
-use operator_api::config::ServiceConfig;
+use operator_api::config::ServiceSettings;
 use replication::Node;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -117,7 +117,7 @@ impl LastMember {
     fn addresses(&self) -> Option<Addresses> {
         let (config, health) = (&self.config.effective().config, self.node.health());
         let is_enabled =
-            matches!(&config.service, ServiceConfig::Tftp(tftp) if tftp.limits.serve_without_quorum);
+            matches!(&config.service, ServiceSettings::Tftp(tftp) if tftp.limits.serve_without_quorum);
         let addresses = member_config::virtual_ips(config).ok()?;
         addresses.filter(|_| is_enabled && !health.is_ineligible() && !health.is_down())
     }

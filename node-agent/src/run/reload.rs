@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use base::blocking;
 use member_config::machine::Machine;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Args;
@@ -53,7 +53,7 @@ pub(super) fn follow(
 }
 
 /// Reads the file. Unlike a start, this refuses flawed options, because the member can keep its previous ones.
-fn read(args: &Args) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
+fn read(args: &Args) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
     let (own, machine) = args.read()?;
     own.service
         .validate()

@@ -3,13 +3,13 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 
 use super::EXIT_FAILED;
 
 /// Re-executes this process with the same arguments, so that disaster recovery needs no service manager. Where that is
 /// not possible, returns an exit code that makes the supervisor restart the member.
-pub(super) fn restart(config: &AgentConfig, reason: &str) -> ExitCode {
+pub(super) fn restart(config: &MemberConfig, reason: &str) -> ExitCode {
     tracing::warn!(member = config.name, reason, "the member restarts");
     // Re-executing does not work in two cases: under `local`, which must pass sockets to each new process, and in a pod
     // with a virtual IP, which must start as root.

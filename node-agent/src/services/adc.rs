@@ -18,7 +18,7 @@ use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
 use member_config::Effective;
 use operator_api::Bytes;
-use operator_api::config::{AdcClass, AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate, ServiceConfig};
+use operator_api::config::{AdcClass, AdcFloodLimits, AdcFrontends, AdcRate, AdcSettings, ServiceSettings};
 use tokio::sync::{oneshot, watch};
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
@@ -118,7 +118,7 @@ async fn serve_when_allowed<T>(
 /// The client socket, if the parent has passed one, and the address at which clients connect.
 fn client_socket(
     member: &mut Member<'_>,
-    adc: &AdcConfig,
+    adc: &AdcSettings,
 ) -> anyhow::Result<(Option<std::net::TcpListener>, std::net::SocketAddr)> {
     let socket = member
         .sockets
@@ -146,14 +146,14 @@ pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
     Ok(checked)
 }
 
-fn of(effective: &Effective) -> anyhow::Result<&AdcConfig> {
+fn of(effective: &Effective) -> anyhow::Result<&AdcSettings> {
     match &effective.config.service {
-        ServiceConfig::Adc(adc) => Ok(adc),
+        ServiceSettings::Adc(adc) => Ok(adc),
         other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
     }
 }
 
-fn options(adc: &AdcConfig, live: LiveSettings, metrics: Metrics) -> Options {
+fn options(adc: &AdcSettings, live: LiveSettings, metrics: Metrics) -> Options {
     Options {
         listen: adc.listen,
         socket: None,
@@ -226,7 +226,7 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<(LiveSettings, Option<Tex
     Ok((live, users))
 }
 
-fn policy_of(adc: &AdcConfig) -> anyhow::Result<Policy> {
+fn policy_of(adc: &AdcSettings) -> anyhow::Result<Policy> {
     let class = |class| match class {
         AdcClass::Guest => Class::Guest,
         AdcClass::Registered => Class::Registered,
@@ -263,7 +263,7 @@ fn networks(option: &str, networks: &[String]) -> anyhow::Result<Vec<BanTarget>>
     networks.iter().map(network).collect()
 }
 
-fn limits(adc: &AdcConfig) -> Limits {
+fn limits(adc: &AdcSettings) -> Limits {
     Limits {
         users_max: adc.admission.users_max,
         reserved_places: adc.admission.reserved_places,
@@ -276,7 +276,7 @@ fn limits(adc: &AdcConfig) -> Limits {
     }
 }
 
-fn settings(adc: &AdcConfig) -> Settings {
+fn settings(adc: &AdcSettings) -> Settings {
     Settings {
         name: adc.hub.name.clone(),
         description: adc.hub.description.clone(),

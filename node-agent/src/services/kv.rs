@@ -14,7 +14,7 @@ use kv::state::Policy;
 use kv::{AccessFiles, Kv, Metrics, Options};
 use member_config::Effective;
 use operator_api::Bytes;
-use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConfig, KvConflictPolicy, ServiceConfig};
+use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -82,9 +82,9 @@ pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<()> {
     live_settings(inputs).map(drop)
 }
 
-fn of(effective: &Effective) -> anyhow::Result<&KvConfig> {
+fn of(effective: &Effective) -> anyhow::Result<&KvSettings> {
     match &effective.config.service {
-        ServiceConfig::Kv(kv) => Ok(kv),
+        ServiceSettings::Kv(kv) => Ok(kv),
         other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
     }
 }
@@ -146,7 +146,7 @@ const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_
 
 /// The options that follow from the configuration alone.
 fn options(
-    kv: &KvConfig,
+    kv: &KvSettings,
     data_dir: &Path,
     live: &LiveSettings,
     (metrics, shown): (Metrics, StatusHandle),

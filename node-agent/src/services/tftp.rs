@@ -17,8 +17,8 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use kubernetes_client::Route;
 use listenfd::ListenFd;
-use operator_api::AgentConfig;
-use operator_api::config::{LOCAL_ROOT, TftpConfig};
+use operator_api::MemberConfig;
+use operator_api::config::{LOCAL_ROOT, TftpSettings};
 use replication::{Replica, ServeError, Shutdown};
 use tftp::content::ContentStore;
 use tftp::files::{ContentRestorer, Files};
@@ -132,15 +132,15 @@ pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
 /// Binds the client port for the life of the process if clients use a virtual IP. The virtual IP leaves this machine
 /// shortly after leadership does. If the port were closed by then, Linux would send ICMP "port unreachable", and UEFI
 /// clients would abort their downloads.
-fn kept_port(config: &AgentConfig, tftp: &TftpConfig) -> Option<UdpSocket> {
+fn kept_port(config: &MemberConfig, tftp: &TftpSettings) -> Option<UdpSocket> {
     let is_kept = !config.addresses.is_empty();
     // Ignore a bind error here: the member binds again, and reports the error, when it becomes the leader.
     is_kept.then(|| tftp::server::bind(tftp.listen).ok()).flatten()
 }
 
 async fn open_files(
-    config: &AgentConfig,
-    tftp: &TftpConfig,
+    config: &MemberConfig,
+    tftp: &TftpSettings,
     data_dir: &Path,
     replica: &Replica<TftpState>,
 ) -> anyhow::Result<(ContentStore, Files)> {
@@ -158,7 +158,7 @@ async fn open_files(
 
 /// Creates the HTTP server, if one is configured. It serves the same files under the same rules.
 fn web(
-    tftp: &TftpConfig,
+    tftp: &TftpSettings,
     mut sockets: ListenFd,
     options: &Options,
     replica: &Replica<TftpState>,
@@ -189,7 +189,7 @@ async fn serve_web(web: Option<HttpServer>, until: Shutdown) -> Result<(), Serve
 
 /// Builds the service options that do not depend on Kubernetes or on the edge cache role.
 fn options(
-    tftp: &TftpConfig,
+    tftp: &TftpSettings,
     socket: Option<UdpSocket>,
     (files, store): (&Files, ContentStore),
     (live, metrics): (&LiveSettings, Metrics),
@@ -214,7 +214,7 @@ fn options(
 }
 
 /// The NAT settings for clients that reach this member through a Kubernetes Service; `None` outside a pod.
-fn moving_address(config: &AgentConfig, route: Option<Route>) -> anyhow::Result<Option<MovingAddress>> {
+fn moving_address(config: &MemberConfig, route: Option<Route>) -> anyhow::Result<Option<MovingAddress>> {
     let Some((kubernetes, route)) = config.kubernetes.as_ref().zip(route) else {
         return Ok(None);
     };

@@ -147,7 +147,7 @@ mod tests {
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         fs::write(&file, certificate.pem()).unwrap();
 
-        let config: operator_api::AgentConfig = serde_json::from_value(serde_json::json!({
+        let config: operator_api::MemberConfig = serde_json::from_value(serde_json::json!({
             "name": "kv-0", "dataDir": "/data",
             "peer": {"listen": "127.0.0.1:1", "advertise": "kv-0:1"},
             "admin": {"listen": "127.0.0.1:2", "advertise": "kv-0:2"},

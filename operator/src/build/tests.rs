@@ -1,5 +1,5 @@
 use expect_test::expect_file;
-use operator_api::resources::{AdcHub, KvCluster, TftpCluster};
+use operator_api::resources::{AdcResource, KvResource, TftpResource};
 
 use super::*;
 use crate::ip_family::IpFamily;
@@ -16,7 +16,7 @@ fn settings() -> Settings {
 }
 
 fn service(spec: serde_json::Value) -> Validated {
-    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
+    let resource: TftpResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "11111111-1111", "generation": 4},
@@ -189,7 +189,7 @@ fn another_configuration_has_another_name_and_so_another_revision() {
 #[test]
 fn the_agent_reads_its_configuration() {
     let service = service(serde_json::json!({}));
-    let read: operator_api::AgentConfig = serde_json::from_str(&service.config_text).unwrap();
+    let read: operator_api::MemberConfig = serde_json::from_str(&service.config_text).unwrap();
     assert_eq!(read, service.agent);
 }
 
@@ -252,7 +252,7 @@ fn slice_is_right_for_its_leader_and_for_later_ones_only() {
 
 #[test]
 fn services_that_ask_for_no_family_have_the_clusters() {
-    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
+    let resource: TftpResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "11111111-1111"}, "spec": {},
     }))
@@ -263,7 +263,7 @@ fn services_that_ask_for_no_family_have_the_clusters() {
             ..settings()
         };
         let service = validate(&resource, &settings).unwrap();
-        let operator_api::config::ServiceConfig::Tftp(tftp) = &service.agent.service else {
+        let operator_api::config::ServiceSettings::Tftp(tftp) = &service.agent.service else {
             panic!("{:?}", service.agent.service);
         };
         (service.service.slices.clone(), tftp.listen.to_string())
@@ -327,7 +327,7 @@ fn members_that_hold_addresses_have_capabilities_and_the_port_of_clients() {
 
 /// Why a TftpCluster with this specification is refused.
 fn refused(spec: &serde_json::Value) -> String {
-    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
+    let resource: TftpResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "1"}, "spec": spec,
     }))
@@ -429,7 +429,7 @@ fn files_over_http_have_a_port_that_leads_to_every_member() {
 
 #[test]
 fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
-    let resource: KvCluster = serde_json::from_value(serde_json::json!({
+    let resource: KvResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "KvCluster",
         "metadata": {"name": "settings", "namespace": "racks", "uid": "11111111-1111", "generation": 1},
@@ -437,7 +437,7 @@ fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
     }))
     .unwrap();
     let service = validate(&resource, &settings()).unwrap();
-    let operator_api::config::ServiceConfig::Kv(kv) = &service.agent.service else {
+    let operator_api::config::ServiceSettings::Kv(kv) = &service.agent.service else {
         panic!("{:?}", service.agent.service);
     };
     assert_eq!(
@@ -494,7 +494,7 @@ fn with_caches() -> Validated {
 fn caches_at_a_site_become_these_objects() {
     let group = with_caches();
     expect_file!["snapshots/caches.yaml"].assert_eq(&documents(&caches(&group.caches[0], &inputs(2))));
-    let read = |caches: &Validated| -> operator_api::AgentConfig {
+    let read = |caches: &Validated| -> operator_api::MemberConfig {
         let read = serde_json::from_str(&caches.config_text).unwrap();
         assert_eq!(read, caches.agent);
         read
@@ -615,7 +615,7 @@ fn stateful_set_keeps_its_volume_size_until_it_is_recreated() {
 
 #[test]
 fn store_mounts_its_tokens_and_certificate() {
-    let resource: KvCluster = serde_json::from_value(serde_json::json!({
+    let resource: KvResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "KvCluster",
         "metadata": {"name": "settings", "namespace": "racks", "uid": "3"},
@@ -648,7 +648,7 @@ fn store_mounts_its_tokens_and_certificate() {
 
 #[test]
 fn caches_of_a_store_know_its_tokens_and_not_its_backup() {
-    let resource: KvCluster = serde_json::from_value(serde_json::json!({
+    let resource: KvResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "KvCluster",
         "metadata": {"name": "settings", "namespace": "racks", "uid": "3"},
@@ -676,7 +676,7 @@ fn caches_of_a_store_know_its_tokens_and_not_its_backup() {
         .map(|volume| &volume["name"])
         .collect();
     assert!(volumes.iter().any(|name| *name == "tokens"), "{volumes:?}");
-    let config: operator_api::AgentConfig = serde_json::from_str(&harbour.config_text).unwrap();
+    let config: operator_api::MemberConfig = serde_json::from_str(&harbour.config_text).unwrap();
     assert_eq!((config.restore_from, config.accepts_backup), (None, false));
     let cache = config.cache.unwrap();
     assert_eq!((cache.members.len(), cache.near.len()), (3, 0));
@@ -684,7 +684,7 @@ fn caches_of_a_store_know_its_tokens_and_not_its_backup() {
 }
 
 fn hub(spec: serde_json::Value) -> Validated {
-    let resource: AdcHub = serde_json::from_value(serde_json::json!({
+    let resource: AdcResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "AdcHub",
         "metadata": {"name": "lounge", "namespace": "talk", "uid": "22222222-2222"},

@@ -4,15 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use operator_api::ServiceKind;
-use operator_api::config::{AdcConfig, AdcFrontends, ServiceConfig};
-use operator_api::resources::{AdcHub, GroupSpec, GroupStatus, RestoreFrom};
+use operator_api::config::{AdcFrontends, AdcSettings, ServiceSettings};
+use operator_api::resources::{AdcResource, GroupSpec, GroupStatus, RestoreFrom};
 
 use super::{
     ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount, server_tls,
 };
 use crate::names::{PASSWORD_KEY, TOKEN_DIR};
 
-impl Group for AdcHub {
+impl Group for AdcResource {
     const SERVICE: ServiceKind = ServiceKind::Adc;
 
     fn group(&self) -> &GroupSpec {
@@ -23,28 +23,27 @@ impl Group for AdcHub {
         self.status.as_ref()
     }
 
-    fn service_config(&self, listen: IpAddr) -> Result<ServiceConfig, Invalid> {
+    fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid> {
         let spec = &self.spec;
         let port = ClientPort::of(self)?;
-        let mut config = AdcConfig {
-            frontends: spec.frontends,
-            hub: spec.hub.clone(),
-            admission: spec.admission.clone(),
-            limits: spec.limits.clone(),
-            password_key_file: Some(Path::new(TOKEN_DIR).join(PASSWORD_KEY)),
-            users_file: spec
-                .registered_users
-                .as_ref()
-                .map(|_| Path::new(USERS_DIR).join(USERS_KEY)),
-            tls: server_tls(spec.client_tls.as_ref().map(|tls| &tls.secret_ref)),
-            ..AdcConfig::at(SocketAddr::new(listen, port.pod_port), None)
-        };
+        let mut config = AdcSettings::at(SocketAddr::new(listen, port.pod_port), None);
+        config.frontends = spec.frontends;
+        config.hub = spec.hub.clone();
+        config.admission = spec.admission.clone();
+        config.limits = spec.limits.clone();
+        config.password_key_file = Some(Path::new(TOKEN_DIR).join(PASSWORD_KEY));
+        config.users_file = spec
+            .registered_users
+            .as_ref()
+            .map(|_| Path::new(USERS_DIR).join(USERS_KEY));
+        config.tls = server_tls(spec.client_tls.as_ref().map(|tls| &tls.secret_ref));
+
         if let Some(hybrid) = &mut config.hub.hybrid {
             // Clients reach the hub at the port of the Service, not at that of the pod.
             hybrid.port.get_or_insert(port.service_port);
         }
         config.validate().map_err(Invalid::Service)?;
-        Ok(ServiceConfig::Adc(Box::new(config)))
+        Ok(ServiceSettings::Adc(Box::new(config)))
     }
 
     fn mounts(&self) -> Vec<Mount> {

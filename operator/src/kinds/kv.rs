@@ -4,15 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use operator_api::ServiceKind;
-use operator_api::config::{CacheLimits, KvConfig, ServiceConfig};
-use operator_api::resources::{GroupSpec, GroupStatus, KvCluster, RestoreFrom};
+use operator_api::config::{CacheLimits, KvSettings, ServiceSettings};
+use operator_api::resources::{GroupSpec, GroupStatus, KvResource, RestoreFrom};
 
 use super::{
     Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount,
     server_tls, shifted,
 };
 
-impl Group for KvCluster {
+impl Group for KvResource {
     const SERVICE: ServiceKind = ServiceKind::Kv;
 
     fn group(&self) -> &GroupSpec {
@@ -23,26 +23,25 @@ impl Group for KvCluster {
         self.status.as_ref()
     }
 
-    fn service_config(&self, listen: IpAddr) -> Result<ServiceConfig, Invalid> {
+    fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid> {
         let at = |port| SocketAddr::new(listen, port);
         let member_port = shifted(&self.spec.group.service, MEMBER_PORT);
         let client_tls = self.spec.client_tls.as_ref();
-        let config = KvConfig {
-            limits: self.spec.limits.clone(),
-            conflicts: self.spec.conflicts.clone(),
-            tokens_file: self
-                .spec
-                .tokens
-                .as_ref()
-                .map(|_| Path::new(TOKENS_DIR).join(TOKENS_KEY)),
-            tls: server_tls(client_tls.map(|tls| &tls.secret_ref)),
-            client_ca_file: client_tls
-                .and_then(|tls| tls.client_ca_secret_ref.as_ref())
-                .map(|_| Path::new(CLIENT_CA_DIR).join(CLIENT_CA_KEY)),
-            ..KvConfig::at(at(ClientPort::of(self)?.pod_port), at(member_port))
-        };
+        let mut config = KvSettings::at(at(ClientPort::of(self)?.pod_port), at(member_port));
+        config.limits = self.spec.limits.clone();
+        config.conflicts = self.spec.conflicts.clone();
+        config.tokens_file = self
+            .spec
+            .tokens
+            .as_ref()
+            .map(|_| Path::new(TOKENS_DIR).join(TOKENS_KEY));
+        config.tls = server_tls(client_tls.map(|tls| &tls.secret_ref));
+        config.client_ca_file = client_tls
+            .and_then(|tls| tls.client_ca_secret_ref.as_ref())
+            .map(|_| Path::new(CLIENT_CA_DIR).join(CLIENT_CA_KEY));
+
         config.validate().map_err(Invalid::Service)?;
-        Ok(ServiceConfig::Kv(config))
+        Ok(ServiceSettings::Kv(config))
     }
 
     fn member_port(&self) -> Option<u16> {

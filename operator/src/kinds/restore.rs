@@ -62,8 +62,8 @@ const FILE: &str = "backup";
 
 #[cfg(test)]
 mod tests {
-    use operator_api::AgentConfig;
-    use operator_api::resources::{AdcHub, KvCluster};
+    use operator_api::MemberConfig;
+    use operator_api::resources::{AdcResource, KvResource};
     use serde_json::json;
 
     use crate::build::{self, BuildInputs};
@@ -72,11 +72,11 @@ mod tests {
     use crate::validate::{Settings, validate};
 
     /// The members' configuration, and their pods.
-    fn members(from: serde_json::Value) -> (AgentConfig, serde_json::Value) {
-        members_of::<KvCluster>("KvCluster", from)
+    fn members(from: serde_json::Value) -> (MemberConfig, serde_json::Value) {
+        members_of::<KvResource>("KvCluster", from)
     }
 
-    fn members_of<K: Group>(kind: &str, from: serde_json::Value) -> (AgentConfig, serde_json::Value) {
+    fn members_of<K: Group>(kind: &str, from: serde_json::Value) -> (MemberConfig, serde_json::Value) {
         let resource: K = serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": kind,
             "metadata": {"name": "settings", "namespace": "racks"}, "spec": {"restoreFrom": from},
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn members_of_a_hub_find_it_there_too() {
         let from = json!({"type": "Secret", "secret": {"name": "old"}});
-        let (config, pod) = members_of::<AdcHub>("AdcHub", from.clone());
+        let (config, pod) = members_of::<AdcResource>("AdcHub", from.clone());
         assert_eq!(config.restore_from, members(from).0.restore_from);
         assert_eq!(volume(&pod).unwrap()["secret"]["secretName"], json!("old"));
     }

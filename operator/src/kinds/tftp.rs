@@ -8,16 +8,16 @@ use k8s_openapi::api::core::v1::{
 };
 use operator_api::Bytes;
 use operator_api::ServiceKind;
-use operator_api::config::{CacheLimits, FileSource, HttpConfig, ServiceConfig, TftpConfig};
+use operator_api::config::{CacheLimits, FileSource, HttpSettings, ServiceSettings, TftpSettings};
 use operator_api::resources::{
-    ConfigMapKey, GroupSpec, GroupStatus, LocalName, RestoreFrom, TftpCluster, TftpSource,
+    ConfigMapKey, GroupSpec, GroupStatus, LocalName, RestoreFrom, TftpResource, TftpSource,
 };
 
 use super::{
     Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, secret_mount, server_tls,
 };
 
-impl Group for TftpCluster {
+impl Group for TftpResource {
     const SERVICE: ServiceKind = ServiceKind::Tftp;
 
     fn group(&self) -> &GroupSpec {
@@ -28,33 +28,32 @@ impl Group for TftpCluster {
         self.status.as_ref()
     }
 
-    fn service_config(&self, listen: IpAddr) -> Result<ServiceConfig, Invalid> {
-        let config = TftpConfig {
-            listen: SocketAddr::new(listen, ClientPort::of(self)?.pod_port),
-            limits: self.spec.limits.clone(),
-            sources: self
-                .spec
-                .sources
-                .iter()
-                .map(file_source)
-                .collect::<Result<_, _>>()?,
-            uploads: self.spec.uploads.clone(),
-            names: self.spec.names.clone(),
-            map_file: self
-                .spec
-                .map_file
-                .as_ref()
-                .map(|_| Path::new(NAMES_DIR).join(MAP_FILE)),
-            users_file: users_secret(self).map(|_| Path::new(USERS_DIR).join(USERS_KEY)),
-            ignore_case: self.spec.ignore_case,
-            http: http(self, listen)?,
-            proxy_dhcp: self.spec.proxy_dhcp,
-        };
+    fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid> {
+        let mut config = TftpSettings::at(SocketAddr::new(listen, ClientPort::of(self)?.pod_port));
+        config.limits = self.spec.limits.clone();
+        config.sources = self
+            .spec
+            .sources
+            .iter()
+            .map(file_source)
+            .collect::<Result<_, _>>()?;
+        config.uploads = self.spec.uploads.clone();
+        config.names = self.spec.names.clone();
+        config.map_file = self
+            .spec
+            .map_file
+            .as_ref()
+            .map(|_| Path::new(NAMES_DIR).join(MAP_FILE));
+        config.users_file = users_secret(self).map(|_| Path::new(USERS_DIR).join(USERS_KEY));
+        config.ignore_case = self.spec.ignore_case;
+        config.http = http(self, listen)?;
+        config.proxy_dhcp = self.spec.proxy_dhcp;
+
         config.validate_runnable().map_err(Invalid::Service)?;
         if let Some(flaw) = config.flaw().filter(|_| !was_accepted(self)) {
             return Err(Invalid::Service(flaw));
         }
-        Ok(ServiceConfig::Tftp(config))
+        Ok(ServiceSettings::Tftp(config))
     }
 
     fn web_port(&self) -> Result<Option<ClientPort>, Invalid> {
@@ -129,7 +128,7 @@ impl Group for TftpCluster {
 
 /// Whether an operator has found this generation of the spec valid. Its group runs, and a stricter operator must keep
 /// repairing and upgrading it.
-fn was_accepted(resource: &TftpCluster) -> bool {
+fn was_accepted(resource: &TftpResource) -> bool {
     resource.status.as_ref().is_some_and(|status| {
         let mut conditions = status.conditions.iter();
         status.observed_generation == resource.metadata.generation
@@ -138,17 +137,18 @@ fn was_accepted(resource: &TftpCluster) -> bool {
 }
 
 /// The HTTP port of a member.
-fn http(cluster: &TftpCluster, listen: IpAddr) -> Result<Option<HttpConfig>, Invalid> {
+fn http(cluster: &TftpResource, listen: IpAddr) -> Result<Option<HttpSettings>, Invalid> {
     let port = cluster.web_port()?;
     let http = cluster.spec.http.as_ref().zip(port);
-    Ok(http.map(|(http, port)| HttpConfig {
-        listen: SocketAddr::new(listen, port.pod_port),
-        limits: http.limits.clone(),
-        tls: server_tls(http.tls.as_ref().map(|tls| &tls.secret_ref)),
+    Ok(http.map(|(http, port)| {
+        let mut config = HttpSettings::at(SocketAddr::new(listen, port.pod_port));
+        config.limits = http.limits.clone();
+        config.tls = server_tls(http.tls.as_ref().map(|tls| &tls.secret_ref));
+        config
     }))
 }
 
-fn users_secret(cluster: &TftpCluster) -> Option<&LocalName> {
+fn users_secret(cluster: &TftpResource) -> Option<&LocalName> {
     cluster.spec.http.as_ref()?.users_secret_ref.as_ref()
 }
 
@@ -283,7 +283,7 @@ mod tests {
                 "metadata": {"name": "boot", "generation": 2}, "status": status,
                 "spec": {"names": [{"pattern": "(a)", "to": ["$1_x", "b"]}]},
             });
-            let resource: TftpCluster = serde_json::from_value(resource).unwrap();
+            let resource: TftpResource = serde_json::from_value(resource).unwrap();
             let config = resource.service_config([0, 0, 0, 0].into());
             assert_eq!(config.is_ok(), is_valid, "{status}");
         }

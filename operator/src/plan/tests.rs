@@ -9,7 +9,7 @@ mod volumes;
 use std::fmt::Write as _;
 
 use operator_api::admin::{GroupMember, Identity, MemberDetail};
-use operator_api::resources::TftpCluster;
+use operator_api::resources::TftpResource;
 use operator_api::{Role, ServiceKind};
 
 use super::*;
@@ -24,7 +24,7 @@ struct World {
 }
 
 fn service(spec: serde_json::Value) -> Validated {
-    let resource: TftpCluster = serde_json::from_value(serde_json::json!({
+    let resource: TftpResource = serde_json::from_value(serde_json::json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "TftpCluster",
         "metadata": {"name": "boot", "namespace": "racks", "uid": "1"},

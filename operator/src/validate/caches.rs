@@ -4,7 +4,7 @@
 //! `caches` is therefore described like a group of its own.
 
 use k8s_openapi::api::core::v1::Toleration;
-use operator_api::config::{AgentConfig, CacheConfig, Durability, Endpoint, ServiceConfig};
+use operator_api::config::{CacheConfig, Durability, Endpoint, MemberConfig, ServiceSettings};
 use operator_api::resources::{GroupSpec, ServiceSpec};
 
 use super::pod::pod_shape;
@@ -76,7 +76,7 @@ fn agent(
     names: &Names,
     members: &Validated,
     ports: &[ClientPort],
-) -> Result<AgentConfig, Invalid> {
+) -> Result<MemberConfig, Invalid> {
     let of_members = &members.agent;
     let peers = |names: &Names, replicas| {
         let all = names.members(replicas).into_iter();
@@ -85,7 +85,7 @@ fn agent(
     let cache = CacheConfig {
         members: peers(&members.names, members.replicas),
         near: match of_members.service {
-            ServiceConfig::Tftp(_) => peers(names, wanted.replicas),
+            ServiceSettings::Tftp(_) => peers(names, wanted.replicas),
             // Key-value caches do not share downloads with each other, because keys are small.
             _ => Vec::new(),
         },
@@ -96,7 +96,7 @@ fn agent(
     let mut service = of_members.service.clone();
     let client_port = ports.first().map_or(0, |port| port.pod_port);
     match &mut service {
-        ServiceConfig::Tftp(tftp) => {
+        ServiceSettings::Tftp(tftp) => {
             // A cache gets its files only from the group.
             tftp.sources = Vec::new();
             tftp.uploads = Vec::new();
@@ -105,32 +105,31 @@ fn agent(
                 http.listen.set_port(port.pod_port);
             }
         }
-        ServiceConfig::Kv(kv) => kv.listen.set_port(client_port),
-        ServiceConfig::Adc(_) => {}
+        ServiceSettings::Kv(kv) => kv.listen.set_port(client_port),
+        ServiceSettings::Adc(_) => {}
     }
-    Ok(AgentConfig {
-        peer: Endpoint {
-            advertise: names.peer_address("$(POD_NAME)"),
-            ..of_members.peer.clone()
-        },
-        admin: Endpoint {
-            advertise: names.admin_address("$(POD_NAME)"),
-            ..of_members.admin.clone()
-        },
-        // A cache has no replicas from which it could recover writes lost in a crash.
-        durability: Durability::Strict,
-        client_address: ports.first().map(|port| names.client_address(port.service_port)),
-        addresses: Vec::new(),
-        interface: None,
-        virtual_mac: false,
-        kubernetes: None,
-        cache: Some(cache),
-        restore_from: None,
-        accepts_backup: false,
-        restore_archived: None,
-        service,
-        ..of_members.clone()
-    })
+    let mut config = of_members.clone();
+    config.peer = Endpoint {
+        advertise: names.peer_address("$(POD_NAME)"),
+        ..of_members.peer.clone()
+    };
+    config.admin = Endpoint {
+        advertise: names.admin_address("$(POD_NAME)"),
+        ..of_members.admin.clone()
+    };
+    // A cache has no replicas from which it could recover writes lost in a crash.
+    config.durability = Durability::Strict;
+    config.client_address = ports.first().map(|port| names.client_address(port.service_port));
+    config.addresses = Vec::new();
+    config.interface = None;
+    config.virtual_mac = false;
+    config.kubernetes = None;
+    config.cache = Some(cache);
+    config.restore_from = None;
+    config.accepts_backup = false;
+    config.restore_archived = None;
+    config.service = service;
+    Ok(config)
 }
 
 /// A toleration without a time limit. Without it, Kubernetes evicts pods from a node that has been unreachable for five

@@ -3,24 +3,25 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AdcAdmission, AdcFrontends, AdcHubOptions, AdcLimits};
+use super::{AdcAdmissionOptions, AdcFrontends, AdcGeneralOptions, AdcLimitOptions};
+pub use crate::compat::resources::{AdcHub, AdcHubSpec};
 use crate::resources::{ClientTls, LocalName, RestoreFrom, resource};
 
 resource! {
-    Adc, "AdcHub", "adchubs", "adc",
+    Adc, "AdcHub" as "AdcResource", "adchubs", "adc",
     "A highly available ADC chat hub: users keep their slots and nicks across a failover.";
     /// The desired state of a chat hub.
     #[x_kube(
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named()
     )]
-    pub struct AdcHubSpec {
+    pub struct AdcSpec {
         /// The hub's name and description, its addresses, and its chat history.
         #[serde(default)]
-        pub hub: AdcHubOptions,
+        pub hub: AdcGeneralOptions,
         /// Who may log in, and the requirements for users.
         #[serde(default)]
-        pub admission: AdcAdmission,
+        pub admission: AdcAdmissionOptions,
         /// Registered users that the hub imports from a Secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub registered_users: Option<AdcRegisteredUsers>,
@@ -36,7 +37,7 @@ resource! {
         pub frontends: AdcFrontends,
         /// Limits on connections, messages and stored data.
         #[serde(default)]
-        pub limits: AdcLimits,
+        pub limits: AdcLimitOptions,
         /// The backup to restore the new hub from, as written by `kubectl quorate backup`: registered users, bans,
         /// mutes, topic, history and audit log. It is used once, at bootstrap; later it may be removed, but not added
         /// or changed. If unset, the hub starts empty.

@@ -4,12 +4,13 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{KvConflicts, KvLimits};
+use super::{KvConflicts, KvOptions};
 use crate::Bytes;
+pub use crate::compat::resources::{KvCluster, KvClusterSpec};
 use crate::resources::{LocalName, RestoreFrom, Scheduling, StorageSpec, resource};
 
 resource! {
-    Kv, "KvCluster", "kvclusters", "kvc",
+    Kv, "KvCluster" as "KvResource", "kvclusters", "kvc",
     "A highly available, linearizable key-value store with HTTP, gRPC and etcd APIs: acknowledged writes are on a majority of disks.";
     /// The desired state of a key-value store.
     #[kube(validation = crate::resources::cache_names())]
@@ -18,10 +19,10 @@ resource! {
         validation = crate::resources::archive_is_named(),
         validation = crate::resources::caches_have_certificates()
     )]
-    pub struct KvClusterSpec {
+    pub struct KvSpec {
         /// Limits for values, clients and storage.
         #[serde(default)]
-        pub limits: KvLimits,
+        pub limits: KvOptions,
         /// Conflict policies by key prefix, at most 64. A policy decides what happens to a queued offline write if the
         /// quorum has changed the same key in the meantime. The longest matching prefix applies. Other keys use the
         /// policy `Arrival`.

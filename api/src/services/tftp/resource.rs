@@ -4,18 +4,19 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TftpLimits;
+use super::TftpOptions;
 use super::caches::CacheLimits;
-use super::http::HttpLimits;
+use super::http::HttpPortOptions;
 use super::names::NameRule;
 use super::proxy_dhcp::ProxyDhcp;
 use super::sources::default_bytes_max;
 use super::uploads::UploadRule;
 use crate::Bytes;
+pub use crate::compat::resources::{TftpCluster, TftpClusterSpec, TftpHttp};
 use crate::resources::{ClientTls, LocalName, RestoreFrom, Scheduling, StorageSpec, resource};
 
 resource! {
-    Tftp, "TftpCluster", "tftpclusters", "tftp",
+    Tftp, "TftpCluster" as "TftpResource", "tftpclusters", "tftp",
     "A highly available TFTP server: running downloads continue after a failover.";
     /// The desired state of a TFTP server.
     #[kube(validation = crate::resources::cache_names())]
@@ -33,10 +34,10 @@ resource! {
             has(self.pod.volumeMounts) && self.pod.volumeMounts.exists(mount, \
             (source.directory.path + '/').startsWith(mount.mountPath + '/')))")
         .message("the `directory.path` of each source must be in one of `pod.volumeMounts`"))]
-    pub struct TftpClusterSpec {
+    pub struct TftpSpec {
         /// Limits for transfers and files.
         #[serde(default)]
-        pub limits: TftpLimits,
+        pub limits: TftpOptions,
         /// ConfigMaps, volumes and web servers from which the server syncs files, at most 16.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 16))]
@@ -61,7 +62,7 @@ resource! {
         pub ignore_case: bool,
         /// Also serve the files over HTTP. Disabled if unset.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub http: Option<TftpHttp>,
+        pub http: Option<TftpHttpSpec>,
         /// Tell network boot clients where to boot from, beside the site's DHCP server. It needs an IPv4 address in
         /// `service.addresses`. Disabled if unset.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,14 +83,15 @@ resource! {
 /// Serves the files over HTTP. The client Service routes to the leader, and the Service `NAME-read` to every member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TftpHttp {
+#[non_exhaustive]
+pub struct TftpHttpSpec {
     /// Port of the Services. Default: 80, or 443 with `tls`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: Option<i32>,
     /// Options of the port. Flattened into this struct.
     #[serde(flatten)]
-    pub limits: HttpLimits,
+    pub limits: HttpPortOptions,
     /// The certificate, for HTTPS. Default: plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
@@ -262,9 +264,9 @@ mod tests {
 
     #[test]
     fn the_shortest_resource_has_every_default() {
-        let spec: TftpClusterSpec = serde_json::from_str("{}").unwrap();
+        let spec: TftpSpec = serde_json::from_str("{}").unwrap();
         assert_eq!(spec.group.replicas, 3);
         assert_eq!(spec.group.storage.size.0, "2Gi");
-        assert_eq!(spec.limits, TftpLimits::default());
+        assert_eq!(spec.limits, TftpOptions::default());
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ValueEnum;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use operator_api::config::{CacheConfig, CacheLimits, ServiceKind};
 use replication::edge::UpstreamLink;
 use replication::{Node, Seeds};
@@ -79,7 +79,7 @@ pub(super) fn chosen(
 
 impl Cache {
     /// Reads an edge cache's settings from a configuration; `None` for a member.
-    pub fn of(config: &AgentConfig) -> anyhow::Result<Option<Self>> {
+    pub fn of(config: &MemberConfig) -> anyhow::Result<Option<Self>> {
         let Some(CacheConfig {
             members,
             near,

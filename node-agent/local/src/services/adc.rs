@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use operator_api::config::{ServiceConfig, ServiceKind};
+use operator_api::config::{ServiceKind, ServiceSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, machine_config, make_absolute};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -54,9 +54,9 @@ impl LocalOptions for LocalArgs {
     }
 }
 
-pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
+pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
     let own: SavedOptions = member.chosen()?;
-    machine_config(ServiceKind::Adc, member, own.adc.unwrap_or_default())
+    member_config::service::configure(ServiceKind::Adc, &member.listeners(), own.adc.unwrap_or_default())
 }
 
 pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {

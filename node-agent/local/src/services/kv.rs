@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use member_config::service::with_options;
-use operator_api::config::{KvConfig, ServiceConfig};
+use operator_api::config::{KvSettings, ServiceSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -52,11 +52,11 @@ impl LocalOptions for LocalArgs {
     }
 }
 
-pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
+pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
     let own = member.own.unwrap_or(member.leader);
     let saved: SavedOptions = member.chosen()?;
     with_options(
-        &ServiceConfig::Kv(KvConfig::at(member.leader, own)),
+        &ServiceSettings::Kv(KvSettings::at(member.leader, own)),
         saved.kv.unwrap_or_default(),
     )
 }
@@ -75,7 +75,7 @@ fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
     );
     let anywhere = SocketAddr::from(([127, 0, 0, 1], 1));
     let config = with_options(
-        &ServiceConfig::Kv(KvConfig::at(anywhere, anywhere)),
+        &ServiceSettings::Kv(KvSettings::at(anywhere, anywhere)),
         options.clone(),
     )?;
     config.validate().map_err(|reason| anyhow!(reason))?;

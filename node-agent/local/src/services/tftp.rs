@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail};
 use member_config::service::with_options;
 use operator_api::Bytes;
-use operator_api::config::{FileSource, HttpConfig, LOCAL_ROOT, ServiceConfig, TftpConfig, UploadRule};
+use operator_api::config::{FileSource, HttpSettings, LOCAL_ROOT, ServiceSettings, TftpSettings, UploadRule};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -86,10 +86,10 @@ impl LocalOptions for LocalArgs {
     }
 }
 
-pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
+pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
     let own: SavedOptions = member.chosen()?;
-    let usual = ServiceConfig::Tftp(TftpConfig::at(member.leader));
-    let ServiceConfig::Tftp(mut config) = with_options(&usual, own.tftp.unwrap_or_default())? else {
+    let usual = ServiceSettings::Tftp(TftpSettings::at(member.leader));
+    let ServiceSettings::Tftp(mut config) = with_options(&usual, own.tftp.unwrap_or_default())? else {
         bail!("the `tftp` options describe a service other than TFTP");
     };
     if let Some(block_size_max) = own.block_size_max {
@@ -97,7 +97,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceCo
     }
     if let Some(listen) = member.web {
         let http = config.http.get_or_insert_with(|| {
-            let mut http = HttpConfig::at(listen);
+            let mut http = HttpSettings::at(listen);
             http.limits.list_directories = true;
             http
         });
@@ -117,7 +117,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceCo
         overwrite: true,
         ..UploadRule::default()
     }));
-    Ok(ServiceConfig::Tftp(config))
+    Ok(ServiceSettings::Tftp(config))
 }
 
 /// Reads options from a file, and checks them.
@@ -134,7 +134,10 @@ fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
     )?;
     let options: Map<String, Value> = serde_json::from_value(options)?;
     let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-    let config = with_options(&ServiceConfig::Tftp(TftpConfig::at(anywhere)), options.clone())?;
+    let config = with_options(
+        &ServiceSettings::Tftp(TftpSettings::at(anywhere)),
+        options.clone(),
+    )?;
     config.validate_runnable().map_err(|reason| anyhow!(reason))?;
     Ok(options)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kv::state::KvState;
 use kv::{KvCacheLink, KvCacheOptions};
 use member_config::machine;
-use operator_api::AgentConfig;
+use operator_api::MemberConfig;
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
@@ -18,7 +18,7 @@ use crate::services::cache_metrics::{self, CacheState};
 pub(super) async fn follow(
     terms: &machine::Cache,
     node: &Node,
-    config: &AgentConfig,
+    config: &MemberConfig,
 ) -> anyhow::Result<(KvCacheLink, UpstreamLink)> {
     let client_address = config.client_address.as_deref().unwrap_or_default();
     let line = terms.line(node, client_address).await?;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use member_config::machine;
-use operator_api::AgentConfig;
-use operator_api::config::TftpConfig;
+use operator_api::MemberConfig;
+use operator_api::config::TftpSettings;
 use prometheus::Registry;
 use replication::edge::UpstreamLink;
 use replication::{Node, Replica};
@@ -23,9 +23,9 @@ type Cache = tftp::files::Cache<Replica<TftpState>, UpstreamLink>;
 /// Sets this process up as an edge cache of the upstream group configured in `terms`.
 pub(super) async fn follow(
     terms: &machine::Cache,
-    tftp: &TftpConfig,
+    tftp: &TftpSettings,
     (node, files): (&Node, &Files),
-    config: &AgentConfig,
+    config: &MemberConfig,
 ) -> anyhow::Result<(Cache, UpstreamLink)> {
     ensure!(
         tftp.sources.is_empty() && tftp.uploads.is_empty(),

@@ -5,14 +5,14 @@ use std::process::Command;
 
 use anyhow::{Context, anyhow};
 use base::{Reloadable, TextInput};
-use operator_api::config::{NameRule, Template, TftpConfig};
+use operator_api::config::{NameRule, Template, TftpSettings};
 use tftp::names::map_file::MapFile;
 use tftp::names::{Action, Names, RuleSettings};
 use tftp::path::FilePath;
 use tftp::{Naming, Users};
 
 pub(super) fn naming(
-    tftp: &TftpConfig,
+    tftp: &TftpSettings,
     map_file: Option<TextInput>,
     users_file: Option<TextInput>,
 ) -> anyhow::Result<Naming> {
@@ -39,7 +39,7 @@ pub(super) fn naming(
 }
 
 /// Names each `refuse` rule that admits uploads, which earlier versions refused. `writeOnly` shows that this is intended.
-pub(super) fn warnings(tftp: &TftpConfig, names: &Names) -> Vec<String> {
+pub(super) fn warnings(tftp: &TftpSettings, names: &Names) -> Vec<String> {
     let uploads = tftp.uploads.iter().filter(|upload| !upload.write_only);
     let warnings = uploads.filter_map(|upload| {
         Some(format!(

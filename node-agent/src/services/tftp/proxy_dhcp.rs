@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use member_config::Effective;
-use operator_api::AgentConfig;
-use operator_api::config::ServiceConfig;
+use operator_api::MemberConfig;
+use operator_api::config::ServiceSettings;
 use replication::Replica;
 use tftp::server::{ProxyDhcp, ProxyDhcpOptions, ServerAddress};
 use tftp::state::TftpState;
@@ -42,8 +42,8 @@ pub(super) fn beside(
 }
 
 /// An edge cache takes the group's options but runs no ProxyDHCP, because it could not record a one-time boot.
-fn options(config: &AgentConfig) -> Option<ProxyDhcpOptions> {
-    let ServiceConfig::Tftp(tftp) = &config.service else {
+fn options(config: &MemberConfig) -> Option<ProxyDhcpOptions> {
+    let ServiceSettings::Tftp(tftp) = &config.service else {
         return None;
     };
     let configured = tftp.proxy_dhcp.filter(|_| config.cache.is_none())?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use member_config::{Effective, Reconfigure};
-use operator_api::config::{FileSource, ServiceConfig, TftpConfig};
+use operator_api::config::{FileSource, ServiceSettings, TftpSettings};
 use outbound::Proxies;
 use replication::Health;
 use tftp::files::{FileLimits, Files};
@@ -21,9 +21,9 @@ use crate::services::Inputs;
 /// The key of the alarm about flawed options in the member's health.
 const HEALTH_PART: &str = "tftp options";
 
-pub(super) fn of(effective: &Effective) -> anyhow::Result<&TftpConfig> {
+pub(super) fn of(effective: &Effective) -> anyhow::Result<&TftpSettings> {
     match &effective.config.service {
-        ServiceConfig::Tftp(tftp) => Ok(tftp),
+        ServiceSettings::Tftp(tftp) => Ok(tftp),
         other => Err(anyhow!("field service.kind cannot change to {}", other.kind())),
     }
 }
@@ -78,7 +78,7 @@ pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
     })
 }
 
-pub(super) const fn file_limits(tftp: &TftpConfig) -> FileLimits {
+pub(super) const fn file_limits(tftp: &TftpSettings) -> FileLimits {
     FileLimits {
         files_max: tftp.limits.files_max,
         content_bytes_max: tftp.limits.content_bytes_max.0,
@@ -129,7 +129,7 @@ pub(super) fn sources(inputs: Inputs<'_>) -> anyhow::Result<BTreeMap<String, Sou
     sources.collect()
 }
 
-fn uploads(tftp: &TftpConfig) -> anyhow::Result<Uploads> {
+fn uploads(tftp: &TftpSettings) -> anyhow::Result<Uploads> {
     let rules = tftp.uploads.iter().map(|rule| {
         Ok(UploadRule {
             prefix: rule.prefix.clone(),

@@ -23,7 +23,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         else {
             return Ok(());
         };
-        let mut config = GroupConfig::of(&self.group.agent, true);
+        let mut config = GroupConfig::of_member(&self.group.agent, true);
         for file in self.resource.stored_files() {
             // If the object is gone, members keep the copy that the kubelet has mounted.
             if let Some(content) = self.read(file).await? {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use operator_api::resources::{AdcHub, KvCluster, TftpCluster};
+use operator_api::resources::{AdcResource, KvResource, TftpResource};
 use regex_lite::Regex;
 use serde::Serialize;
 
@@ -145,9 +145,9 @@ fn resources_of_every_release_are_accepted_with_all_fields() {
         let rules = Validator::new().validate(schema, &resource, None);
         assert!(rules.is_ok(), "{name}: {rules:?}");
         let kept = match kind {
-            "TftpCluster" => validated::<TftpCluster>(&resource),
-            "KvCluster" => validated::<KvCluster>(&resource),
-            "AdcHub" => validated::<AdcHub>(&resource),
+            "TftpCluster" => validated::<TftpResource>(&resource),
+            "KvCluster" => validated::<KvResource>(&resource),
+            "AdcHub" => validated::<AdcResource>(&resource),
             _ => json!(QuorateBackup::deserialize(resource).unwrap()),
         };
         assert_kept(&name, &given, &kept);
@@ -186,9 +186,9 @@ fn operator_parses_every_enum_value_that_a_crd_allows() {
         assert!(!varied.is_empty(), "{kind}");
         for resource in varied {
             let error = match kind.as_str().unwrap() {
-                "TftpCluster" => TftpCluster::deserialize(resource).err(),
-                "KvCluster" => KvCluster::deserialize(resource).err(),
-                "AdcHub" => AdcHub::deserialize(resource).err(),
+                "TftpCluster" => TftpResource::deserialize(resource).err(),
+                "KvCluster" => KvResource::deserialize(resource).err(),
+                "AdcHub" => AdcResource::deserialize(resource).err(),
                 _ => QuorateBackup::deserialize(resource).err(),
             };
             assert!(error.is_none(), "{kind}: {error:?}");
