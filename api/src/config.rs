@@ -2,6 +2,7 @@
 //! (JSON).
 
 mod archive;
+mod declaration;
 pub mod group;
 mod kubernetes;
 
@@ -19,6 +20,7 @@ pub use crate::services::adc::{
     AdcLimitOptions, AdcRate, AdcSettings,
 };
 pub use crate::services::kv::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvConflicts, KvOptions, KvSettings};
+use crate::services::options::settings;
 pub use crate::services::tftp::caches::{CacheConfig, CacheLimits};
 pub use crate::services::tftp::http::{HttpPortOptions, HttpSettings};
 pub use crate::services::tftp::names::{NameRule, Template};
@@ -28,81 +30,105 @@ pub use crate::services::tftp::uploads::UploadRule;
 pub use crate::services::tftp::{TftpOptions, TftpSettings};
 pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
 pub use archive::{ArchiveConfig, ArchivedBackup};
+pub use declaration::Declaration;
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 
-/// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct MemberConfig {
-    /// The member's name, unique in its group and stable over restarts: a pod's name, or `tftp-0` under
-    /// `local`.
-    pub name: String,
-    /// Directory for the member's identity, log, snapshots and files. A lock file ensures that only one process uses
-    /// the directory.
-    pub data_dir: PathBuf,
-    /// The peer port, which carries Raft traffic.
-    pub peer: Endpoint,
-    /// The port for health, metrics, status and the admin API.
-    pub admin: Endpoint,
-    /// Heartbeat and election timeouts, which determine the failover time.
-    #[serde(default)]
-    pub timing: Timing,
-    /// Whether writes are fsynced before they are acknowledged.
-    #[serde(default)]
-    pub durability: Durability,
-    /// Mutual TLS between peers; plain TCP without it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub peer_tls: Option<PeerTls>,
-    /// File with the bearer token that mutating admin requests must carry. If unset, all mutating requests are refused.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token_file: Option<PathBuf>,
-    /// Format of log lines.
-    #[serde(default)]
-    pub log_format: LogFormat,
-    /// Log filter: one level, or levels by module (`info`, `info,tftp=debug`).
-    #[serde(default = "default_log_level")]
-    pub log_level: String,
-    /// Seconds for which a stopping member lets in-flight work finish after it has transferred leadership.
-    #[serde(default = "default_drain_seconds")]
-    pub drain_seconds: u32,
-    /// The leader's client address (`host:port`) to report in the member's status. Default: the service's own address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_address: Option<String>,
-    /// Virtual IPs in CIDR notation (`10.0.0.100/24`), at most 8. They are assigned to the leader's machine.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub addresses: Vec<String>,
-    /// Network interface for the virtual IPs. Default: the interface that already has an address in their subnet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub interface: Option<String>,
-    /// Whether each virtual IPv4 address has its own MAC address, which moves with it on failover. The GRUB boot loader
-    /// needs this to continue a download from another machine. Many wireless networks and hypervisors drop frames from
-    /// such extra MAC addresses.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub virtual_mac: bool,
-    /// The member's pod, and where the leader publishes its address. Only in Kubernetes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kubernetes: Option<KubernetesConfig>,
-    /// If set, this process runs as an edge cache of the group instead of as a member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cache: Option<CacheConfig>,
-    /// Exit when standard input closes, which means that the parent process has died.
-    #[serde(default)]
-    pub exit_with_stdin: bool,
-    /// A backup (`quorate-agent backup`) to restore if this member bootstraps the group. Ignored by a member that
-    /// already belongs to a group.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore_from: Option<PathBuf>,
-    /// Delay the bootstrap until a backup has been uploaded to the admin port (`PUT /v1/backup`). The backup is stored
-    /// at `restoreFrom` until the group exists.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub accepts_backup: bool,
-    /// If this member bootstraps the group, download the backup to restore from this archive. The backup is stored at
-    /// `restoreFrom` until the group exists.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore_archived: Option<ArchivedBackup>,
-    /// The service this member runs, with its options.
-    pub service: ServiceSettings,
+settings! {
+    /// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct MemberConfig {
+        /// The member's name, unique in its group and stable over restarts: a pod's name, or `tftp-0` under
+        /// `local`.
+        [machine]
+        pub name: String,
+        /// Directory for the member's identity, log, snapshots and files. A lock file ensures that only one process uses
+        /// the directory.
+        [machine]
+        pub data_dir: PathBuf,
+        /// The peer port, which carries Raft traffic.
+        [machine]
+        pub peer: Endpoint,
+        /// The port for health, metrics, status and the admin API.
+        [machine]
+        pub admin: Endpoint,
+        /// Heartbeat and election timeouts, which determine the failover time.
+        #[serde(default)]
+        [restart, witnesses, members_only]
+        pub timing: Timing,
+        /// Whether writes are fsynced before they are acknowledged.
+        #[serde(default)]
+        [machine]
+        pub durability: Durability,
+        /// Mutual TLS between peers; plain TCP without it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub peer_tls: Option<PeerTls>,
+        /// File with the bearer token that mutating admin requests must carry. If unset, all mutating requests are refused.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub token_file: Option<PathBuf>,
+        /// Format of log lines.
+        #[serde(default)]
+        [machine]
+        pub log_format: LogFormat,
+        /// Log filter: one level, or levels by module (`info`, `info,tftp=debug`).
+        #[serde(default = "default_log_level")]
+        [machine]
+        pub log_level: String,
+        /// Seconds for which a stopping member lets in-flight work finish after it has transferred leadership.
+        #[serde(default = "default_drain_seconds")]
+        [machine]
+        pub drain_seconds: u32,
+        /// The leader's client address (`host:port`) to report in the member's status. Default: the service's own address.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub client_address: Option<String>,
+        /// Virtual IPs in CIDR notation (`10.0.0.100/24`), at most 8. They are assigned to the leader's machine.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [live, members_only, of_pod]
+        pub addresses: Vec<String>,
+        /// Network interface for the virtual IPs. Default: the interface that already has an address in their subnet.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub interface: Option<String>,
+        /// Whether each virtual IPv4 address has its own MAC address, which moves with it on failover. The GRUB boot loader
+        /// needs this to continue a download from another machine. Many wireless networks and hypervisors drop frames from
+        /// such extra MAC addresses.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        [live, members_only, of_pod]
+        pub virtual_mac: bool,
+        /// The member's pod, and where the leader publishes its address. Only in Kubernetes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub kubernetes: Option<KubernetesConfig>,
+        /// If set, this process runs as an edge cache of the group instead of as a member.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub cache: Option<CacheConfig>,
+        /// Exit when standard input closes, which means that the parent process has died.
+        #[serde(default)]
+        [machine]
+        pub exit_with_stdin: bool,
+        /// A backup (`quorate-agent backup`) to restore if this member bootstraps the group. Ignored by a member that
+        /// already belongs to a group.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub restore_from: Option<PathBuf>,
+        /// Delay the bootstrap until a backup has been uploaded to the admin port (`PUT /v1/backup`). The backup is stored
+        /// at `restoreFrom` until the group exists.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        [machine]
+        pub accepts_backup: bool,
+        /// If this member bootstraps the group, download the backup to restore from this archive. The backup is stored at
+        /// `restoreFrom` until the group exists.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub restore_archived: Option<ArchivedBackup>,
+        /// The service this member runs, with its options.
+        [machine]
+        pub service: ServiceSettings,
+    }
 }
 
 impl MemberConfig {

@@ -6,7 +6,7 @@
 
 pub mod adc;
 pub mod kv;
-mod options;
+pub(crate) mod options;
 pub mod tftp;
 
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,13 @@ macro_rules! services {
         impl ServiceKind {
             /// Every service, in display order.
             pub const ALL: [Self; [$(ServiceKind::$kind),+].len()] = [$(Self::$kind),+];
+
+            /// The options in `service`, by their names there.
+            pub(crate) fn declarations(self) -> Vec<crate::config::Declaration> {
+                match self {
+                    $(Self::$kind => <$config as options::Declared>::declarations(),)+
+                }
+            }
 
             const fn description(self) -> &'static Description {
                 match self {

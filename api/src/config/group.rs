@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{LOCAL_ROOT, MemberConfig, ServiceKind};
+use super::{Declaration, LOCAL_ROOT, MemberConfig, ServiceKind};
 pub use crate::compat::config::differences;
 
 /// Stands in for the path of a file whose content the group stores.
@@ -60,24 +60,14 @@ impl Scope {
     /// The scope of an option. `is_managed` is that of [`GroupConfig`].
     #[must_use]
     pub fn of(kind: ServiceKind, option: &str, is_managed: bool) -> Self {
-        let scope = match option.strip_prefix("service.") {
-            None if matches!(option, "addresses" | "virtualMac") && !is_managed => Self::Live,
-            None if option == "timing" => Self::Restart,
-            None
-            | Some("kind" | "listen" | "memberListen" | "passwordKeyFile" | "clientCaFile" | "http.tls") => {
+        match Declaration::of(kind, option) {
+            Some(declared) if is_managed && (declared.is_of_pod || declared.scope == Self::Restart) => {
                 Self::Machine
             }
-            // Only a hub needs the same certificate on every member, because its clients pin it.
-            Some("tls" | "tls.certFile" | "tls.keyFile") if kind != ServiceKind::Adc => Self::Machine,
-            Some("http" | "http.listen" | "cacheBytesMax" | "threads" | "frontends" | "exactNicks") => {
-                Self::Restart
-            }
-            Some(_) => Self::Live,
-        };
-        if scope == Self::Restart && is_managed {
-            Self::Machine
-        } else {
-            scope
+            Some(declared) => declared.scope,
+            // A mistyped option must reach the parser, which refuses it by name.
+            None if option.starts_with("service.") => Self::Live,
+            None => Self::Machine,
         }
     }
 }

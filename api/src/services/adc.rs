@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::options::options;
+use super::options::{options, settings};
 use super::{Description, Protocol, Unknown};
 use crate::Bytes;
 pub use crate::compat::config::{AdcAdmission, AdcConfig, AdcHubOptions, AdcLimits};
@@ -31,21 +31,25 @@ options! {
     pub struct AdcGeneralOptions {
         /// The hub's name, 1 to 64 bytes.
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 64)))]
+        [live, hub_owners, text]
         name: String = "Quorate hub".to_owned();
 
         /// The hub's description, shown while it has no topic; at most 256 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 256)))]
+        [live, hub_owners, text]
         description: String = String::new();
 
         /// The message of the day, sent line by line to each user at login. At most 4096 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 4096)))]
+        [live, hub_owners, text]
         motd: String = String::new();
 
         /// The reply to the command `+rules`, sent line by line. At most 4096 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 4096)))]
+        [live, hub_owners, text]
         rules: String = String::new();
 
         /// The hub's public address, `adc://host:port`. Reported to hub list pingers.
@@ -57,37 +61,45 @@ options! {
                 "message": "`hub.publicAddress` must begin with 'adc://' or 'adcs://'",
             }])
         ))]
+        [live, hub_owners]
         public_address: Option<String> = None;
 
         /// The hub's owner. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
+        [live, hub_owners, text]
         owner: Option<String> = None;
 
         /// The hub's website. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
+        [live, hub_owners]
         website: Option<String> = None;
 
         /// Name of the network that the hub belongs to. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
+        [live, hub_owners, text]
         network: Option<String> = None;
 
         /// The hub's public IPv4 and IPv6 addresses. A dual-stack client connects to one of them to verify its own
         /// address in the other IP family (the ADC extension HBRI). If unset, HBRI is disabled.
         #[serde(skip_serializing_if = "Option::is_none")]
+        [live, hub_owners]
         hybrid: Option<AdcHybrid> = None;
 
         /// Lines of chat history that the hub keeps.
+        [live, hub_owners]
         history_lines_max: u16 = 200, 0..=1000, "every member has them in memory";
 
         /// Lines of chat history sent to each user at login.
+        [live, hub_owners]
         history_lines_on_join: u16 = 5, 0..=1000;
 
         /// Hours for which the login history keeps a departed user's nick, CID and address; 0 keeps none. Default: 168,
         /// which is a week.
         #[serde(skip_serializing_if = "Option::is_none")]
+        [live, hub_owners]
         login_history_hours: Option<u16> = None;
     }
 }
@@ -100,9 +112,11 @@ options! {
     }])))]
     pub struct AdcAdmissionOptions {
         /// Maximum concurrent users, at most 100000 together with `reservedPlaces`.
+        [live, hub_owners]
         users_max: u32 = 20_000, 1..=100_000;
 
         /// Extra slots reserved for registered users and operators, at most 100000 together with `usersMax`.
+        [live, hub_owners]
         reserved_places: u32 = 50, 0..=100_000;
 
         /// Where a client is redirected when the hub is full: `adc://host:port`, or several, separated by commas.
@@ -114,56 +128,70 @@ options! {
                 "message": "`admission.redirectWhenFull` must be addresses that begin with 'adc://' or 'adcs://', separated by commas",
             }])
         ))]
+        [live, hub_owners]
         redirect_when_full: Option<String> = None;
 
         /// Whether only registered users may log in.
+        [live, hub_owners]
         registered_only: bool = false;
 
         /// Whether users may register their own nick, with `+regme PASSWORD`.
+        [live, hub_owners]
         self_registration: bool = false;
 
         /// Whether nicks are case-sensitive.
+        [restart]
         exact_nicks: bool = false;
 
         /// Seconds that a client may take to log in.
         // The default is generous: a client that shares many files has been seen to take over 15 s to send its first
         // INF (user information) message.
+        [live, hub_owners]
         setup_seconds_max: u32 = 30, 1..=3600;
 
         /// Seconds for which the users of a failed member keep their slots and nicks.
         // The default covers the AirDC++ client, which reconnects 120 to 180 s after it loses its connection.
+        [live, hub_owners]
         grace_seconds: u32 = 200, 0..=86_400, "the log holds this time as a 32-bit number of milliseconds";
 
         /// Minimum share size of a user. Registered users are exempt.
+        [live, hub_owners]
         share_bytes_min: Bytes = Bytes(0);
 
         /// Minimum number of upload slots of a user. Registered users are exempt.
+        [live, hub_owners]
         slots_min: u32 = 0, 0..=10_000;
 
         /// Maximum number of hubs in which a user may be unregistered, this one included. Registered users of this hub
         /// are exempt.
+        [live, hub_owners]
         hubs_max: u32 = 1000, 1..=100_000;
 
         /// Minimum length of a search in characters, except searches by hash. Chinese characters and Korean syllables
         /// count twice.
+        [live, hub_owners]
         search_chars_min: u32 = 3, 0..=100;
 
         // The options below are omitted at their defaults, because members of older versions reject unknown options.
 
         /// Lowest class that may write in the main chat: `guest` (the default), `registered`, `operator` or `owner`.
         #[serde(skip_serializing_if = "is_default")]
+        [live, hub_owners]
         chat_class_min: AdcClass = AdcClass::Guest;
 
         /// Lowest class that may send private messages, as in `chatClassMin`. Every user may write to operators.
         #[serde(skip_serializing_if = "is_default")]
+        [live, hub_owners]
         private_class_min: AdcClass = AdcClass::Guest;
 
         /// Lowest class that may search, as in `chatClassMin`.
         #[serde(skip_serializing_if = "is_default")]
+        [live, hub_owners]
         search_class_min: AdcClass = AdcClass::Guest;
 
         /// Lowest class that may ask another user for a connection, as in `chatClassMin`. Every user may upload.
         #[serde(skip_serializing_if = "is_default")]
+        [live, hub_owners]
         download_class_min: AdcClass = AdcClass::Guest;
 
         /// Nicks that guests may not use, in any case; `*` stands for any text. At most 256, of 1 to 64 characters.
@@ -173,6 +201,7 @@ options! {
             inner(length(min = 1, max = 64)),
             extend("x-kubernetes-list-type" = "set")
         ))]
+        [live, hub_owners]
         forbidden_nicks: Vec<String> = Vec::new();
 
         /// Texts that messages may not contain, in any case. Operators are exempt. At most 256, of 1 to 64 characters.
@@ -182,10 +211,12 @@ options! {
             inner(length(min = 1, max = 64)),
             extend("x-kubernetes-list-type" = "set")
         ))]
+        [live, hub_owners]
         forbidden_words: Vec<String> = Vec::new();
 
         /// Maximum lines of one message in the main chat; 0 for no limit. Operators are exempt. Default: 30.
         #[serde(skip_serializing_if = "Option::is_none")]
+        [live, hub_owners]
         chat_lines_max: Option<u16> = None;
 
         /// Lowest class that must connect with TLS: `guest` for all users, `registered` for all who have a password.
@@ -196,6 +227,7 @@ options! {
             length(max = 10),
             regex(pattern = "^(guest|registered|operator|owner)$")
         ))]
+        [live, hub_owners]
         tls_class_min: Option<AdcClass> = None;
 
         /// IPv4 CIDRs behind the hub's own NAT, such as `192.168.0.0/16`, at most 32. Their users may name the address
@@ -206,11 +238,13 @@ options! {
             inner(length(min = 1, max = 64)),
             extend("x-kubernetes-list-type" = "set")
         ))]
+        [live]
         nat_networks: Vec<String> = Vec::new();
 
         /// The public IPv4 address that is shown for a user of `natNetworks` who names none.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(with = "Option<String>", length(min = 7, max = 15)))]
+        [live, hub_owners]
         nat_address: Option<Ipv4Addr> = None;
     }
 }
@@ -219,39 +253,48 @@ options! {
     /// A hub's limits on connections, messages and stored data.
     pub struct AdcLimitOptions {
         /// Maximum concurrent connections per member. Further clients get an error that asks them to retry later.
+        [live, hub_owners]
         connections_max: u32 = 25_000, 1..=1_000_000;
 
         /// Maximum connections from one IP address to each member; 0 for no limit. Must be 0 behind a load balancer
         /// that hides the clients' addresses.
         // The default allows for a household or an office behind one NAT address.
+        [live, hub_owners]
         connections_per_address_max: u32 = 32, 0..=1_000_000;
 
         /// Length of the longest line that a client may send. Longer lines are dropped.
         // The default matches that of the ADCH++ hub software.
+        [live, hub_owners]
         line_bytes_max: Bytes = Bytes::kibi(16), Bytes::kibi(1)..=Bytes::mebi(1), "each connection may hold a line in memory";
 
         /// Maximum size of one user's send queue, or 4Ki per user of the hub if that is more. A user who reads too
         /// slowly is disconnected.
+        [live, hub_owners]
         send_queue_bytes_max: Bytes = Bytes::mebi(4), Bytes(1)..=Bytes::gibi(1);
 
         /// Seconds after which a user that reads nothing at all is disconnected.
+        [live, hub_owners]
         slow_reader_seconds_max: u32 = 60, 1..=86_400;
 
         /// Idle seconds after which the hub sends a user an empty line as a keepalive. Must be less than the idle
         /// timeout of any load balancer. A dead connection is closed after about as long.
         // The default is below 60 s, the shortest idle timeout that is common among load balancers.
+        [live, hub_owners]
         keep_alive_seconds: u32 = 45, 1..=86_400;
 
         /// Rate limits per user, for each kind of message. Operators are exempt.
+        [live, hub_owners]
         flood_limits: AdcFloodLimits = AdcFloodLimits::default();
 
         /// Maximum number of registered users.
         // Unlike the custom resource, a member's configuration file also accepts 0, which disables registration.
         #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 10_000_000)))]
+        [live, hub_owners]
         accounts_max: u32 = 100_000;
 
         /// Maximum number of bans.
         #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 10_000_000)))]
+        [live, hub_owners]
         bans_max: u32 = 10_000;
 
         /// CIDRs of load balancers, such as `10.0.0.0/8`, at most 32. Their connections must start with a PROXY
@@ -268,48 +311,60 @@ options! {
                 }]
             )
         ))]
+        [live]
         proxy_networks: Vec<String> = Vec::new();
 
         /// Threads that serve connections; 0 for one per CPU, but at most 8.
+        [restart]
         threads: u16 = 0, 0..=64;
     }
 }
 
-/// The options of a member of an ADC hub.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct AdcSettings {
-    /// The TCP address for clients, plain and TLS. A socket passed by the parent (`LISTEN_FDS`) overrides it.
-    pub listen: SocketAddr,
-    /// An additional TCP address that this member serves whether or not it is the leader. Not allowed if only the
-    /// leader accepts users.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub member_listen: Option<SocketAddr>,
-    /// Which members accept users.
-    #[serde(default)]
-    pub frontends: AdcFrontends,
-    /// The hub's name and description. Flattened into this struct, like `admission` and `limits`.
-    #[serde(flatten)]
-    pub hub: AdcGeneralOptions,
-    /// Who may log in, and the requirements for users.
-    #[serde(flatten)]
-    pub admission: AdcAdmissionOptions,
-    /// Limits on connections, messages and stored data.
-    #[serde(flatten)]
-    pub limits: AdcLimitOptions,
-    /// File with the 32-byte key, in hex, that encrypts passwords in logs and snapshots; the same on every member.
-    /// Without it, registration is disabled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub password_key_file: Option<PathBuf>,
-    /// A JSON file of registered users, `[{"nick": ..., "password": ..., "class": "operator"}]`, which the leader
-    /// imports.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub users_file: Option<PathBuf>,
-    /// The certificate for `adcs://`, the same on every member, because clients pin it. Without it the hub
-    /// makes its own, if it has a `passwordKeyFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<ServerTls>,
+settings! {
+    /// The options of a member of an ADC hub.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct AdcSettings {
+        /// The TCP address for clients, plain and TLS. A socket passed by the parent (`LISTEN_FDS`) overrides it.
+        [machine]
+        pub listen: SocketAddr,
+        /// An additional TCP address that this member serves whether or not it is the leader. Not allowed if only the
+        /// leader accepts users.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub member_listen: Option<SocketAddr>,
+        /// Which members accept users.
+        #[serde(default)]
+        [restart]
+        pub frontends: AdcFrontends,
+        /// The hub's name and description. Flattened into this struct, like `admission` and `limits`.
+        #[serde(flatten)]
+        [flattened]
+        pub hub: AdcGeneralOptions,
+        /// Who may log in, and the requirements for users.
+        #[serde(flatten)]
+        [flattened]
+        pub admission: AdcAdmissionOptions,
+        /// Limits on connections, messages and stored data.
+        #[serde(flatten)]
+        [flattened]
+        pub limits: AdcLimitOptions,
+        /// File with the 32-byte key, in hex, that encrypts passwords in logs and snapshots; the same on every member.
+        /// Without it, registration is disabled.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub password_key_file: Option<PathBuf>,
+        /// A JSON file of registered users, `[{"nick": ..., "password": ..., "class": "operator"}]`, which the leader
+        /// imports.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub users_file: Option<PathBuf>,
+        /// The certificate for `adcs://`, the same on every member, because clients pin it. Without it the hub
+        /// makes its own, if it has a `passwordKeyFile`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub tls: Option<ServerTls>,
+    }
 }
 
 /// A class of users. Each has the rights of those before it.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::options::options;
+use super::options::{options, settings};
 use super::{Description, Protocol};
 use crate::Bytes;
 pub use crate::compat::config::{KvConfig, KvLimits};
@@ -34,78 +34,96 @@ options! {
     /// Limits of a key-value store.
     pub struct KvOptions {
         /// Maximum size of a value, and of a key in etcd's API. Like etcd's `--max-request-bytes`.
+        [live]
         value_bytes_max: Bytes = Bytes::kibi(1536), Bytes(1)..=Bytes::mebi(10), "a value must fit into one log entry";
 
         /// Maximum concurrent client connections per member, counting the leader's port and the member's own port
         /// together. Further clients get status 503 after a second.
+        [live]
         connections_max: u32 = 10_000, 1..=1_000_000;
 
         /// Seconds that a request with an uncertain outcome waits beyond its timeout before it fails with `unknown`.
+        [live]
         unknown_after_seconds: u32 = 30, 0..=3600;
 
         /// Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Every
         /// member holds all data in memory. Capped at 8Gi.
         // Unlike the custom resource, a member's configuration file also accepts 0, which refuses all new data.
         #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1)))]
+        [live]
         storage_bytes_max: Bytes = Bytes::mebi(256);
 
         /// Seconds for which old revisions stay readable and watchable; 0 until a client compacts them. Like etcd's
         /// `--auto-compaction-retention`.
+        [live]
         history_seconds: u32 = 3600, 0..=31_536_000;
 
         /// Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0
         /// means a quarter of `storageBytesMax`. Capped at 8Gi.
+        [live]
         history_bytes_max: Bytes = Bytes(0);
 
         /// Maximum number of comparisons, and of operations in each branch, of a transaction in etcd's API. Like etcd's
         /// `--max-txn-ops`.
+        [live]
         transaction_ops_max: u32 = 128, 1..=10_000, "the check for duplicate keys is quadratic";
 
         /// Seconds between progress notifications on an idle etcd watch that asks for them.
+        [live]
         progress_notify_seconds: u32 = 1, 1..=86_400;
 
         /// Each member's URL in etcd's `member list`, such as `https://{name}.example.com:2379`. `{name}` is the member's
         /// name, and `{host}` and `{port}` are those of its own client port. Like etcd's `--advertise-client-urls`.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(max = 256), pattern(r"^https?://")))]
+        [live]
         advertised_client_url: Option<String> = None;
 
         /// Origins of web pages that may call etcd's JSON gateway, such as `https://app.example.com`, or `*` for all; at
         /// most 32. Like etcd's `--cors`.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 32), inner(length(min = 1, max = 256)), extend("x-kubernetes-list-type" = "set")))]
+        [live]
         cors_origins: Vec<String> = Vec::new();
     }
 }
 
-/// The options of a member of a key-value store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct KvSettings {
-    /// The TCP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
-    pub listen: SocketAddr,
-    /// The TCP address that this member serves whether or not it is the leader.
-    pub member_listen: SocketAddr,
-    /// Limits for values, clients and storage. Flattened into this struct.
-    #[serde(flatten)]
-    pub limits: KvOptions,
-    /// Conflict policies by key prefix. A policy decides what happens to a queued offline write if the quorum has
-    /// changed the same key in the meantime. The longest matching prefix applies.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub conflicts: Vec<KvConflicts>,
-    /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Without it,
-    /// authentication is disabled and every client has full access. Reloaded within seconds of a change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tokens_file: Option<PathBuf>,
-    /// TLS on the client ports; plain TCP without it. The files are reloaded within seconds of a change and apply to
-    /// new connections.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<ServerTls>,
-    /// PEM bundle of client CAs. If set, clients must present a certificate signed by one of them (mTLS). Requires
-    /// `tls`. Reloaded within seconds of a change; applies to new connections.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_ca_file: Option<PathBuf>,
+settings! {
+    /// The options of a member of a key-value store.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct KvSettings {
+        /// The TCP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
+        [machine]
+        pub listen: SocketAddr,
+        /// The TCP address that this member serves whether or not it is the leader.
+        [machine]
+        pub member_listen: SocketAddr,
+        /// Limits for values, clients and storage. Flattened into this struct.
+        #[serde(flatten)]
+        [flattened]
+        pub limits: KvOptions,
+        /// Conflict policies by key prefix. A policy decides what happens to a queued offline write if the quorum has
+        /// changed the same key in the meantime. The longest matching prefix applies.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [live]
+        pub conflicts: Vec<KvConflicts>,
+        /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Without it,
+        /// authentication is disabled and every client has full access. Reloaded within seconds of a change.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub tokens_file: Option<PathBuf>,
+        /// TLS on the client ports; plain TCP without it. The files are reloaded within seconds of a change and apply to
+        /// new connections.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub tls: Option<ServerTls>,
+        /// PEM bundle of client CAs. If set, clients must present a certificate signed by one of them (mTLS). Requires
+        /// `tls`. Reloaded within seconds of a change; applies to new connections.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub client_ca_file: Option<PathBuf>,
+    }
 }
 
 /// The conflict policy for one key prefix.

@@ -1,4 +1,5 @@
-//! `options!`: options that a member's configuration and a custom resource have in common.
+//! The macros that declare options: `options!` for those that a member's configuration and a custom resource have in
+//! common, and `settings!` for the structs around them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,19 +8,25 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Defines a struct of options. Each has a type, a default and, for numbers, an allowed range:
+use crate::config::Declaration;
+
+/// Defines a struct of options. Each has a scope, a type, a default and, for numbers, an allowed range:
 ///
 /// ```ignore
 /// options! {
 ///     /// Limits of an echo server.
 ///     pub struct EchoLimits {
 ///         /// Maximum concurrent clients.
+///         [live]
 ///         clients_max: u32 = 1000, 1..=1_000_000;
 ///         /// Maximum packet size in bytes.
+///         [restart, members_only]
 ///         packet_bytes_max: u16 = 1400, 1..=65_507, "the maximum UDP payload";
 ///     }
 /// }
 /// ```
+///
+/// The brackets hold `machine`, `restart` or `live`, and then any other builder methods of [`Declaration`].
 ///
 /// Custom resources reject any number outside its range. A member's configuration rejects smaller numbers, and larger
 /// ones only if the option gives a reason why the service cannot handle them.
@@ -31,6 +38,7 @@ macro_rules! options {
         pub struct $name:ident {
             $(
                 $(#[$attribute:meta])*
+                [$($tags:tt)+]
                 $option:ident: $type:ty = $default:expr $(, $range:expr $(, $reason:literal)?)?;
             )+
         }
@@ -49,6 +57,12 @@ macro_rules! options {
                 )])?
                 pub $option: $type,
             )+
+        }
+
+        impl $crate::services::options::Declared for $name {
+            fn declarations() -> Vec<$crate::config::Declaration> {
+                [$($crate::services::options::declare!($option: $type, $($tags)+)),+].concat()
+            }
         }
 
         impl Default for $name {
@@ -75,6 +89,54 @@ macro_rules! options {
 }
 pub(super) use options;
 
+/// Defines a struct of a member's configuration. Each field has brackets as in [`options!`]. They may also say
+/// `flattened`, or end with `; TYPE` if the fields of that type have scopes of their own.
+macro_rules! settings {
+    (
+        $(#[$about:meta])*
+        pub struct $name:ident {
+            $($(#[$attribute:meta])* [$($tags:tt)+] pub $option:ident: $type:ty,)+
+        }
+    ) => {
+        $(#[$about])*
+        #[non_exhaustive]
+        pub struct $name {
+            $($(#[$attribute])* pub $option: $type,)+
+        }
+
+        impl $crate::services::options::Declared for $name {
+            fn declarations() -> Vec<$crate::config::Declaration> {
+                [$($crate::services::options::declare!($option: $type, $($tags)+)),+].concat()
+            }
+        }
+    };
+}
+pub(crate) use settings;
+
+/// The declarations of one field.
+macro_rules! declare {
+    ($option:ident: $type:ty, flattened) => {
+        <$type as $crate::services::options::Declared>::declarations()
+    };
+    ($option:ident: $type:ty, $scope:ident $(, $tag:ident)* $(; $fields:ty)?) => {
+        vec![$crate::config::Declaration::$scope(stringify!($option))
+            $(.$tag())*
+            $(.with_fields(<$fields as $crate::services::options::Declared>::declarations()))?]
+    };
+}
+pub(crate) use declare;
+
+/// A struct whose fields are options.
+pub(crate) trait Declared {
+    fn declarations() -> Vec<Declaration>;
+}
+
+impl<T: Declared> Declared for Box<T> {
+    fn declarations() -> Vec<Declaration> {
+        T::declarations()
+    }
+}
+
 /// Checks that an option's value is in `range`. The upper bound is enforced only if there is a `reason` for it; see
 /// [`options!`].
 pub(super) fn check<T>(number: &T, range: &RangeInclusive<T>, reason: Option<&&str>) -> Result<(), String>
@@ -92,7 +154,7 @@ where
 }
 
 /// Turns the name of a field into that of an option: `files_max` into `filesMax`.
-pub(super) fn camel_case(field: &str) -> String {
+pub(crate) fn camel_case(field: &str) -> String {
     let mut words = field.split('_');
     let first = words.next().unwrap_or_default().to_owned();
     words.fold(first, |name, word| {

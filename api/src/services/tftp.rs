@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::options::options;
+use super::options::{options, settings};
 use super::{Description, Protocol};
 use crate::Bytes;
 pub use crate::compat::config::{TftpConfig, TftpLimits};
@@ -47,87 +47,110 @@ options! {
     }])))]
     pub struct TftpOptions {
         /// Maximum concurrent transfers. Further requests get an ERROR (code 0).
+        [live]
         sessions_max: u32 = 10_000, 1..=1_000_000;
 
         /// Maximum concurrent transfers per client address, at most `sessionsMax`. Further requests get an ERROR (code
         /// 0).
         // The default is high because a phone system or a whole rack behind NAT shares one address, and each boot ROM
         // sends two or three requests at once.
+        [live]
         sessions_per_client_max: u32 = 1_000, 1..=1_000_000;
 
         /// Maximum retransmissions of a packet, with exponential backoff, before the transfer is aborted.
         // With exponential backoff (RFC 1123 4.2.3.2), the default gives up after about 50 s, like U-Boot's own
         // timeout. The limit also bounds how many packets a new leader sends to a client that is gone.
+        [live]
         retransmissions_max: u32 = 10, 1..=1000;
 
         /// Seconds without a packet from the client after which its transfer is aborted. curl waits 72 s before it
         /// retransmits.
+        [live]
         idle_seconds_max: u32 = 120, 1..=86_400;
 
         /// The largest `blksize` (RFC 2348) that is granted, in bytes.
+        [live]
         block_size_max: u16 = 65_464, 8..=65_464, "RFC 2348";
 
         /// Whether blocks may exceed the path MTU. They are then sent as IP fragments, which some firmware reassembles
         /// incorrectly.
+        [live]
         fragments: bool = false;
 
         /// The largest `windowsize` (RFC 7440) that is granted, in blocks, but never more than 8192, or 32 for
         /// uploads.
+        [live]
         window_size_max: u16 = 64, 1..=65_535;
 
         /// Whether a member without a quorum takes the virtual IP, if no other machine has it, and serves downloads from
         /// its own disk. Those files may be stale.
+        [live]
         serve_without_quorum: bool = true;
 
         /// Size of each member's in-memory cache of file content, shared by all transfers.
+        [restart, members_only]
         cache_bytes_max: Bytes = Bytes::mebi(64);
 
         /// Maximum disk space for all files on each member.
+        [live, witnesses]
         content_bytes_max: Bytes = Bytes::gibi(1024);
 
         /// Maximum number of files.
+        [live, witnesses]
         files_max: u32 = 100_000, 1..=10_000_000;
 
         /// Maximum size of an upload. With 0, only empty files are accepted.
         // The default is large enough for firmware images and crash dumps.
+        [live]
         upload_bytes_max: Bytes = Bytes::gibi(1);
     }
 }
 
-/// The options of a member of a TFTP server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct TftpSettings {
-    /// The UDP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
-    pub listen: SocketAddr,
-    /// Limits for transfers and files. Flattened into this struct.
-    #[serde(flatten)]
-    pub limits: TftpOptions,
-    /// Directories and web servers from which the leader syncs files.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sources: Vec<FileSource>,
-    /// Which files clients may upload. Without any rule all uploads are refused.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub uploads: Vec<UploadRule>,
-    /// Rules that rewrite or refuse requested file names.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub names: Vec<NameRule>,
-    /// A remap file in the format of tftpd-hpa's `--map-file`. Its rules apply before those of `names`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub map_file: Option<PathBuf>,
-    /// A file with a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub users_file: Option<PathBuf>,
-    /// Whether to fall back to a case-insensitive match if no file has the exact name.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ignore_case: bool,
-    /// Also serve the files over HTTP. Disabled if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub http: Option<HttpSettings>,
-    /// Tell network boot clients where to boot from, beside the site's DHCP server. Disabled if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proxy_dhcp: Option<ProxyDhcp>,
+settings! {
+    /// The options of a member of a TFTP server.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct TftpSettings {
+        /// The UDP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
+        [machine]
+        pub listen: SocketAddr,
+        /// Limits for transfers and files. Flattened into this struct.
+        #[serde(flatten)]
+        [flattened]
+        pub limits: TftpOptions,
+        /// Directories and web servers from which the leader syncs files.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [live, members_only]
+        pub sources: Vec<FileSource>,
+        /// Which files clients may upload. Without any rule all uploads are refused.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [live, members_only]
+        pub uploads: Vec<UploadRule>,
+        /// Rules that rewrite or refuse requested file names.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [live]
+        pub names: Vec<NameRule>,
+        /// A remap file in the format of tftpd-hpa's `--map-file`. Its rules apply before those of `names`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub map_file: Option<PathBuf>,
+        /// A file with a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub users_file: Option<PathBuf>,
+        /// Whether to fall back to a case-insensitive match if no file has the exact name.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        [live]
+        pub ignore_case: bool,
+        /// Also serve the files over HTTP. Disabled if unset.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [restart; HttpSettings]
+        pub http: Option<HttpSettings>,
+        /// Tell network boot clients where to boot from, beside the site's DHCP server. Disabled if unset.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live]
+        pub proxy_dhcp: Option<ProxyDhcp>,
+    }
 }
 
 impl TftpSettings {

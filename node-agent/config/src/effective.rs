@@ -8,6 +8,7 @@ use anyhow::{Context, anyhow};
 use base::TextInput;
 use operator_api::MemberConfig;
 use operator_api::config::group::{GroupConfig, STORED, Scope};
+use operator_api::config::{Declaration, ServiceKind};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -25,28 +26,14 @@ pub enum Part {
 
 impl Part {
     /// Whether the group's value of `option` applies to this process.
-    pub(super) fn takes(self, option: &str, is_managed: bool) -> bool {
-        let is_one_of = |names: &[&str]| {
-            let is_within = |name: &&str| {
-                option
-                    .strip_prefix(name)
-                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-            };
-            names.iter().any(is_within)
-        };
+    pub(super) fn takes(self, kind: ServiceKind, option: &str, is_managed: bool) -> bool {
+        let declared = Declaration::of(kind, option);
         match self {
             Self::Member => true,
-            Self::Witness => is_one_of(&["timing", "service.contentBytesMax", "service.filesMax"]),
+            Self::Witness => declared.is_some_and(|declared| declared.applies_to_witnesses),
             // An edge cache gets the group's tokens in another way. A tokens file of its own narrows them.
-            Self::Cache if is_one_of(&["service.tokensFile"]) => is_managed,
-            Self::Cache => !is_one_of(&[
-                "addresses",
-                "virtualMac",
-                "timing",
-                "service.sources",
-                "service.uploads",
-                "service.cacheBytesMax",
-            ]),
+            Self::Cache if option == "service.tokensFile" => is_managed,
+            Self::Cache => !declared.is_some_and(|declared| declared.is_members_only),
         }
     }
 }
@@ -77,7 +64,9 @@ impl Effective {
         let Some(group) = group else {
             return Ok(Self::own(own.clone()));
         };
-        let config = group.overlay_on(own, |option, _| part.takes(option, group.is_managed));
+        let config = group.overlay_on(own, |option, _| {
+            part.takes(own.service.kind(), option, group.is_managed)
+        });
         let config = config.map_err(|why| anyhow!(why))?;
         crate::file::validate(&config)?;
         let files = group.files.iter();

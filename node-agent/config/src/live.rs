@@ -332,7 +332,7 @@ impl LiveConfig {
         options.retain(|option| {
             let is_edited =
                 edited_files.contains(&option.as_str()) || is_edited && named.options.contains_key(option);
-            is_edited && self.0.part.takes(option, false)
+            is_edited && self.0.part.takes(own.service.kind(), option, false)
         });
         (!options.is_empty()).then(|| {
             format!(

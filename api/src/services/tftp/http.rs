@@ -6,33 +6,39 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::compat::config::{HttpConfig, HttpLimits};
 use crate::config::ServerTls;
-use crate::services::options::options;
+use crate::services::options::{options, settings};
 
 options! {
     /// Options of a TFTP server's HTTP port.
     pub struct HttpPortOptions {
         /// Whether a request for a directory returns a listing of its files.
+        [live]
         list_directories: bool = false;
 
         /// Maximum concurrent HTTP connections per member. Further clients get status 503.
         // The default allows a whole rack to boot at once, with a few connections per machine.
+        [live]
         connections_max: u32 = 4_096, 1..=1_000_000;
     }
 }
 
-/// The HTTP port of a member of a TFTP server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct HttpSettings {
-    /// The TCP address that every member serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
-    pub listen: SocketAddr,
-    /// Options of the port. Flattened into this struct.
-    #[serde(flatten)]
-    pub limits: HttpPortOptions,
-    /// The certificate, for HTTPS; plain HTTP without it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<ServerTls>,
+settings! {
+    /// The HTTP port of a member of a TFTP server.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct HttpSettings {
+        /// The TCP address that every member serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
+        [restart]
+        pub listen: SocketAddr,
+        /// Options of the port. Flattened into this struct.
+        #[serde(flatten)]
+        [flattened]
+        pub limits: HttpPortOptions,
+        /// The certificate, for HTTPS; plain HTTP without it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub tls: Option<ServerTls>,
+    }
 }
 
 impl HttpSettings {

@@ -9,15 +9,9 @@ use base::blocking;
 use member_config::{ChangeError, LiveConfig};
 use operator_api::ServiceKind;
 use operator_api::admin::config::{ApplyConfig, ConfigShown};
-use operator_api::config::group::Scope;
+use operator_api::config::Declaration;
 use replication::{ConfigError, ProposeError};
 use serde_json::Value;
-
-/// The options whose values are typed without quotes, even if they look like numbers.
-const TEXTS: [&str; 6] = ["name", "description", "motd", "rules", "owner", "network"];
-/// The options that only the machines' administrator may see and change: they name files, or decide whose addresses the
-/// hub trusts.
-const RESERVED: [&str; 4] = ["usersFile", "tls", "proxyNetworks", "natNetworks"];
 
 pub(super) fn configure(config: LiveConfig) -> Configure {
     Arc::new(move |nick, setting| {
@@ -37,15 +31,19 @@ pub(super) fn configure(config: LiveConfig) -> Configure {
     })
 }
 
-fn is_settable(option: &str) -> bool {
-    option.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        && !RESERVED.contains(&option)
-        && Scope::of(ServiceKind::Adc, &format!("service.{option}"), false) == Scope::Live
+/// The declaration of an option that the hub's owners may see and change.
+fn settable(option: &str) -> Option<&'static Declaration> {
+    Declaration::of(ServiceKind::Adc, &format!("service.{option}"))
+        .filter(|declared| declared.is_for_hub_owners && !option.contains('.'))
 }
 
 async fn set(live: LiveConfig, nick: &str, Setting { option, value }: Setting) -> anyhow::Result<String> {
     ensure!(
-        is_settable(&option),
+        option.is_empty() || Declaration::of(ServiceKind::Adc, &format!("service.{option}")).is_some(),
+        "the hub has no option `{option}`"
+    );
+    ensure!(
+        option.is_empty() || settable(&option).is_some(),
         "{option} cannot be shown or changed in the chat: use `quorate-agent config`"
     );
     let reader = live.clone();
@@ -63,7 +61,7 @@ async fn set(live: LiveConfig, nick: &str, Setting { option, value }: Setting) -
     } else {
         let parsed = serde_json::from_str(&value)
             .ok()
-            .filter(|_| !TEXTS.contains(&option.as_str()));
+            .filter(|_| !settable(&option).is_some_and(|declared| declared.is_text));
         config
             .options
             .insert(name, parsed.unwrap_or(Value::String(value)));
@@ -94,7 +92,7 @@ fn show(shown: &ConfigShown, wanted: &str) -> String {
     let lines = shown.config.options.iter().filter_map(|(name, value)| {
         let option = name
             .strip_prefix("service.")
-            .filter(|option| is_settable(option))?;
+            .filter(|option| settable(option).is_some())?;
         (wanted.is_empty() || wanted == option).then(|| format!("{option}: {value}"))
     });
     match Vec::from_iter(lines).join("\n") {

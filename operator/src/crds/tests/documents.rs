@@ -1,5 +1,8 @@
 //! The parts of the manual and of the chart that are generated from the CRDs. `just generate` updates them.
 
+use operator_api::config::Declaration;
+use operator_api::config::group::Scope;
+
 use super::*;
 
 /// Start marker of an option table in a document, followed by the resource's kind and the path of a field in its spec:
@@ -25,12 +28,26 @@ fn table(kind: &str, field: &str) -> String {
     let object = object.map(|object| object.get("items").unwrap_or(object));
     let options = object.and_then(|object| object["properties"].as_object());
     let options = options.unwrap_or_else(|| panic!("{kind} has no options in {field}"));
-    let mut table = "| field | default | meaning |\n|---|---|---|\n".to_owned();
+    let service = KINDS.iter().find(|known| known.kind == kind).unwrap().service;
+    let declared = |name| Declaration::of(service, &format!("service.{name}"));
+    let has_scopes = options.keys().all(|name| declared(name).is_some());
+    let mut table = String::from(match has_scopes {
+        true => "| field | default | change | meaning |\n|---|---|---|---|\n",
+        false => "| field | default | meaning |\n|---|---|---|\n",
+    });
     for (name, option) in options {
         let text = option["description"].as_str().unwrap().replace('|', "\\|");
         let (meaning, default) = text.split_once(" Default: ").unwrap_or((&text, "none"));
         let default = default.trim_end_matches('.');
-        table += &format!("| `{name}` | {default} | {meaning} |\n");
+        let change = declared(name)
+            .filter(|_| has_scopes)
+            .map_or("", |declared| match declared.scope {
+                Scope::Live if declared.is_for_hub_owners => " live, `+set` |",
+                Scope::Live => " live |",
+                Scope::Restart => " restart |",
+                Scope::Machine => " each machine |",
+            });
+        table += &format!("| `{name}` | {default} |{change} {meaning} |\n");
     }
     table
 }
