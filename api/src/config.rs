@@ -110,6 +110,10 @@ settings! {
         #[serde(default)]
         [machine]
         pub exit_with_stdin: bool,
+        /// Overrides what [`Self::deployment`] infers. A member with seeds runs on a machine.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub runs_on: Option<Deployment>,
         /// A backup (`quorate-agent backup`) to restore if this member bootstraps the group. Ignored by a member that
         /// already belongs to a group.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -160,10 +164,22 @@ impl MemberConfig {
             kubernetes: None,
             cache: None,
             exit_with_stdin: false,
+            runs_on: None,
             restore_from: None,
             accepts_backup: false,
             restore_archived: None,
             service,
+        }
+    }
+
+    /// Where this member runs. `local` marks its members with `exitWithStdin`, so that they also end when it does.
+    #[must_use]
+    pub const fn deployment(&self) -> Deployment {
+        match self.runs_on {
+            _ if self.kubernetes.is_some() => Deployment::Pod,
+            Some(stated) => stated,
+            None if self.exit_with_stdin => Deployment::Local,
+            None => Deployment::Machine,
         }
     }
 
@@ -193,6 +209,18 @@ impl MemberConfig {
         let has_connections = self.service.kind().protocol() == Protocol::Tcp;
         self.leader_addresses().filter(move |_| !has_connections)
     }
+}
+
+/// Where a member runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Deployment {
+    /// Under `quorate-agent local`, which writes its file and restarts it.
+    Local,
+    /// On a machine, from an administrator's file or flags. Edge caches count as this in pods too.
+    Machine,
+    /// In a pod, whose file the operator writes.
+    Pod,
 }
 
 /// An address to listen on, and the address to advertise to others.

@@ -24,6 +24,7 @@ use kubernetes_client::Route;
 use listenfd::ListenFd;
 use member_config::machine::{self, Cache, Machine};
 use member_config::{LiveConfig, Part, Setup};
+use operator_api::config::Deployment;
 use operator_api::{MemberConfig, ServiceKind};
 use replication::{Candidacy, Node, ServeError, Shutdown};
 use telemetry::Metrics;
@@ -76,9 +77,8 @@ impl Args {
             part,
             check: services::check,
             // A custom resource, or the options of `local`, describe the new group.
-            restores_config: !(self.at_bootstrap.restore_without_config
-                || own.kubernetes.is_some()
-                || own.exit_with_stdin),
+            restores_config: !self.at_bootstrap.restore_without_config
+                && own.deployment() == Deployment::Machine,
         })
     }
 }
@@ -367,7 +367,7 @@ async fn await_space(config: &MemberConfig, stop: &mut StopRequests) -> anyhow::
 /// Locks the data directory. In a pod, this waits for up to [`PREDECESSOR_ENDS`], because Kubernetes replaces a
 /// force-deleted pod before its process has exited. Exiting instead would cost a restart with the kubelet's backoff.
 async fn take_data_dir(config: &MemberConfig, stop: &mut StopRequests) -> anyhow::Result<DataDir> {
-    if config.kubernetes.is_some() {
+    if config.deployment() == Deployment::Pod {
         let end = Instant::now() + PREDECESSOR_ENDS;
         while Instant::now() < end {
             if let Some(taken) = DataDir::take_if_free(&config.data_dir)? {

@@ -3,6 +3,7 @@
 use anyhow::{Context, ensure};
 use base::blocking;
 use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown};
+use operator_api::config::Deployment;
 use operator_api::config::group::{GroupConfig, STORED};
 use replication::{ConfigError, ConfigVersion};
 
@@ -80,7 +81,7 @@ impl LiveConfig {
             return Err(ChangeError::NotLeader);
         }
         let is_managed = request.config.as_ref().is_some_and(|config| config.is_managed);
-        if self.0.own.borrow().kubernetes.is_some() && !is_managed {
+        if self.0.own.borrow().deployment() == Deployment::Pod && !is_managed {
             return Err(ChangeError::Managed);
         }
         let newest = self.0.node.config().borrow().newest().cloned();

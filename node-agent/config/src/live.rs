@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use keys::{Keys, Unreadable};
 use operator_api::MemberConfig;
 use operator_api::admin::config::ConfigStatus;
+use operator_api::config::Deployment;
 use operator_api::config::group::{GroupConfig, differing_options};
 use replication::{ConfigVersion, Node, Shutdown};
 use tokio::sync::watch;
@@ -209,9 +210,9 @@ impl LiveConfig {
                     newest.version
                 );
                 // A pod cannot read it while a changed token or volume is being rolled out, which needs a leader.
-                match self.0.own.borrow().kubernetes {
-                    Some(_) => health.trouble(HEALTH_PART, alarm),
-                    None => health.ineligible(HEALTH_PART, alarm),
+                match self.0.own.borrow().deployment() {
+                    Deployment::Pod => health.trouble(HEALTH_PART, alarm),
+                    Deployment::Local | Deployment::Machine => health.ineligible(HEALTH_PART, alarm),
                 }
             }
         }
@@ -280,7 +281,7 @@ impl LiveConfig {
     fn compare_own_files(&self) {
         let own = self.0.own.borrow().clone();
         // The operator and `local` give all members the same file.
-        if own.kubernetes.is_some() || own.exit_with_stdin {
+        if own.deployment() != Deployment::Machine {
             return;
         }
         let (group, since_ms) = {

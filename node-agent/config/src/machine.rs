@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use keys::secret::{self, Secret};
 use operator_api::Bytes;
-use operator_api::config::{MemberConfig, ServiceKind};
+use operator_api::config::{Deployment, MemberConfig, ServiceKind};
 use replication::{Candidacy, Seeds};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -221,6 +221,7 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
         "tokenFile": keys.token,
         "peerTls": keys.peer_tls(),
         "logFormat": "text",
+        "runsOn": Deployment::Machine,
         "clientAddress": cache.as_ref().map(|_| place.at(kind.service_port())),
         "cache": cache,
         "addresses": options.addresses,
@@ -472,6 +473,16 @@ mod tests {
         assert_eq!((tftp.listen.port(), tftp.limits.block_size_max), (6969, 1428));
         let error = read(Some(ServiceKind::Kv), Some(&file), &options).err().unwrap();
         assert!(error.to_string().contains("service \"tftp\""), "{error}");
+    }
+
+    #[test]
+    fn member_with_seeds_that_exits_with_stdin_still_runs_on_a_machine() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("kv.json");
+        let fields = json!({"seeds": ["127.0.0.1"], "secretFile": secret(dir.path()), "exitWithStdin": true});
+        std::fs::write(&file, fields.to_string()).unwrap();
+        let (config, _) = read(Some(ServiceKind::Kv), Some(&file), &Options::default()).unwrap();
+        assert_eq!(config.deployment(), Deployment::Machine);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use operator_api::config::Deployment;
 use operator_api::config::ServiceSettings;
 use operator_api::verdict::MemberReport;
 use tokio::net::{TcpStream, UdpSocket};
@@ -102,7 +103,7 @@ impl Monitor {
         let address = config
             .leader_addresses()
             .next()
-            .filter(|_| config.kubernetes.is_none())?;
+            .filter(|_| config.deployment() != Deployment::Pod)?;
         if !observed.node.is_eligible() || !self.reports().iter().any(|report| report.serves) {
             return None;
         }

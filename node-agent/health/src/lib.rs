@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
 use member_config::LiveConfig;
+use operator_api::config::Deployment;
 use operator_api::verdict::{MemberReport, Verdict};
 use replication::{Node, NodeId, ReportError};
 use tokio::sync::watch;
@@ -149,8 +150,7 @@ impl Monitor {
             compared.update(&own, &others, &observed.node.health());
             peer_port.update(&own, &others, &observed.node.health());
             let is_same_everywhere = observed.config.is_of_group()
-                || own.is_pod
-                || observed.config.effective().config.exit_with_stdin;
+                || observed.config.effective().config.deployment() != Deployment::Machine;
             are_sources_agreed
                 .send_replace(is_same_everywhere || differences::are_sources_agreed(&own, &others));
             own.verdict = own.leads.then(|| Verdict::judge(&own, &others, unix_seconds()));

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use operator_api::config::Deployment;
 use operator_api::verdict::{MemberReport, SeenMember};
 use replication::{MemberInfo, NodeStatus};
 use tokio::time::Instant;
@@ -77,7 +78,7 @@ impl Monitor {
             name: config.name.clone(),
             node_id: status.node_id,
             service: Some(config.service.kind()),
-            is_pod: config.kubernetes.is_some(),
+            is_pod: config.deployment() == Deployment::Pod,
             // Raft names this member as the leader for a while after its lease has ended.
             leader_id: status
                 .leader

@@ -9,6 +9,7 @@ use base::error_chain;
 use member_config::machine::Hooks;
 use member_config::{Effective, LiveConfig};
 use operator_api::MemberConfig;
+use operator_api::config::Deployment;
 use operator_api::config::POD_USER;
 use prometheus::IntGauge;
 use replication::{Health, Node, Shutdown};
@@ -21,7 +22,7 @@ use crate::machine::commands::{HOOK_TIMEOUT, run_hooks};
 
 /// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
 pub(super) fn leave_root(config: &MemberConfig) -> anyhow::Result<()> {
-    if config.kubernetes.is_none() || config.addresses.is_empty() {
+    if config.deployment() != Deployment::Pod || config.addresses.is_empty() {
         return Ok(());
     }
     address::drop_root(POD_USER).with_context(|| format!("dropping root privileges for the user {POD_USER}"))

@@ -10,6 +10,7 @@ use keys::rotation::{self, Surroundings};
 use kubernetes_client::{Route, Routing};
 use member_config::machine::Machine;
 use member_config::{LiveConfig, Part, Reconfigure, Setup};
+use operator_api::config::Deployment;
 use prometheus::Registry;
 use replication::Node;
 use replication::edge::UpstreamLink;
@@ -176,7 +177,7 @@ fn rotation(
         peers: Box::new(move || monitor.as_ref().map(Monitor::peer_keys).unwrap_or_default()),
         seeds: machine.map(Machine::seeds).unwrap_or_default(),
         is_cache: setup.part == Part::Cache,
-        is_pod: setup.own.kubernetes.is_some(),
+        is_pod: setup.own.deployment() == Deployment::Pod,
     };
     rotation::follow(setup.keys.clone(), around)
 }

@@ -4,6 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
 use operator_api::MemberConfig;
+use operator_api::config::Deployment;
 
 use super::EXIT_FAILED;
 
@@ -13,8 +14,11 @@ pub(super) fn restart(config: &MemberConfig, reason: &str) -> ExitCode {
     tracing::warn!(member = config.name, reason, "the member restarts");
     // Re-executing does not work in two cases: under `local`, which must pass sockets to each new process, and in a pod
     // with a virtual IP, which must start as root.
-    let needs_supervisor =
-        config.exit_with_stdin || (config.kubernetes.is_some() && !config.addresses.is_empty());
+    let needs_supervisor = match config.deployment() {
+        Deployment::Local => true,
+        Deployment::Pod => !config.addresses.is_empty(),
+        Deployment::Machine => false,
+    };
     if !needs_supervisor {
         let error = match std::env::current_exe() {
             Ok(binary) => Command::new(binary).args(std::env::args_os().skip(1)).exec(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use member_config::{Effective, Reconfigure};
+use operator_api::config::Deployment;
 use operator_api::config::{FileSource, ServiceSettings, TftpSettings};
 use outbound::Proxies;
 use replication::Health;
@@ -88,7 +89,7 @@ pub(super) const fn file_limits(tftp: &TftpSettings) -> FileLimits {
 pub(super) fn sources(inputs: Inputs<'_>) -> anyhow::Result<BTreeMap<String, Source>> {
     let config = &inputs.effective.config;
     // Pods mount the same volumes, and the members of `local` share one machine.
-    let shares_directories = config.kubernetes.is_some() || config.exit_with_stdin;
+    let shares_directories = config.deployment() != Deployment::Machine;
     let sources = of(inputs.effective)?.sources.iter().map(|configured| {
         let name = configured.name();
         let source = match configured {
