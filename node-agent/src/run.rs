@@ -45,7 +45,7 @@ pub(crate) struct Args {
     /// The service to run: `tftp`, `kv` or `adc`.
     #[arg(value_name = "SERVICE", value_parser = cli::services::parse, required_unless_present = "config")]
     service: Option<ServiceKind>,
-    /// The member's configuration file, in JSON. Command-line options override it.
+    /// The member's configuration file, in JSON or YAML. Command-line options override it.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]

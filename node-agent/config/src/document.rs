@@ -70,20 +70,8 @@ pub fn check(
 }
 
 fn parse(file: &Path) -> anyhow::Result<(String, Value)> {
-    let text = String::from_utf8(crate::file::bytes(file)?)
-        .map_err(|_| anyhow!("{} is not text in UTF-8", file.display()))?;
-    let fields: Value = serde_json::from_str(&text).map_err(|error| {
-        let cause = error.to_string();
-        let cause = cause.split(" at line ").next().unwrap_or_default().to_owned();
-        anyhow!(
-            "{}, line {}: {cause}, in column {}",
-            file.display(),
-            error.line(),
-            error.column()
-        )
-    })?;
-    ensure!(fields.is_object(), "{} must hold a JSON object", file.display());
-    Ok((text, fields))
+    let parsed = crate::file::open(file)?.refuse_repeated()?;
+    Ok((parsed.text, parsed.fields.into()))
 }
 
 fn group_config(

@@ -13,15 +13,21 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tracing_subscriber::filter::Targets;
 
+use crate::syntax::Parsed;
+
 /// Reads and checks the configuration file.
 pub fn read(path: &Path) -> anyhow::Result<MemberConfig> {
-    let bytes = bytes(path)?;
-    parse(&bytes, environment).with_context(|| format!("in the configuration file {}", path.display()))
+    let parsed = open(path)?;
+    let config = match parsed.is_yaml {
+        true => checked(fields(path)?.into()),
+        false => parse(parsed.text.as_bytes(), environment),
+    };
+    config.with_context(|| format!("in the configuration file {}", path.display()))
 }
 
 /// Reads the fields of the configuration file without checking them.
 pub fn fields(path: &Path) -> anyhow::Result<Map<String, Value>> {
-    let bytes = bytes(path)?;
+    let bytes = serde_json::to_vec(&open(path)?.fields)?;
     let fields = text(&bytes, environment).and_then(|text| Ok(serde_json::from_str(&text)?));
     fields.with_context(|| format!("in the configuration file {}", path.display()))
 }
@@ -38,8 +44,11 @@ pub(crate) fn typed<T: DeserializeOwned>(fields: Value) -> anyhow::Result<T> {
     serde_path_to_error::deserialize(fields).map_err(located)
 }
 
-/// Reads the text of a configuration file.
-pub fn bytes(path: &Path) -> anyhow::Result<Vec<u8>> {
+/// Reads a file of options in JSON or YAML.
+///
+/// # Errors
+/// When the file is unreadable or larger than 1 MiB, or has a syntax error, whose line the message names.
+pub fn open(path: &Path) -> anyhow::Result<Parsed> {
     let length = fs::metadata(path)
         .with_context(|| format!("reading the configuration file {}", path.display()))?
         .len();
@@ -48,7 +57,12 @@ pub fn bytes(path: &Path) -> anyhow::Result<Vec<u8>> {
         "the configuration file {} has {length} bytes, more than {CONFIG_BYTES_MAX}: is it the right file?",
         path.display()
     );
-    base::read_text(path).with_context(|| format!("reading the configuration file {}", path.display()))
+    let bytes = base::read_text(path)
+        .with_context(|| format!("reading the configuration file {}", path.display()))?;
+    Parsed::new(
+        path,
+        String::from_utf8(bytes).map_err(|_| anyhow!("{} is not text in UTF-8", path.display()))?,
+    )
 }
 
 /// The value of an environment variable of this process.
@@ -405,6 +419,6 @@ mod tests {
         let path = dir.path().join("agent.json");
         fs::write(&path, "{").unwrap();
         let error = read(&path).unwrap_err();
-        assert!(format!("{error:#}").contains("agent.json: "), "{error:#}");
+        assert!(format!("{error:#}").contains("agent.json, line 1: "), "{error:#}");
     }
 }

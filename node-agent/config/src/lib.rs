@@ -2,7 +2,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `file.rs` | reads and validates a member's file |
+//! | `syntax.rs`, `file.rs` | read and validate a member's file |
 //! | `machine.rs`, `service.rs` | complete it from flags, seeds and defaults |
 //! | `effective.rs` | combines it with the group's options into the configuration that a member runs |
 //! | `version.rs` | the encrypted content of each version |
@@ -21,6 +21,7 @@ mod live;
 pub mod machine;
 pub mod service;
 mod startup;
+pub mod syntax;
 mod version;
 
 pub use change::ChangeError;

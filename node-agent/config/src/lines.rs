@@ -1,12 +1,15 @@
-//! Finds the line of a JSON file that causes a validation error. Pure.
+//! Finds the line of a JSON or YAML file that causes a validation error. Pure.
 //!
 //! Validation runs on typed values, which know no positions. So parts of the document are left out until the error
 //! goes away.
 
 use std::collections::BTreeMap;
 
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
-use serde_json::value::RawValue;
+use serde_saphyr::Spanned;
+
+use crate::syntax::visit_scalars;
 
 /// The line, counted from 1, of the innermost value in `text` that causes `error`. `validate` returns the error of a
 /// document. `None` if no single value causes it.
@@ -15,8 +18,10 @@ pub(super) fn of_error(
     document: &Value,
     error: &str,
     validate: &dyn Fn(&Value) -> Option<String>,
-) -> Option<usize> {
-    let (mut pointer, mut raw): (_, &RawValue) = (String::new(), serde_json::from_str(text).ok()?);
+) -> Option<u64> {
+    // JSON is YAML, so one parser finds the lines of both.
+    let (mut pointer, mut line, mut outline) =
+        (String::new(), None, serde_saphyr::from_str::<Outline>(text).ok()?);
     loop {
         // Validates the document with the value at `pointer` changed.
         let with = |change: &dyn Fn(&mut Value)| {
@@ -24,7 +29,7 @@ pub(super) fn of_error(
             changed.pointer_mut(&pointer).map(change);
             validate(&changed)
         };
-        let culprit = if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(raw.get()) {
+        let culprit = if let Value::Array(items) = document.pointer(&pointer)? {
             // Errors name items by their number, so shorten the list from its end.
             let lengths = Vec::from_iter(0..items.len());
             let shorten =
@@ -32,21 +37,50 @@ pub(super) fn of_error(
             let last = lengths
                 .partition_point(|length| with(&shorten(*length)).as_deref() != Some(error))
                 .checked_sub(1);
-            last.map(|index| (index.to_string(), items[index]))
+            last.map(|index| index.to_string())
         } else {
-            let fields = serde_json::from_str::<BTreeMap<String, &RawValue>>(raw.get()).unwrap_or_default();
-            fields.into_iter().find(|(name, _)| {
-                let without = with(&|object| drop(object.as_object_mut().map(|object| object.remove(name))));
+            let found = outline.0.keys().find(|name| {
+                let without = with(&|object| drop(object.as_object_mut().map(|object| object.remove(*name))));
                 // Leaving out a required field causes a new error, whether or not the field is the culprit.
                 without.is_none_or(|other| other != error && !other.contains("missing field"))
-            })
+            });
+            found.cloned()
         };
-        let Some((name, value)) = culprit else { break };
-        (pointer, raw) = (
-            format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1")),
-            value,
-        );
+        let Some((name, (at, inner))) = culprit.and_then(|name| outline.0.remove_entry(&name)) else {
+            return line;
+        };
+        pointer = format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"));
+        (line, outline) = (Some(at), inner);
     }
-    let offset = raw.get().as_ptr().addr() - text.as_ptr().addr();
-    (!pointer.is_empty()).then(|| text[..offset].matches('\n').count() + 1)
+}
+
+/// The line and the outline of each field or item of a value, by its name or index.
+#[derive(Default)]
+struct Outline(BTreeMap<String, (u64, Self)>);
+
+impl<'de> Deserialize<'de> for Outline {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Outline {
+    type Value = Self;
+
+    visit_scalars!();
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while let Some(item) = items.next_element::<Spanned<Self>>()? {
+            self.0
+                .insert(self.0.len().to_string(), (item.referenced.line(), item.value));
+        }
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        while let Some((key, value)) = fields.next_entry::<Spanned<String>, Self>()? {
+            self.0.insert(key.value, (key.referenced.line(), value));
+        }
+        Ok(self)
+    }
 }

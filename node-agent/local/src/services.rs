@@ -6,6 +6,7 @@ mod adc;
 mod kv;
 mod tftp;
 
+use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
@@ -135,6 +136,18 @@ impl LocalMember<'_> {
     fn chosen<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         serde_json::from_value(Value::Object(self.chosen.clone())).context("in the options saved in --dir")
     }
+}
+
+/// Reads a file of options. A repeated key is only a warning, because the group may have run from this file before.
+fn read_options(file: &Path) -> anyhow::Result<Value> {
+    let parsed = member_config::file::open(file)?;
+    if let Some(repeated) = parsed.repeated {
+        writeln!(
+            cli::output::stderr(),
+            "warning: {repeated}, so only its last value is in force"
+        )?;
+    }
+    Ok(parsed.fields.into())
 }
 
 /// Makes the paths in these fields absolute, because the next start may have another working directory.

@@ -27,6 +27,12 @@ pub(super) fn follow(
 ) -> impl Future<Output = ()> + use<> {
     let (args, at_start) = (Arc::new(args), machine.map(Machine::fixed_settings));
     let (node, live) = (started.node.clone(), started.config.clone());
+    if let Some(repeated) = repeated_key(&args) {
+        node.health().trouble(
+            HEALTH_PART,
+            format!("{repeated}, so only its last value is in force: remove one, and reload the member"),
+        );
+    }
     async move {
         while hangups.recv().await.is_some() {
             tracing::info!("SIGHUP: reading the configuration again");
@@ -55,8 +61,15 @@ pub(super) fn follow(
 /// Reads the file. Unlike a start, this refuses flawed options, because the member can keep its previous ones.
 fn read(args: &Args) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
     let (own, machine) = args.read()?;
+    if let Some(repeated) = repeated_key(args) {
+        return Err(anyhow!(repeated));
+    }
     own.service
         .validate()
         .map_err(|why| anyhow!("field service: {why}"))?;
     Ok((own, machine))
+}
+
+fn repeated_key(args: &Args) -> Option<String> {
+    member_config::file::open(args.config.as_ref()?).ok()?.repeated
 }

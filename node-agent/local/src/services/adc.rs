@@ -8,7 +8,7 @@ use operator_api::config::{ServiceKind, ServiceSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, read_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -19,7 +19,7 @@ pub(crate) struct LocalArgs {
     /// higher: 1521, 1522, 1523.
     #[arg(long, value_name = "PORT")]
     adc_port: Option<u16>,
-    /// A JSON file with options of the hub, such as `{"name": "My hub"}`; docs/reference/adc-options.md lists them.
+    /// A JSON or YAML file with options of the hub, such as `{"name": "My hub"}`; docs/reference/adc-options.md lists them.
     ///
     /// With `"listen": "0.0.0.0:1511"`, users can connect from other machines.
     #[arg(long, value_name = "FILE")]
@@ -68,7 +68,7 @@ pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
 
 /// Reads and validates the hub's options. Returns `listen` separately from the others.
 fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Map<String, Value>)> {
-    let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
+    let mut options = read_options(file)?;
     let fields = options
         .as_object_mut()
         .context("the file must hold a JSON object")?;

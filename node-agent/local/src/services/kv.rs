@@ -9,7 +9,7 @@ use operator_api::config::{KvSettings, ServiceSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, read_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -19,7 +19,7 @@ pub(crate) struct LocalArgs {
     /// The members' own ports follow it: 2391, 2392, 2393.
     #[arg(long, value_name = "PORT")]
     kv_port: Option<u16>,
-    /// A JSON file with options of the store, such as `{"tokensFile": "tokens.json"}`; docs/reference/configuration.md
+    /// A JSON or YAML file with options of the store, such as `{"tokensFile": "tokens.json"}`; docs/reference/configuration.md
     /// lists them.
     #[arg(long, value_name = "FILE")]
     kv_options: Option<PathBuf>,
@@ -63,7 +63,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSe
 
 /// Reads options from a file, and checks them.
 fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
-    let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
+    let mut options = read_options(file)?;
     make_absolute(
         &mut options,
         &["/tokensFile", "/clientCaFile", "/tls/certFile", "/tls/keyFile"],

@@ -10,7 +10,7 @@ use operator_api::config::{FileSource, HttpSettings, LOCAL_ROOT, ServiceSettings
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, read_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -26,7 +26,7 @@ pub(crate) struct LocalArgs {
     /// Blocks larger than the network's MTU travel as IP fragments; 1428 avoids them on Ethernet (MTU 1500).
     #[arg(long, value_name = "BYTES", value_parser = block_size)]
     tftp_block_size_max: Option<u16>,
-    /// A JSON file with options of the server, such as `{"ignoreCase": true}`; docs/reference/configuration.md lists them.
+    /// A JSON or YAML file with options of the server, such as `{"ignoreCase": true}`; docs/reference/configuration.md lists them.
     #[arg(long, value_name = "FILE")]
     tftp_options: Option<PathBuf>,
     /// The UDP port for TFTP clients, on 127.0.0.1. By default the value saved in --dir, or 6969.
@@ -122,7 +122,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSe
 
 /// Reads options from a file, and checks them.
 fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
-    let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
+    let mut options = read_options(file)?;
     make_absolute(
         &mut options,
         &[

@@ -18,6 +18,14 @@ fn a_mistake_is_refused_with_its_line() {
     let rules = "{\"service\": {\n\"ignoreCase\": true,\n\"names\": [\n{\"pattern\": \"a\"},\n{\"pattern\": \"(\"},\n{}]}}";
     for (text, line, part) in [
         (rules, 5, "rule 2"),
+        (&rules.replace('\n', "\n\t"), 5, "rule 2"),
+        (
+            "# Rules.\nservice:\n  names:\n  - pattern: a\n  - pattern: (\n",
+            5,
+            "rule 2",
+        ),
+        ("service:\n  nams:\n  - pattern: a\n", 2, "nams"),
+        ("{\"timing\": \"lan\",\n\"timing\": \"edge\"}", 2, "repeated"),
         (
             &rules.replace(r#""(""#, r#""(a)", "to": ["$1_x"]"#),
             5,
