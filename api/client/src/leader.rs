@@ -34,6 +34,15 @@ impl Leader {
         })
     }
 
+    /// Like [`Self::new`] with one address, which may be a port forward: see [`AdminClient::through`].
+    pub fn through(entry: String, token: Option<String>, wait: Duration) -> Self {
+        Self {
+            client: AdminClient::through(&entry, token),
+            members: vec![entry],
+            wait,
+        }
+    }
+
     /// A client for each address that was passed to [`Self::new`].
     pub fn clients(&self) -> Vec<AdminClient> {
         self.members

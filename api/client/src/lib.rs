@@ -8,6 +8,7 @@ mod config;
 mod devices;
 pub mod leader;
 mod membership;
+mod relay;
 mod transport;
 mod trash;
 

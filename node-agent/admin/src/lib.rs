@@ -16,6 +16,7 @@ mod keys;
 mod membership;
 mod page;
 mod recovery;
+mod relay;
 pub mod server;
 pub mod trash;
 
@@ -217,6 +218,7 @@ pub fn router(admin: Admin) -> Router {
         .merge(recovery::routes())
         .merge(config::routes())
         .merge(keys::routes())
+        .merge(relay::routes())
         .fallback(async || {
             ErrorResponse::new(
                 StatusCode::NOT_FOUND,

@@ -79,11 +79,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             }
             leader
                 .ask(|client, attempt| {
-                    let former = before.admin_address.clone();
+                    let former = before.node_id;
                     async move {
                         // If an attempt got no response and another member leads now, the transfer succeeded. A retry
                         // would move leadership a second time.
-                        if id.is_none() && attempt > 0 && client.address() != former {
+                        if id.is_none() && attempt > 0 && client.status().await?.node_id != former {
                             return Ok(());
                         }
                         client.transfer(id).await

@@ -123,7 +123,7 @@ impl Target {
             .map(base::read_token)
             .transpose()?;
         if let Some(admin) = &self.admin() {
-            return Leader::new(vec![admin.clone()], given, wait);
+            return Ok(Leader::through(admin.clone(), given, wait));
         }
         let (_, description) = group::find(self.dir.as_deref(), service)?;
         let token = match given {

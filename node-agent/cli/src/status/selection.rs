@@ -19,7 +19,7 @@ pub(super) async fn statuses(
 ) -> anyhow::Result<Vec<(Option<PathBuf>, Vec<MemberStatus>)>> {
     let is_wanted = |found| service.is_none_or(|service| service == found);
     if let Some(admin) = target.admin() {
-        let client = AdminClient::new(&admin, None);
+        let client = AdminClient::through(&admin, None);
         let first = client.status().await?;
         ensure!(
             is_wanted(first.service),
