@@ -1,7 +1,7 @@
 //! The tasks of a member on a plain machine, which has no operator to manage its group.
 
 pub(crate) mod commands;
-mod describe;
+pub(crate) mod describe;
 mod moves;
 mod removal;
 mod shell;

@@ -2,24 +2,19 @@
 
 use std::io::Write;
 
-use operator_api::ServiceKind;
-
 use crate::output;
 use crate::target::Target;
 
 /// The arguments of `quorate-agent accept-secret`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The group's service; by default the only one that runs here.
-    #[arg(long, value_parser = crate::services::parse)]
-    service: Option<ServiceKind>,
     #[command(flatten)]
     target: Target,
 }
 
 /// Puts the leader's secret into force.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let service = args.target.service(args.service).await?;
+    let service = args.target.service(None).await?;
     args.target
         .leader(service)?
         .ask(|client, _| async move { client.accept_secret().await })

@@ -10,7 +10,6 @@ use operator_api::ServiceKind;
 use operator_api::admin::RecordBackup;
 
 use crate::output;
-use crate::services;
 use crate::target::Target;
 
 /// The arguments of `quorate-agent backup`.
@@ -18,9 +17,6 @@ use crate::target::Target;
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// The service of the group: `tftp`, `kv` or `adc`. Default: the only one that runs here, or else `kv`.
-    #[arg(long, value_name = "SERVICE", value_parser = services::parse)]
-    service: Option<ServiceKind>,
     /// The file to write. It appears once it is complete and verified. A TFTP group needs an --archive instead.
     #[arg(
         value_name = "FILE",
@@ -52,7 +48,7 @@ pub struct Args {
 
 impl Args {
     async fn service(&self) -> anyhow::Result<ServiceKind> {
-        self.target.service_or(self.service, ServiceKind::Kv).await
+        self.target.service_or(ServiceKind::Kv).await
     }
 }
 

@@ -28,9 +28,6 @@ const ROLLOUT_POLL: Duration = Duration::from_millis(20);
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// The service of the group: `tftp`, `kv` or `adc`. Default: that of the file, or the only one that runs here.
-    #[arg(long, value_name = "SERVICE", value_parser = crate::services::parse, global = true)]
-    service: Option<ServiceKind>,
     #[command(subcommand)]
     command: Command,
 }
@@ -86,7 +83,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     let text = match &args.command {
         Command::Check { file } => {
-            warn(&document::check(file, args.service, check)?.warnings)?;
+            warn(&document::check(file, args.target.service, check)?.warnings)?;
             format!("{} is valid\n", file.display())
         }
         Command::Show { version, file } => {
@@ -123,15 +120,12 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
 
 impl Args {
     async fn group(&self) -> anyhow::Result<Leader> {
-        self.target.leader(self.target.service(self.service).await?)
+        self.target.leader(self.target.service(None).await?)
     }
 
     /// Reads a file, and selects the group of its service.
     async fn read(&self, file: &Path, check: ServiceCheck) -> anyhow::Result<(Leader, GroupConfig)> {
-        let service = self
-            .target
-            .service(self.service.or(document::service_of(file)?))
-            .await?;
+        let service = self.target.service(document::service_of(file)?).await?;
         let (group, document) = (
             self.target.leader(service)?,
             document::read(file, service, check)?,

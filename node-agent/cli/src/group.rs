@@ -14,6 +14,7 @@ use base::atomic::Fsync;
 use base::small_file;
 pub use member_config::machine::MACHINE_DIR;
 use operator_api::ServiceKind;
+use operator_api::config::POD_USER;
 use rustix::fs::OFlags;
 use rustix::process::{Pid, test_kill_process};
 use serde::de::DeserializeOwned;
@@ -55,6 +56,9 @@ struct Pointer {
 /// The name of the description inside the group's directory.
 const DESCRIPTION_FILE: &str = "group.json";
 
+/// Where the operator mounts the admin token.
+const POD_TOKEN_FILE: &str = "/etc/quorate/token/token";
+
 /// Size limit for descriptions, pointer files and tokens. They have a few kilobytes at most.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -89,8 +93,10 @@ impl GroupDescription {
     pub fn token(&self) -> anyhow::Result<String> {
         let path = &self.token_file;
         let (bytes, owner) = read_owned(path)?;
+        // A pod with a virtual IP runs commands as root, and its member as another user. The kubelet owns the token.
+        let is_of_pod = self.writer == Some(POD_USER) && path == Path::new(POD_TOKEN_FILE);
         let reader = rustix::process::geteuid().as_raw();
-        if let Some(writer) = self.writer.filter(|writer| *writer != reader) {
+        if let Some(writer) = self.writer.filter(|writer| *writer != reader && !is_of_pod) {
             ensure!(
                 owner == writer,
                 "{} is not owned by the user who runs the group: pass it with --token-file if it is the right token",

@@ -6,6 +6,7 @@ mod locks;
 mod streams;
 
 use std::io::{IsTerminal as _, Read as _, Write as _};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,30 +14,26 @@ use std::time::Duration;
 use admin_client::AdminClient;
 use anyhow::{Context, ensure};
 use base::printable;
-use futures::future::join_all;
 use kv_client::{CallOptions, Client, KvResponse, Options};
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
 
-use crate::group;
 use crate::output;
+use crate::status::selection::statuses;
 use crate::table::last_column;
+use crate::target::Target;
 use command::{Command, Hold, HoldArgs, Lease};
 use locks::AcquireOptions;
 
 /// The arguments of `quorate-agent kv`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The directory of a local group; by default that of the newest one with a key-value store.
-    #[arg(long, value_name = "DIR", global = true)]
-    dir: Option<PathBuf>,
+    #[command(flatten)]
+    target: Target,
     /// The client URL of a member, instead of a local group. May be repeated.
-    #[arg(long = "endpoint", value_name = "URL", conflicts_with = "dir", global = true)]
+    #[arg(long = "endpoint", value_name = "URL", conflicts_with_all = ["dir", "admin"], global = true)]
     endpoints: Vec<String>,
-    /// The file with the access token.
-    #[arg(long, value_name = "FILE", global = true)]
-    token_file: Option<PathBuf>,
     /// The CA certificates to trust, PEM; by default those of the system.
     #[arg(long, value_name = "FILE", global = true)]
     ca_file: Option<PathBuf>,
@@ -424,43 +421,71 @@ impl Args {
 async fn options(args: &Args) -> anyhow::Result<Options> {
     Ok(Options {
         endpoints: if args.endpoints.is_empty() {
-            local_endpoints(args).await?
+            member_endpoints(args).await?
         } else {
             args.endpoints.clone()
         },
-        token: args.token_file.as_deref().map(base::read_token).transpose()?,
+        token: args
+            .target
+            .token_file
+            .as_deref()
+            .map(base::read_token)
+            .transpose()?,
         ca_file: args.ca_file.clone(),
         server_name: args.server_name.clone(),
     })
 }
 
-/// The client URLs of a local group's members. The leader comes first, because it need not forward requests.
-async fn local_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
-    let (dir, description) = group::find(args.dir.as_deref(), ServiceKind::Kv)?;
-    let members = description.members.into_iter();
-    let members: Vec<_> = members
-        .filter(|member| member.service == ServiceKind::Kv)
-        .collect();
-    let client = AdminClient::new("", None);
-    let asked = members.iter().map(|member| {
-        let client = client.at(&member.admin_address);
-        async move { client.status().await.ok() }
-    });
-    let mut answered: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-    answered.sort_by_key(|status| status.role != Role::Leader);
-    let endpoints: Vec<_> = answered.iter().filter_map(own_address).collect();
+/// The client URLs of the selected group's members. This machine's edge cache comes first, and then the
+/// leader, because it need not forward requests.
+async fn member_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
+    args.target.expect(ServiceKind::Kv)?;
+    let (dir, mut members) = statuses(&args.target, Some(ServiceKind::Kv))
+        .await?
+        .pop()
+        .unwrap_or_default();
+    members.sort_by_key(|status| (status.role != Role::Cache, status.role != Role::Leader));
+    let scheme = if args.ca_file.is_some() || args.cert_file.is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    let endpoints = Vec::from_iter(
+        members
+            .iter()
+            .filter_map(own_address)
+            .map(|address| format!("{scheme}://{address}")),
+    );
     ensure!(
         !endpoints.is_empty(),
         "no member of the group in {} responds; see `quorate-agent status`",
-        dir.display()
+        dir.unwrap_or_default().display()
     );
+    // Behind a tunnel, the members' addresses lead nowhere, or to another store.
+    if let Some(admin) = args.target.admin() {
+        let entry = AdminClient::new(&admin, None).status().await?;
+        let direct = AdminClient::new(&entry.admin_address, None).status().await.ok();
+        let group = |status: MemberStatus| status.detail?.group_id;
+        ensure!(
+            direct.map(group) == Some(group(entry)),
+            "{admin} forwards only the admin port: forward a member's client port, and name that with --endpoint"
+        );
+    }
     Ok(endpoints)
 }
 
+/// `host:port` of a member's own client port.
 fn own_address(status: &MemberStatus) -> Option<String> {
-    let detail = status.detail.as_ref()?;
-    let address = detail.service_detail.get("memberAddress")?.as_str()?;
-    Some(format!("http://{address}"))
+    let listen: SocketAddr = status.detail.as_ref()?.service_detail["memberAddress"]
+        .as_str()?
+        .parse()
+        .ok()?;
+    let (host, _) = status.admin_address.rsplit_once(':')?;
+    Some(if listen.ip().is_unspecified() {
+        format!("{host}:{}", listen.port())
+    } else {
+        listen.to_string()
+    })
 }
 
 /// Size limit for a value from standard input. No store accepts more.

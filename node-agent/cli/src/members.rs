@@ -20,9 +20,6 @@ use crate::{services, table};
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// The service of the group: `tftp`, `kv` or `adc`. Default: the only one that runs here, or else `tftp`.
-    #[arg(long, value_name = "SERVICE", value_parser = services::parse, global = true)]
-    service: Option<ServiceKind>,
     #[command(subcommand)]
     command: Command,
 }
@@ -54,7 +51,7 @@ enum Command {
 
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let service = args.target.service_or(args.service, ServiceKind::Tftp).await?;
+    let service = args.target.service_or(ServiceKind::Tftp).await?;
     let leader = args.target.leader(service)?;
     let mut out = output::stdout();
     match args.command {

@@ -19,9 +19,6 @@ use crate::target::Target;
 /// The arguments of `quorate-agent recover`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The service of the group: `tftp`, `kv` or `adc`. Default: the only one that runs here.
-    #[arg(long, value_name = "SERVICE", value_parser = services::parse)]
-    service: Option<ServiceKind>,
     /// The same as --service.
     #[arg(value_name = "SERVICE", value_parser = services::parse, conflicts_with = "service")]
     positional_service: Option<ServiceKind>,
@@ -38,10 +35,7 @@ pub struct Args {
 
 /// Checks that the group has lost its quorum, recovers it, and waits until the new group has a leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let service = args
-        .target
-        .service(args.service.or(args.positional_service))
-        .await?;
+    let service = args.target.service(args.positional_service).await?;
     let answers = request_statuses(&args.target.leader(service)?, service).await;
     let quorum = recovery::quorum(answers.iter().map(|(_, status)| status));
     let outage = quorum.recoverable(args.force).map_err(|why| anyhow!(why))?;

@@ -1,6 +1,6 @@
 //! `quorate-agent status`: prints the status of each member of the selected groups.
 
-mod selection;
+pub(crate) mod selection;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,9 +30,6 @@ pub struct Args {
     /// For monitoring: exit with 0 only if every group is healthy, with 4 if one is degraded, and with 3 if one is down.
     #[arg(long)]
     check: bool,
-    /// Show only this service: `tftp`, `kv` or `adc`.
-    #[arg(long, value_name = "SERVICE", value_parser = crate::services::parse)]
-    service: Option<ServiceKind>,
     #[command(flatten)]
     target: Target,
 }
@@ -82,7 +79,7 @@ impl<'a> Listing<'a> {
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (mut members, mut caches, mut notes) = (Vec::new(), Vec::new(), String::new());
     let mut first_dir = None;
-    for (dir, group) in selection::statuses(&args.target, args.service).await? {
+    for (dir, group) in selection::statuses(&args.target, args.target.service).await? {
         let (rows, warnings) = self::caches(&group);
         let own_cache = || group.iter().filter(|row| row.role == Role::Cache);
         notes += &(alarms(own_cache()) + &without_room(own_cache()) + &warnings);

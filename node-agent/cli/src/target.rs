@@ -12,6 +12,9 @@ use crate::group;
 /// The command-line options that select a group.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Target {
+    /// The group's service, where several run: `tftp`, `kv` or `adc`.
+    #[arg(long, value_name = "SERVICE", value_parser = crate::services::parse, global = true)]
+    pub(crate) service: Option<ServiceKind>,
     /// The directory of a local group; by default that of the newest one with this service.
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
@@ -19,8 +22,10 @@ pub struct Target {
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dir", global = true)]
     admin: Option<String>,
     /// The file with the group's token; by default that of the local group, or `$QUORATE_TOKEN_FILE` for a remote one.
+    ///
+    /// For `kv`: the file with a client's token, which has no default.
     #[arg(long, value_name = "FILE", global = true)]
-    token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
     /// Seconds to wait while the group has no leader.
     #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS, global = true)]
     wait: u32,
@@ -44,28 +49,25 @@ impl Target {
         self.dir.as_deref()
     }
 
-    /// The service that the user has `named`, or else [the only one](Self::only_service).
+    /// The service of `--service`, or the one that the user has `named` in another way, or else
+    /// [the only one](Self::only_service).
     ///
     /// # Errors
     /// When none is named, and no group is found or several services run here.
     pub async fn service(&self, named: Option<ServiceKind>) -> anyhow::Result<ServiceKind> {
-        match named {
+        match self.service.or(named) {
             Some(service) => Ok(service),
             None => self.only_service().await,
         }
     }
 
     /// Like [`Self::service`], for a command whose scripts rely on the default `usual` wherever that service runs.
-    pub(crate) async fn service_or(
-        &self,
-        named: Option<ServiceKind>,
-        usual: ServiceKind,
-    ) -> anyhow::Result<ServiceKind> {
+    pub(crate) async fn service_or(&self, usual: ServiceKind) -> anyhow::Result<ServiceKind> {
         if self.admin().is_some() {
             // The member may be starting. The command's own request waits for it, and reports the error.
-            return Ok(self.service(named).await.unwrap_or(usual));
+            return Ok(self.service(None).await.unwrap_or(usual));
         }
-        self.service(named.or_else(|| group::find(self.dir(), usual).ok().map(|_| usual)))
+        self.service(group::find(self.dir(), usual).ok().map(|_| usual))
             .await
     }
 
@@ -108,8 +110,18 @@ impl Target {
         }
     }
 
+    /// Fails if `--service` names another service.
+    pub(crate) fn expect(&self, service: ServiceKind) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.service.is_none_or(|named| named == service),
+            "this command is for the service {service}: remove --service"
+        );
+        Ok(())
+    }
+
     /// Returns a client for the leader of the group that runs `service`.
     pub fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
+        self.expect(service)?;
         let wait = Duration::from_secs(self.wait.into());
         // A token that was exported for a remote group must not go to a local one.
         let exported = self

@@ -4,9 +4,19 @@
 use cli::group::{GroupDescription, MemberAddress};
 use member_config::machine::Cache;
 use operator_api::MemberConfig;
+use operator_api::config::Deployment;
 use replication::Node;
 use replication::edge::UpstreamLink;
+use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep};
+
+/// Describes the group of a member without seeds, such as one in a pod. `local` describes its groups itself.
+pub(crate) fn without_seeds(node: &Node, config: &MemberConfig, tasks: &mut JoinSet<()>) {
+    if config.deployment() != Deployment::Local {
+        begin(config);
+        tasks.spawn(follow(node.clone(), config.clone()));
+    }
+}
 
 /// Lists this machine in `group.json` before any other has responded, which a WAN link can delay for minutes. The
 /// members of the last run stay listed: in quarantine, `status` and `recover` have no other way to find them.
@@ -57,7 +67,11 @@ pub(super) async fn follow(node: Node, config: MemberConfig) {
 pub(super) fn write(config: &MemberConfig, members: Vec<MemberAddress>) {
     let description = GroupDescription {
         members,
-        token_file: config.token_file.clone().unwrap_or_default(),
+        token_file: config
+            .token_file
+            .as_ref()
+            .and_then(|file| std::path::absolute(file).ok())
+            .unwrap_or_default(),
         writer: None,
     };
     if let Err(error) = description.write(&config.data_dir) {

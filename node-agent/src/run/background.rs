@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::addresses::VirtualIps;
 use super::read_only::LastMember;
+use crate::machine::describe;
 use crate::memory;
 use crate::services::Started;
 
@@ -102,6 +103,9 @@ impl BackgroundTasks {
             .context("publishing the leader in Kubernetes")?;
         let rotation = rotation(start.setup, &node, start.machine.as_ref(), monitor.clone());
         let mut tasks = JoinSet::new();
+        if start.machine.is_none() {
+            describe::without_seeds(&node, config, &mut tasks);
+        }
         if let Some(machine) = start.machine {
             tasks = crate::machine::start(machine, &live, (&node, lacks), &discovery, registry).await?;
         } else if let Some(secret) = live.keys().of_gossip().filter(|_| part != Part::Cache) {

@@ -13,7 +13,7 @@ use crate::group::{self, GroupDescription, MemberAddress};
 use crate::target::Target;
 
 /// The rows of each selected directory, or those of a remote group, which has no directory.
-pub(super) async fn statuses(
+pub(crate) async fn statuses(
     target: &Target,
     service: Option<ServiceKind>,
 ) -> anyhow::Result<Vec<(Option<PathBuf>, Vec<MemberStatus>)>> {
