@@ -424,6 +424,9 @@ pub struct Problem {
 /// Response header of `GET /v1/files`, set when the request had no valid token and access rules may have left files out.
 pub const FILTERED_HEADER: &str = "quorate-filtered";
 
+/// A request with this header, set to `true`, and the admin token lists files or the trash from the copy of any member.
+pub const STALE_HEADER: &str = "quorate-accept-stale";
+
 /// How a requested file name resolves for a client: the response to `GET /v1/names`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -43,6 +43,25 @@ impl Leader {
         }
     }
 
+    /// A client that reads the copy of the member at `address`, which may be stale, and does not wait for a leader.
+    #[must_use]
+    pub fn stale_at(&self, address: &str) -> Self {
+        let client = AdminClient {
+            accepts_stale: true,
+            ..self.client.at(address)
+        };
+        Self {
+            client,
+            members: vec![address.to_owned()],
+            wait: Duration::ZERO,
+        }
+    }
+
+    /// Whether this client comes from [`Self::stale_at`].
+    pub const fn is_stale(&self) -> bool {
+        self.client.accepts_stale
+    }
+
     /// A client for each address that was passed to [`Self::new`].
     pub fn clients(&self) -> Vec<AdminClient> {
         self.members
@@ -62,6 +81,9 @@ impl Leader {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
+        if self.is_stale() {
+            return Ok(request(self.client.clone(), 0).await?);
+        }
         let mut deadline = Instant::now() + self.wait;
         let mut hint: Option<String> = None;
         let (mut attempt, mut interruptions) = (0, 0);

@@ -42,6 +42,8 @@ pub struct AdminClient {
     timeouts: Timeouts,
     address: String,
     token: Option<String>,
+    /// Whether listings may come from a member without a quorum.
+    accepts_stale: bool,
 }
 
 /// Omits the admin token from the debug output.
@@ -148,6 +150,7 @@ impl AdminClient {
             timeouts,
             address: address.into(),
             token,
+            accepts_stale: false,
         }
     }
 
@@ -385,9 +388,12 @@ impl AdminClient {
             .iter()
             .map(|segment| format!("/{}", encoded(segment)))
             .collect();
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
             .uri(format!("http://{authority}{path}{query}"));
+        if self.accepts_stale {
+            request = request.header(operator_api::admin::STALE_HEADER, "true");
+        }
         Ok(match &self.token {
             Some(token) => request.header(header::AUTHORIZATION, format!("{AUTHORIZATION_SCHEME} {token}")),
             None => request,

@@ -21,13 +21,12 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery};
 use operator_api::config::LOCAL_ROOT;
-use replication::NodeId;
 use serde::Deserialize;
 use serde_json::Value;
 
 pub use super::file_error::FileError;
 use super::trash::Trash;
-use super::{Admin, Authorized, ErrorResponse, Reader, Shared, authorize};
+use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale, authorize};
 
 /// The content of a file, in chunks. An error ends the stream.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
@@ -35,6 +34,7 @@ pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 /// Files that a group holds.
 pub trait FileStore: Send + Sync + 'static {
     /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
+    /// Without `after` the read is linearizable; with it, even if empty, it uses this member's copy.
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
     /// Whether any access rules are configured.
     fn has_access_rules(&self) -> bool;
@@ -101,8 +101,13 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 }
 
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
-async fn list(State(admin): Shared, reader: Reader) -> Result<Response, ErrorResponse> {
-    let first = admin.files()?.list(None).await;
+async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Result<Response, ErrorResponse> {
+    let is_stale = accepts_stale(&headers);
+    // This member's access rules may be stale too, and a witness has none.
+    if is_stale && !matches!(reader, Reader::Authorized) {
+        return Err(needs_token("a listing without a leader"));
+    }
+    let first = admin.files()?.list(is_stale.then(String::new)).await;
     let first = first.map_err(|error| admin.file_refusal(error))?;
     let is_filtered = admin.restricted(reader).is_some();
     let items = stream::try_unfold((first, ""), move |(page, mut comma)| {

@@ -563,6 +563,13 @@ impl FromRequestParts<Arc<Admin>> for Reader {
     }
 }
 
+/// Whether a listing may come from this member's own copy of the state.
+fn accepts_stale(headers: &HeaderMap) -> bool {
+    headers
+        .get(operator_api::admin::STALE_HEADER)
+        .is_some_and(|value| value == "true")
+}
+
 fn authorize(tokens: &[String], headers: &HeaderMap) -> Result<Authorized, ErrorResponse> {
     if tokens.is_empty() {
         return Err(ErrorResponse::new(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::future::BoxFuture;
@@ -13,15 +13,19 @@ use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, Undele
 
 use super::file_error::FileError;
 use super::membership::Body;
-use super::{Admin, Authorized, ErrorResponse, Shared};
+use super::{Admin, Authorized, ErrorResponse, Shared, accepts_stale};
 
 /// Size limit of a request, with room for white space around each ID.
 const REQUEST_BYTES_MAX: usize = 32 * VERSIONS_MAX;
 
 /// The operations that keep a group from losing files. Only the leader serves them.
 pub trait Trash: Send + Sync {
-    /// Lists at most [`VERSIONS_MAX`] versions, oldest first.
-    fn page(&self, query: TrashQuery) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>>;
+    /// Lists at most [`VERSIONS_MAX`] versions, oldest first. With `accepts_stale`, any member does.
+    fn page(
+        &self,
+        query: TrashQuery,
+        accepts_stale: bool,
+    ) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>>;
     /// Brings these versions back.
     fn undelete(&self, ids: Vec<u64>) -> BoxFuture<'_, Result<Undeleted, FileError>>;
     /// Deletes these versions for good.
@@ -73,11 +77,12 @@ fn ids(selection: TrashSelection) -> Result<Vec<u64>, ErrorResponse> {
 async fn page(
     State(admin): Shared,
     _: Authorized,
+    headers: HeaderMap,
     query: Result<Query<TrashQuery>, QueryRejection>,
 ) -> Result<Json<Vec<TrashedFile>>, ErrorResponse> {
     let Query(query) =
         query.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let page = trash(&admin)?.page(query).await;
+    let page = trash(&admin)?.page(query, accepts_stale(&headers)).await;
     page.map(Json).map_err(|error| admin.file_refusal(error))
 }
 

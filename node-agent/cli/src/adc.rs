@@ -11,7 +11,10 @@ use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, ensure};
 use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubUser};
 use operator_api::config::ServiceKind;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
+use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
@@ -21,6 +24,9 @@ use crate::target::Target;
 pub struct Args {
     #[command(flatten)]
     target: Target,
+    /// Print a listing as JSON.
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -154,13 +160,15 @@ fn seconds(text: &str) -> Result<u64, String> {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Adc)?;
     let text = match args.command {
-        Command::Users => render_users(&list(&leader, "users").await?),
-        Command::Bans => render_bans(&list(&leader, "bans").await?),
-        Command::Mutes => render_mutes(&list(&leader, "mutes").await?),
-        Command::Logins => render_logins(&list(&leader, "logins").await?),
+        Command::Users => list(&leader, "users", args.json, render_users).await?,
+        Command::Bans => list(&leader, "bans", args.json, render_bans).await?,
+        Command::Mutes => list(&leader, "mutes", args.json, render_mutes).await?,
+        Command::Logins => list(&leader, "logins", args.json, render_logins).await?,
         Command::Import { files, dry_run } => return import(&leader, &files, dry_run).await,
-        Command::Audit => render_audit(&list(&leader, "audit").await?),
-        Command::Account { command: Account::Ls } => render_accounts(&list(&leader, "accounts").await?),
+        Command::Audit => list(&leader, "audit", args.json, render_audit).await?,
+        Command::Account { command: Account::Ls } => {
+            list(&leader, "accounts", args.json, render_accounts).await?
+        }
         command => {
             let order = order(command)?;
             let done = leader
@@ -203,10 +211,21 @@ async fn import(leader: &Leader, files: &[PathBuf], dry_run: bool) -> anyhow::Re
     Ok(())
 }
 
-async fn list<T: serde::de::DeserializeOwned>(leader: &Leader, what: &'static str) -> anyhow::Result<Vec<T>> {
-    leader
+async fn list<T: DeserializeOwned + Serialize>(
+    leader: &Leader,
+    what: &'static str,
+    json: bool,
+    render: fn(&[T]) -> String,
+) -> anyhow::Result<String> {
+    let source = listing::source(leader, ServiceKind::Adc).await?;
+    let rows = source
         .ask(|client, _| async move { client.hub_list(what).await })
-        .await
+        .await?;
+    Ok(if json {
+        listing::json(&rows, source.is_stale())?
+    } else {
+        render(&rows)
+    })
 }
 
 fn order(command: Command) -> anyhow::Result<HubOrder> {

@@ -11,11 +11,11 @@ use anyhow::{Context, bail};
 use base::printable;
 use futures::future::join_all;
 use member_config::{ServiceCheck, document};
-use operator_api::ServiceKind;
 use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigShown};
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
 use tokio::time::{Instant, sleep};
 
+use crate::listing;
 use crate::output;
 use crate::target::Target;
 
@@ -28,6 +28,9 @@ const ROLLOUT_POLL: Duration = Duration::from_millis(20);
 pub struct Args {
     #[command(flatten)]
     target: Target,
+    /// Print a listing as JSON.
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -87,7 +90,9 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
             format!("{} is valid\n", file.display())
         }
         Command::Show { version, file } => {
-            show(&newest(&args.group().await?, *version).await?, file.as_deref())?
+            let group = args.group().await?;
+            warn_without_leader(&group).await?;
+            show(&newest(&group, *version).await?, file.as_deref())?
         }
         Command::Diff { file } => {
             let (group, wanted) = args.read(file, check).await?;
@@ -111,7 +116,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
                 .unwrap_or_else(|| name.chars().take(ApplyConfig::COMMENT_BYTES_MAX / 4).collect());
             apply(&group, Some(wanted), *if_version, comment).await?
         }
-        Command::History => history(&args.group().await?).await?,
+        Command::History => history(&args.group().await?, args.json).await?,
         Command::Rollback { version } => rollback(&args.group().await?, *version, check).await?,
     };
     output::stdout().write_all(&base::bytes::unescape(&text))?;
@@ -156,6 +161,24 @@ async fn newest(group: &Leader, version: Option<u64>) -> anyhow::Result<ConfigSh
         .or_else(|| failed.into_iter().next())
         .context("the group has no members")??;
     Ok(shown)
+}
+
+/// Returns whether it has warned. It does not wait, because every member has the configuration.
+async fn warn_without_leader(group: &Leader) -> std::io::Result<bool> {
+    let statuses = join_all(group.clients().iter().map(admin_client::AdminClient::status)).await;
+    let Some(newest) = statuses
+        .into_iter()
+        .flatten()
+        .max_by_key(|status| status.applied_index)
+    else {
+        return Ok(false);
+    };
+    let members = listing::request_statuses(group, newest.service).await;
+    let is_stale = !members.iter().any(|(_, status)| status.leads());
+    if is_stale {
+        listing::warn_of_stale(&newest)?;
+    }
+    Ok(is_stale)
 }
 
 fn show(shown: &ConfigShown, file: Option<&str>) -> anyhow::Result<String> {
@@ -266,27 +289,31 @@ async fn await_member(client: admin_client::AdminClient, version: u64, deadline:
     }
 }
 
-async fn history(group: &Leader) -> anyhow::Result<String> {
+async fn history(group: &Leader, json: bool) -> anyhow::Result<String> {
     let clients = group.clients();
     let responses = join_all(clients.iter().map(admin_client::AdminClient::config_history)).await;
     let newest = responses
         .into_iter()
         .max_by_key(|history| history.as_ref().ok().map(|all| all.last().map(|one| one.version)));
-    let rows = newest
-        .context("the group has no members")??
-        .into_iter()
-        .map(|revision| {
-            let time = i64::try_from(revision.unix_ms / 1000)
-                .ok()
-                .and_then(|second| jiff::Timestamp::from_second(second).ok());
-            let time = time.unwrap_or_default().to_string();
-            [
-                revision.version.to_string(),
-                time,
-                printable(&revision.comment),
-                revision.changed.join(", "),
-            ]
-        });
+    let (newest, is_stale) = (
+        newest.context("the group has no members")??,
+        warn_without_leader(group).await?,
+    );
+    if json {
+        return Ok(listing::json(&newest, is_stale)?);
+    }
+    let rows = newest.into_iter().map(|revision| {
+        let time = i64::try_from(revision.unix_ms / 1000)
+            .ok()
+            .and_then(|second| jiff::Timestamp::from_second(second).ok());
+        let time = time.unwrap_or_default().to_string();
+        [
+            revision.version.to_string(),
+            time,
+            printable(&revision.comment),
+            revision.changed.join(", "),
+        ]
+    });
     Ok(crate::table::render(
         ["VERSION", "TIME", "COMMENT", "CHANGED"],
         &Vec::from_iter(rows),

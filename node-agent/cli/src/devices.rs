@@ -7,6 +7,7 @@ use base::printable;
 use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, Devices, DevicesQuery};
 use operator_api::config::ServiceKind;
 
+use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
@@ -33,9 +34,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         matching: args.matching.unwrap_or_default(),
         limit: Some(args.limit),
     };
-    let devices = fetch(&args.target.leader(ServiceKind::Tftp)?, &query).await?;
+    let source = listing::source(&args.target.leader(ServiceKind::Tftp)?, ServiceKind::Tftp).await?;
+    let devices = fetch(&source, &query).await?;
     let text = match args.json {
-        true => format!("{}\n", serde_json::to_string(&devices)?),
+        true => listing::json(&devices, source.is_stale())?,
         false => render(&devices, query.matching.is_empty()),
     };
     Ok(output::stdout().write_all(text.as_bytes())?)

@@ -26,6 +26,7 @@ use operator_api::config::ServiceKind;
 use tokio_util::io::ReaderStream;
 
 use crate::output;
+use crate::listing;
 use crate::table;
 use crate::target::Target;
 
@@ -233,12 +234,13 @@ async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileI
 
 /// Returns the output of `files ls`.
 async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
-    let (files, is_filtered) = with_prefix(leader, prefix).await?;
+let leader = &listing::source(leader, ServiceKind::Tftp).await?;
+let (files, is_filtered) = with_prefix(leader, prefix).await?;
     if is_filtered {
         writeln!(output::stderr(), "quorate-agent: {FILTERED}")?;
     }
     Ok(if json {
-        format!("{}\n", serde_json::to_string(&files)?)
+        listing::json(&files, leader.is_stale())?
     } else {
         render(&files)
     })

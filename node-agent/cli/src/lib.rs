@@ -18,6 +18,7 @@ pub mod files;
 pub mod group;
 #[cfg(feature = "kv")]
 pub mod kv;
+mod listing;
 pub mod members;
 pub mod output;
 #[cfg(feature = "tftp")]

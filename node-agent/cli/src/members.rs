@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 use std::io::Write;
 
-use admin_client::ClientError;
 use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, bail, ensure};
 use operator_api::MemberStatus;
@@ -11,9 +10,10 @@ use operator_api::admin::GroupMember;
 use operator_api::config::ServiceKind;
 use operator_api::membership::recovery::check_removal;
 
+use crate::listing;
 use crate::output;
+use crate::table;
 use crate::target::Target;
-use crate::{services, table};
 
 /// The arguments of `quorate-agent members`.
 #[derive(Debug, clap::Args)]
@@ -26,7 +26,7 @@ pub struct Args {
 
 #[derive(Debug, Clone, clap::Subcommand)]
 enum Command {
-    /// List the members as the leader knows them.
+    /// List the members.
     Ls {
         /// Print JSON.
         #[arg(long)]
@@ -56,9 +56,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut out = output::stdout();
     match args.command {
         Command::Ls { json } => {
+            let leader = listing::source(&leader, service).await?;
             let (status, members) = members(&leader).await?;
             let text = if json {
-                format!("{}\n", serde_json::to_string(&members)?)
+                listing::json(&members, leader.is_stale())?
             } else {
                 render(&status, &members)
             };
@@ -146,19 +147,7 @@ async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
 
 /// Returns the leader's status and its member list.
 async fn members(leader: &Leader) -> anyhow::Result<(MemberStatus, Vec<GroupMember>)> {
-    let status = leader
-        .ask(|client, _| async move {
-            let status = client.status().await?;
-            if status.leads() {
-                return Ok(status);
-            }
-            // This member has just lost leadership. The error triggers a new search for the leader.
-            Err(ClientError::NotLeader {
-                address: client.address().to_owned(),
-                leader: None,
-            })
-        })
-        .await?;
+    let status = listing::source_status(leader).await?;
     let members = status
         .detail
         .as_ref()
@@ -173,7 +162,10 @@ fn render(leader: &MemberStatus, members: &[GroupMember]) -> String {
     let rows: Vec<_> = members
         .iter()
         .map(|member| {
-            let role = match (Some(member.node_id) == leader.node_id, member.voter) {
+            let role = match (
+                Some(member.node_id) == leader.node_id && leader.leads(),
+                member.voter,
+            ) {
                 _ if member.away.is_some() => "down",
                 (true, _) => "leader",
                 (false, true) => "voter",

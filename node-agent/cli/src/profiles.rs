@@ -9,9 +9,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::FileInfo;
 use operator_api::admin::devices::DevicesQuery;
 use operator_api::config::ServiceKind;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tftp::boot::{self, Assignment, Device, ProfileName, script};
 
+use crate::listing;
 use crate::output;
 use crate::target::Target;
 use crate::{devices, files, table};
@@ -33,7 +35,11 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List the profiles, and what each device boots.
-    Ls,
+    Ls {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// Choose what devices boot.
     Assign {
         /// A profile's name; `local` for the local disk; `raspberry-pi` for the files that a Pi requests by itself.
@@ -60,9 +66,13 @@ enum Command {
 
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let stored = BootFiles::read(args.target.leader(ServiceKind::Tftp)?).await?;
+    let mut leader = args.target.leader(ServiceKind::Tftp)?;
+    if let Command::Ls { .. } = args.command {
+        leader = listing::source(&leader, ServiceKind::Tftp).await?;
+    }
+    let stored = BootFiles::read(leader).await?;
     match args.command {
-        Command::Ls => Ok(output::stdout().write_all(stored.listing().await?.as_bytes())?),
+        Command::Ls { json } => Ok(output::stdout().write_all(stored.listing(json).await?.as_bytes())?),
         Command::Assign {
             profile,
             devices,
@@ -199,9 +209,13 @@ impl BootFiles {
         let reads = stream::iter(files).map(|(device, file)| async move {
             let mut script = Vec::new();
             if file.size <= ASSIGNMENT_BYTES_MAX {
-                let response = self
-                    .leader
-                    .ask(|client, _| async move { client.get_file(&file.path).await });
+                let response = self.leader.ask(|client, _| async move {
+                    // A read by name waits for a leader.
+                    match self.leader.is_stale() {
+                        true => client.content(&file.sha256).await,
+                        false => client.get_file(&file.path).await,
+                    }
+                });
                 let mut chunks = response.await?.chunks();
                 while let Some(chunk) = chunks.next().await {
                     script.extend(chunk.map_err(|error| anyhow!("reading {}: {error}", file.path))?);
@@ -213,16 +227,29 @@ impl BootFiles {
         reads.buffered(READS_MAX).try_collect().await
     }
 
-    async fn listing(&self) -> anyhow::Result<String> {
+    async fn listing(&self, is_json: bool) -> anyhow::Result<String> {
         let names = self
             .below(boot::PROFILES)
             .filter_map(|(name, _)| name.strip_suffix("/boot.ipxe"));
         let profiles = names.map(|name| {
             let directory = format!("{}{name}/", boot::PROFILES);
             let bytes: u64 = self.below(&directory).map(|(_, file)| file.size).sum();
-            [name.to_owned(), bytes.to_string()]
+            (name, bytes)
         });
-        let devices = self.assignments().await?.into_iter().map(|(device, assignment)| {
+        let assignments = self.assignments().await?.into_iter();
+        if is_json {
+            let profiles =
+                Vec::from_iter(profiles.map(|(name, bytes)| json!({"name": name, "bytes": bytes})));
+            let devices = Vec::from_iter(
+                assignments.map(|(device, assignment)| device_json(&device, assignment.as_ref())),
+            );
+            return Ok(listing::json(
+                &json!({"profiles": profiles, "devices": devices}),
+                self.leader.is_stale(),
+            )?);
+        }
+        let profiles = profiles.map(|(name, bytes)| [name.to_owned(), bytes.to_string()]);
+        let devices = assignments.map(|(device, assignment)| {
             let boots = assignment.map_or_else(
                 || format!("the script {}", device.path()),
                 |boots| boots.to_string(),
@@ -253,6 +280,17 @@ impl BootFiles {
         }
         Ok(())
     }
+}
+
+/// `profile` is as `profiles assign` takes it, and null for an administrator's own script.
+fn device_json(device: &Device, assignment: Option<&Assignment>) -> Value {
+    let profile = assignment.map(|assignment| match assignment {
+        Assignment::Always(profile) | Assignment::Once(profile) => profile.to_string(),
+        Assignment::Local => "local".to_owned(),
+        Assignment::RaspberryPi => "raspberry-pi".to_owned(),
+    });
+    let once = matches!(assignment, Some(Assignment::Once(_)));
+    json!({"device": device.to_string(), "profile": profile, "once": once})
 }
 
 /// Why some assignments take effect only if ProxyDHCP answers all devices.

@@ -1,17 +1,16 @@
 //! `quorate-agent recover`: disaster recovery. It creates a new group from the data of one surviving member.
 
-use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
-use admin_client::leader::Leader;
-use admin_client::{AdminClient, ClientError};
+use admin_client::ClientError;
 use anyhow::{Context, anyhow};
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use operator_api::admin::Recover;
 use operator_api::membership::recovery;
 use operator_api::{MemberStatus, ServiceKind};
 
+use crate::listing::request_statuses;
 use crate::output;
 use crate::services;
 use crate::target::Target;
@@ -85,32 +84,6 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         outage.group_id
     )?;
     Ok(())
-}
-
-/// Requests the status of the known members, and of all further members that they list.
-async fn request_statuses(group: &Leader, service: ServiceKind) -> Vec<(AdminClient, MemberStatus)> {
-    let ask = async |clients: Vec<AdminClient>| {
-        let asked = clients.into_iter().map(|client| async move {
-            let status = client.status().await.ok()?;
-            (status.service == service).then_some((client, status))
-        });
-        join_all(asked).await.into_iter().flatten().collect::<Vec<_>>()
-    };
-    let known = group.clients();
-    let mut answers = ask(known.clone()).await;
-    let details = answers.iter().filter_map(|(_, status)| status.detail.as_ref());
-    let further: BTreeSet<_> = details
-        .flat_map(|detail| &detail.members)
-        .filter(|member| !answers.iter().any(|(_, status)| status.name == member.name))
-        .map(|member| member.admin_address.as_str())
-        .filter(|address| !known.iter().any(|client| client.address() == *address))
-        .collect();
-    let further = further
-        .into_iter()
-        .map(|address| group.client_at(address))
-        .collect();
-    answers.extend(ask(further).await);
-    answers
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

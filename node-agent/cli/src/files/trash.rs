@@ -7,11 +7,13 @@ use admin_client::leader::Leader;
 use anyhow::ensure;
 use base::printable;
 use clap::builder::NonEmptyStringValueParser;
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
+use operator_api::ServiceKind;
 use operator_api::admin::trash::{TrashQuery, TrashSelection, TrashedFile, VERSIONS_MAX};
 use tftp::path::FilePath;
 
 use super::{DIGEST_CHARS, any_bytes};
+use crate::listing;
 use crate::output::{stderr, stdout};
 use crate::table;
 
@@ -69,8 +71,15 @@ pub(super) struct Filter {
 
 pub(super) async fn run(leader: &Leader, command: Command) -> anyhow::Result<()> {
     let text = match &command {
-        Command::History { filter, json: true } => serde_json::to_string(&list(leader, filter).await?)?,
-        Command::History { filter, .. } => render(&list(leader, filter).await?),
+        Command::History { filter, json } => {
+            let source = listing::source(leader, ServiceKind::Tftp).await?;
+            let versions = list(&source, filter).await?;
+            if *json {
+                listing::json(&versions, source.is_stale())?
+            } else {
+                render(&versions)
+            }
+        }
         Command::Undelete { filter } => undelete(leader, filter).await?,
         Command::Purge { filter, all } => {
             ensure!(

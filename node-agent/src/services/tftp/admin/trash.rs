@@ -5,13 +5,18 @@ use admin_server::trash::{Decision, Trash};
 use futures::future::BoxFuture;
 use operator_api::admin::trash::{TrashQuery, TrashedFile, Undeleted, VERSIONS_MAX};
 use tftp::sources::DecisionError;
+use tftp::state::TftpState;
 
 use super::{Adapter, propose_error, put_error, read_error};
 
 impl Trash for Adapter {
-    fn page(&self, query: TrashQuery) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>> {
+    fn page(
+        &self,
+        query: TrashQuery,
+        accepts_stale: bool,
+    ) -> BoxFuture<'_, Result<Vec<TrashedFile>, FileError>> {
         Box::pin(async move {
-            let page = self.replica.read(|state| {
+            let page = |state: &TftpState| {
                 let versions = state.trash_after(query.after);
                 let versions = versions.filter(|(_, old)| old.path.as_str().starts_with(&query.prefix));
                 let versions = versions.take(VERSIONS_MAX).map(|(id, old)| TrashedFile {
@@ -24,8 +29,11 @@ impl Trash for Adapter {
                     by: old.by.to_string(),
                 });
                 versions.collect()
-            });
-            page.await.map_err(|error| read_error(&error))
+            };
+            if accepts_stale {
+                return Ok(self.replica.local(page));
+            }
+            self.replica.read(page).await.map_err(|error| read_error(&error))
         })
     }
 

@@ -1,0 +1,97 @@
+//! What all listings share: they come from the leader, or else from a member's copy, and print a table or JSON.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
+use futures::future::join_all;
+use operator_api::{MemberStatus, Role, ServiceKind};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::output;
+
+/// Waits for the leader. Without one, warns and returns a client of the member with the newest copy. Only a command
+/// that changes nothing may use it.
+pub(crate) async fn source(group: &Leader, service: ServiceKind) -> anyhow::Result<Leader> {
+    let Err(error) = source_status(group).await else {
+        return Ok(group.clone());
+    };
+    // An edge cache has only a part of the state, and a new or quarantined member has none.
+    let members = request_statuses(group, service).await.into_iter();
+    let members = members.filter(|(_, status)| status.role != Role::Cache && status.applied_index > 0);
+    let (client, status) = members
+        .max_by_key(|(_, status)| status.applied_index)
+        .ok_or(error)?;
+    warn_of_stale(&status)?;
+    Ok(group.stale_at(client.address()))
+}
+
+pub(crate) fn warn_of_stale(member: &MemberStatus) -> std::io::Result<()> {
+    writeln!(
+        output::stderr(),
+        "warning: possibly stale: no leader responds, so this is the copy of {} at log index {}",
+        base::printable(&member.name),
+        member.applied_index
+    )
+}
+
+/// The status of the leader, or of the member that [`source`] has chosen.
+pub(crate) async fn source_status(leader: &Leader) -> anyhow::Result<MemberStatus> {
+    leader
+        .ask(|client, _| async move {
+            let status = client.status().await?;
+            if status.leads() || leader.is_stale() {
+                return Ok(status);
+            }
+            // This member has just lost leadership. The error triggers a new search for the leader.
+            Err(ClientError::NotLeader {
+                address: client.address().to_owned(),
+                leader: None,
+            })
+        })
+        .await
+}
+
+/// One line of JSON. If it is stale, the object, or each object of the list, has `"stale": true`.
+pub(crate) fn json(listed: &impl Serialize, is_stale: bool) -> serde_json::Result<String> {
+    if !is_stale {
+        return Ok(serde_json::to_string(listed)? + "\n");
+    }
+    let mut listed = serde_json::to_value(listed)?;
+    match &mut listed {
+        Value::Array(items) => items.iter_mut().for_each(|item| item["stale"] = true.into()),
+        object => object["stale"] = true.into(),
+    }
+    Ok(format!("{listed}\n"))
+}
+
+/// Requests the status of the known members, and of all further members that they list.
+pub(crate) async fn request_statuses(
+    group: &Leader,
+    service: ServiceKind,
+) -> Vec<(AdminClient, MemberStatus)> {
+    let ask = async |clients: Vec<AdminClient>| {
+        let asked = clients.into_iter().map(|client| async move {
+            let status = client.status().await.ok()?;
+            (status.service == service).then_some((client, status))
+        });
+        join_all(asked).await.into_iter().flatten().collect::<Vec<_>>()
+    };
+    let known = group.clients();
+    let mut answers = ask(known.clone()).await;
+    let details = answers.iter().filter_map(|(_, status)| status.detail.as_ref());
+    let further: BTreeSet<_> = details
+        .flat_map(|detail| &detail.members)
+        .filter(|member| !answers.iter().any(|(_, status)| status.name == member.name))
+        .map(|member| member.admin_address.as_str())
+        .filter(|address| !known.iter().any(|client| client.address() == *address))
+        .collect();
+    let further = further
+        .into_iter()
+        .map(|address| group.client_at(address))
+        .collect();
+    answers.extend(ask(further).await);
+    answers
+}
