@@ -9,6 +9,7 @@ mod compat;
 mod error;
 mod input;
 pub mod pem;
+pub mod progress;
 mod reload;
 pub mod small_file;
 mod text;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use operator_api::config::ArchiveConfig;
 
-use super::chunks::{ChunkStream, peek};
+use super::chunks::{ChunkStream, counted, peek};
 use super::contents::ContentDigest;
 use super::encryption::{self, ArchiveKey, Fingerprint, OpenError};
 use super::lock::{Lock, LockTimers};
@@ -149,7 +149,7 @@ impl Archive {
     /// Opens a backup, encrypted or not; its magic bytes show which. The error may be an [`OpenError`].
     pub(super) async fn inspect(&self, name: &BackupName) -> anyhow::Result<(KeyId, ChunkStream)> {
         let file = format!("{name}{BACKUP}");
-        let chunks = self.storage.read(&file).await?;
+        let chunks = counted(self.storage.read(&file).await?);
         let opened = async {
             let (head, chunks) = peek(chunks, encryption::MAGIC.len())
                 .await
@@ -183,7 +183,7 @@ impl Archive {
     /// depends only on `key`, not on magic bytes, because a user's file may start with any bytes.
     pub(super) async fn content(&self, key: KeyId, hash: ContentDigest) -> anyhow::Result<ChunkStream> {
         let file = format!("{}/{hash}", folder(key));
-        let chunks = self.storage.read(&file).await?;
+        let chunks = counted(self.storage.read(&file).await?);
         if key.is_none() {
             return Ok(chunks);
         }

@@ -109,6 +109,13 @@ pub(super) fn checked(chunks: ChunkStream, group: Uuid) -> (ChunkStream, Verifie
     (chunks.boxed(), verified)
 }
 
+/// Counts the chunks for the command's progress line.
+pub(super) fn counted(chunks: ChunkStream) -> ChunkStream {
+    chunks
+        .inspect(|chunk| base::progress::advance(chunk.as_ref().map_or(0, Bytes::len)))
+        .boxed()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@ use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
 use uuid::Uuid;
 
-use super::chunks::{ChunkStream, VerifiedHeader, checked};
+use super::chunks::{ChunkStream, VerifiedHeader, checked, counted};
 use super::contents::ContentDigest;
 use super::note;
 
@@ -127,5 +127,5 @@ fn group_of(status: &MemberStatus) -> Option<Uuid> {
 
 fn chunks(response: Response) -> ChunkStream {
     let chunks = response.chunks();
-    chunks.map(|chunk| chunk.map_err(std::io::Error::other)).boxed()
+    counted(chunks.map(|chunk| chunk.map_err(std::io::Error::other)).boxed())
 }

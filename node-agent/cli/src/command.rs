@@ -5,6 +5,8 @@ use std::process::ExitCode;
 use futures::future::LocalBoxFuture;
 use member_config::ServiceCheck;
 
+use crate::progress;
+
 /// A command of `quorate-agent`, with its arguments.
 #[derive(Debug, clap::Subcommand)]
 #[non_exhaustive]
@@ -52,7 +54,9 @@ impl Command {
                 Self::Status(args) => crate::status::run(args).await,
                 Self::Config(args) => crate::config::run(args, check).await,
                 #[cfg(feature = "tftp")]
-                Self::Files(args) => crate::files::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Files(args) => progress::shown(crate::files::run(args))
+                    .await
+                    .map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "tftp")]
                 Self::Profiles(args) => crate::profiles::run(args).await.map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "tftp")]
@@ -62,7 +66,9 @@ impl Command {
                 Self::Members(args) => crate::members::run(args).await.map(|()| ExitCode::SUCCESS),
                 #[cfg(feature = "kv")]
                 Self::Kv(args) => crate::kv::run(args).await,
-                Self::Backup(args) => crate::backup::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Backup(args) => progress::shown(crate::backup::run(args))
+                    .await
+                    .map(|()| ExitCode::SUCCESS),
                 Self::AcceptSecret(args) => crate::accept_secret::run(args).await.map(|()| ExitCode::SUCCESS),
                 Self::Recover(args) => crate::recover::run(args).await.map(|()| ExitCode::SUCCESS),
             }

@@ -18,15 +18,15 @@ use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, ensure};
 use base::atomic::{FileMode, Fsync, StagedFile};
-use base::printable;
+use base::{printable, progress};
 use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
 use operator_api::config::ServiceKind;
 use tokio_util::io::ReaderStream;
 
-use crate::output;
 use crate::listing;
+use crate::output;
 use crate::table;
 use crate::target::Target;
 
@@ -124,6 +124,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     match args.command {
         Command::Put { file, name } => {
             let name = name.map_or_else(|| own_name(&file), Ok)?;
+            progress::expect(fs::metadata(&file).map_or(0, |metadata| metadata.len()));
             let info = put(&leader, &file, &name, None).await?;
             writeln!(
                 out,
@@ -234,8 +235,8 @@ async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileI
 
 /// Returns the output of `files ls`.
 async fn list(leader: &Leader, prefix: &str, json: bool) -> anyhow::Result<String> {
-let leader = &listing::source(leader, ServiceKind::Tftp).await?;
-let (files, is_filtered) = with_prefix(leader, prefix).await?;
+    let leader = &listing::source(leader, ServiceKind::Tftp).await?;
+    let (files, is_filtered) = with_prefix(leader, prefix).await?;
     if is_filtered {
         writeln!(output::stderr(), "quorate-agent: {FILTERED}")?;
     }
@@ -265,7 +266,8 @@ pub async fn put(
         let invalid = |error: std::io::Error| ClientError::Invalid(format!("{}: {error}", reading()));
         let opened = tokio::fs::File::open(file).await.map_err(invalid)?;
         let length = opened.metadata().await.map_err(invalid)?.len();
-        let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES);
+        let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES)
+            .inspect_ok(|chunk| progress::advance(chunk.len()));
         client.put_file(name, source, length, bytes).await
     });
     outcome
@@ -343,6 +345,12 @@ async fn receive(
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .resume(tag)?;
+    let length = response.headers().get(hyper::header::CONTENT_LENGTH);
+    progress::expect(
+        length
+            .and_then(|length| length.to_str().ok()?.parse().ok())
+            .unwrap_or(0),
+    );
     let address = client.address();
     let mut chunks = response.chunks();
     while let Some(chunk) = chunks.next().await {
@@ -381,6 +389,7 @@ impl DownloadState {
 
     fn write(&mut self, chunk: &[u8]) -> Result<(), ClientError> {
         self.out.write_all(chunk).map_err(cannot_write)?;
+        progress::advance(chunk.len());
         self.written += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
         Ok(())
     }

@@ -23,6 +23,7 @@ pub mod members;
 pub mod output;
 #[cfg(feature = "tftp")]
 pub mod profiles;
+pub mod progress;
 pub mod recover;
 pub mod services;
 pub mod status;

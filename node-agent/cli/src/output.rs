@@ -27,6 +27,7 @@ fn unless_closed<T>(result: io::Result<T>, discarded: T) -> io::Result<T> {
 
 impl<W: Write> Write for Discarding<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        crate::progress::erase();
         unless_closed(self.0.write(bytes), bytes.len())
     }
 

@@ -50,7 +50,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             "--answer-all and --listen need --standalone: a group has the option `proxyDhcp` in its configuration"
         );
         let leader = args.target.leader(ServiceKind::Tftp)?;
-        return args.profile.prepare().await?.store(leader).await;
+        return cli::progress::shown(args.profile.prepare().await?.store(leader)).await;
     }
     ensure!(
         args.profile.has_devices(),

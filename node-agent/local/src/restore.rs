@@ -67,7 +67,7 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
     let outcome = async {
         match &args.file {
             Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,
-            None => fetch(&args, &file).await?,
+            None => cli::progress::shown(fetch(&args, &file)).await?,
         }
         restore_from(args, backup::load(&file)?, file, verify).await
     };

@@ -39,6 +39,7 @@ impl Exported {
 /// snapshot. A file that is removed during the export is an error.
 pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
     let (files, is_filtered) = with_prefix(leader, prefix).await?;
+    base::progress::expect(files.iter().map(|file| file.size).sum());
     ensure!(!is_filtered, "nothing is exported, because {FILTERED}");
     ensure!(
         !files.is_empty(),
