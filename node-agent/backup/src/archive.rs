@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use operator_api::config::ArchiveConfig;
+use jiff::Timestamp;
+use operator_api::config::{ArchiveConfig, ArchivedBackup};
 
 use super::chunks::{ChunkStream, counted, peek};
 use super::contents::ContentDigest;
@@ -29,10 +30,36 @@ use super::storage::Storage;
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ArchiveArgs {
     /// The group's archive: a directory, or `s3://BUCKET/PREFIX`. Each group needs one of its own.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, alias = "restore-archive", value_name = "PLACE")]
     archive: Option<String>,
     #[command(flatten)]
     access: ArchiveAccess,
+}
+
+/// The command-line options that select the backup to restore from an archive.
+#[derive(Debug, clap::Args)]
+pub struct BackupSelection {
+    #[command(flatten)]
+    place: ArchiveArgs,
+    /// Restore the backup with this name; by default the newest one in the archive.
+    #[arg(long, alias = "restore-backup", value_name = "NAME", requires = "archive")]
+    backup: Option<String>,
+    /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`, or `2h` ago.
+    #[arg(long, alias = "restore-before", value_name = "TIME", requires = "archive")]
+    #[arg(value_parser = |text: &str| parse::time(text, Some(Timestamp::now())))]
+    before: Option<Timestamp>,
+}
+
+impl BackupSelection {
+    /// The selected backup; `None` without `--archive`. With `optional`, the archive may have none.
+    pub fn config(&self, optional: bool) -> Option<ArchivedBackup> {
+        Some(ArchivedBackup {
+            archive: self.place.config()?,
+            name: self.backup.clone(),
+            before: self.before.map(|before| before.to_string()),
+            optional,
+        })
+    }
 }
 
 /// The command-line options for access to an archive: S3 settings and the encryption key.

@@ -23,7 +23,7 @@ use super::{note, prune};
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
     /// Name the backup. Retention never removes a named backup; only --remove does.
-    #[arg(long, value_name = "NAME", requires = "archive", value_parser = names::checked)]
+    #[arg(long = "backup", visible_alias = "name", value_name = "NAME", requires = "archive", value_parser = names::checked)]
     name: Option<String>,
     #[command(flatten)]
     keep: Retention,

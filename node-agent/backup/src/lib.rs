@@ -40,7 +40,7 @@ use operator_api::admin::BackupDone;
 use operator_api::config::ServiceKind;
 use replication::BackupHeader;
 
-pub use archive::{Archive, ArchiveArgs, CONTENT};
+pub use archive::{Archive, ArchiveArgs, BackupSelection, CONTENT};
 pub use bootstrap::BootstrapArgs;
 use catalog::Catalog;
 pub use compat::reader;

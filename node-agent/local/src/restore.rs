@@ -6,9 +6,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use backup::{ArchiveArgs, Purpose};
+use backup::{BackupSelection, Purpose};
 use cli::output;
-use operator_api::config::ArchivedBackup;
 use replication::Backup;
 
 use crate::directory::Directory;
@@ -25,13 +24,7 @@ pub struct RestoreArgs {
     )]
     file: Option<PathBuf>,
     #[command(flatten)]
-    archive: ArchiveArgs,
-    /// Restore the backup with this name; by default the newest one in the archive.
-    #[arg(long, value_name = "NAME", requires = "archive")]
-    backup: Option<String>,
-    /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`.
-    #[arg(long, value_name = "TIME", requires = "archive")]
-    before: Option<String>,
+    archived: BackupSelection,
     /// Only verify the whole backup, including all files of a TFTP group, and describe it.
     #[arg(long)]
     check: bool,
@@ -76,12 +69,10 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
 }
 
 async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
-    let from = ArchivedBackup {
-        archive: args.archive.config().context("name a file, or an --archive")?,
-        name: args.backup.clone(),
-        before: args.before.clone(),
-        optional: false,
-    };
+    let from = args
+        .archived
+        .config(false)
+        .context("name a file, or an --archive")?;
     let purpose = match (args.check, args.trial) {
         (true, _) => Purpose::Check,
         (_, true) => Purpose::Trial,
