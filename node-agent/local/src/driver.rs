@@ -90,6 +90,7 @@ impl Driver {
             .collect();
         let all: Vec<_> = layouts.values().cloned().collect();
         check_free(&all)?;
+        screen.expect(layout.service());
         let now = Instant::now();
         Ok(Self {
             initialization: layout.initialization()?,
@@ -125,7 +126,6 @@ impl Driver {
         for slot in &all {
             self.start_member(slot)?;
         }
-        self.greet();
         Ok(self)
     }
 
@@ -171,21 +171,6 @@ impl Driver {
         };
         self.stop(order).await;
         outcome
-    }
-
-    fn greet(&mut self) {
-        let directory = self.layout.directory();
-        let kept = if directory.is_temporary() {
-            "removed on exit; --dir DIR keeps them"
-        } else {
-            "kept for the next start"
-        };
-        self.screen.say(&format!(
-            "{} {} members start; their data and logs are in {} ({kept})",
-            self.layouts.len(),
-            self.layout.service(),
-            directory.path().display()
-        ));
     }
 
     fn start_member(&mut self, slot: &MemberLayout) -> anyhow::Result<()> {
@@ -405,11 +390,14 @@ impl Driver {
             .filter(|detail| detail.service_detail["hasOwnCertificate"] != true)
             .filter_map(|detail| detail.service_detail.get("keyprint")?.as_str())
             .next();
-        self.screen.say(&format!(
-            "{} ready in {seconds:.2} s: {} (ctrl-C stops)",
+        self.screen.ready(
             self.layout.service(),
-            self.agent.service.try_it(keyprint)
-        ));
+            &format!(
+                "{} ready in {seconds:.2} s: {} (ctrl-C stops)",
+                self.layout.service(),
+                self.agent.service.try_it(keyprint)
+            ),
+        );
     }
 
     fn start_import(&mut self) -> anyhow::Result<()> {

@@ -125,6 +125,15 @@ async fn run_in(
     }
     // Nothing is written before every port is known to be free.
     directory.make_secrets()?;
+    let kept = if directory.is_temporary() {
+        "removed on exit; --dir DIR keeps them"
+    } else {
+        "kept for the next start"
+    };
+    screen.say(&format!(
+        "the members' data and logs are in {} ({kept})",
+        directory.path().display()
+    ));
     let (orders, order) = watch::channel(Order::Run);
     let mut groups = JoinSet::new();
     for driver in drivers {

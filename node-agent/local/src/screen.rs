@@ -1,12 +1,15 @@
-//! The output of `local`: a live table on a terminal, otherwise lines about what changed, or lines of JSON.
+//! The output of `local`: a live table on a terminal, otherwise one table and then the changes that matter,
+//! or lines of JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use cli::status;
 use operator_api::{MemberStatus, Role, ServiceKind};
 use serde::Serialize;
+use tokio::time::Instant;
 
 /// The output of `local`, shared by its groups.
 #[derive(Debug, Clone)]
@@ -21,6 +24,12 @@ struct ScreenState {
     note: String,
     /// The number of table lines above the cursor.
     drawn: usize,
+    /// The groups that are not ready yet.
+    starting: BTreeSet<ServiceKind>,
+    /// Without a terminal: when the table is printed even if a group is not ready; `None` once it is printed.
+    table_due: Option<Instant>,
+    /// Without a terminal: when the note is printed if it has not changed; `None` once it is printed.
+    note_due: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +73,28 @@ impl Screen {
             members: Vec::new(),
             note: String::new(),
             drawn: 0,
+            starting: BTreeSet::new(),
+            table_due: Some(Instant::now() + TABLE_DELAY_MAX),
+            note_due: None,
         })))
+    }
+
+    /// Holds the table back until this group is [ready](Self::ready).
+    pub(crate) fn expect(&self, service: ServiceKind) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .starting
+            .insert(service);
+    }
+
+    /// Shows `text` about a group that has become ready. After the last one, also suggests commands.
+    pub(crate) fn ready(&self, service: ServiceKind, text: &str) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.say(text);
+        if state.starting.remove(&service) && state.starting.is_empty() {
+            state.say("try `quorate-agent status`, or `kill -9` a leader's process");
+        }
     }
 
     /// Shows a message about an event.
@@ -97,20 +127,12 @@ impl ScreenState {
     }
 
     fn show(&mut self, members: &[MemberStatus], note: &str) {
-        if self.members == members && self.note == note {
-            return;
-        }
         let before = std::mem::replace(&mut self.members, members.to_vec());
         let note_before = std::mem::replace(&mut self.note, note.to_owned());
         match self.form {
+            OutputFormat::Table { .. } if before == members && note_before == note => {}
             OutputFormat::Table { color } => self.redraw("", color),
-            OutputFormat::Lines => {
-                let mut text = changes(&before, members);
-                if !note.is_empty() && note != note_before {
-                    text.push_str(&format!("{note}\n"));
-                }
-                put(std::io::stdout(), &text);
-            }
+            OutputFormat::Lines => put(std::io::stdout(), &self.news(&before, &note_before)),
             OutputFormat::Json => {
                 if before != members
                     && let Ok(line) = serde_json::to_string(&Listing { members })
@@ -119,6 +141,26 @@ impl ScreenState {
                 }
             }
         }
+    }
+
+    /// What to print without a terminal, given the last report.
+    fn news(&mut self, before: &[MemberStatus], note_before: &str) -> String {
+        let now = Instant::now();
+        let mut text = match self.table_due {
+            None => changes(before, &self.members),
+            Some(due) if now < due && !self.starting.is_empty() => String::new(),
+            Some(_) => {
+                self.table_due = None;
+                status::render(&self.members)
+            }
+        };
+        if self.note != note_before {
+            self.note_due = (!self.note.is_empty()).then(|| now + NOTE_DELAY);
+        }
+        if self.note_due.take_if(|due| *due <= now).is_some() {
+            text += &format!("{}\n", self.note);
+        }
+        text
     }
 
     /// Removes the table, and writes `above` and a new table. This is a single write, so that nothing
@@ -187,26 +229,23 @@ fn color_of(member: &MemberStatus) -> &'static str {
     }
 }
 
-/// Describes what changed, one line for each member. Log positions change all the time, and are left out.
+/// Names new leaders, new processes, and members that have left. The supervisor reports those that die.
 fn changes(before: &[MemberStatus], now: &[MemberStatus]) -> String {
     let mut text = String::new();
     for member in now {
-        let key = |member: &MemberStatus| (member.pid, member.role, member.node_id, member.term);
-        let old = before.iter().find(|old| old.name == member.name);
-        if old.map(key) == Some(key(member)) {
+        let (name, Some(pid)) = (&member.name, member.pid) else {
             continue;
-        }
-        let line = match (member.pid, member.node_id) {
-            (None, _) => format!("{} is down\n", member.name),
-            // The member has not responded yet, or is in no group yet.
-            (Some(pid), _) if member.term == 0 => format!("{} runs as process {pid}\n", member.name),
-            (Some(pid), None) => format!("{} runs as process {pid} without a node id\n", member.name),
-            (Some(pid), Some(id)) => format!(
-                "{} is {} (node id {id}, term {}, process {pid})\n",
-                member.name, member.role, member.term
-            ),
         };
-        text.push_str(&line);
+        let old = before
+            .iter()
+            .find(|old| old.name == *name && old.pid == member.pid);
+        match old.map(|old| (old.role, old.term)) {
+            None => text += &format!("{name} runs as process {pid}\n"),
+            Some(former) if member.role == Role::Leader && former != (Role::Leader, member.term) => {
+                text += &format!("{name} is leader (term {}, process {pid})\n", member.term);
+            }
+            Some(_) => {}
+        }
     }
     for gone in before
         .iter()
@@ -229,6 +268,12 @@ fn put(mut out: impl Write, text: &str) {
         .and_then(|()| out.flush())
         .unwrap_or(());
 }
+
+/// Groups are normally ready within a second or two.
+const TABLE_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// A group that waits for less than this is only starting, or electing a leader.
+const NOTE_DELAY: Duration = Duration::from_secs(3);
 
 /// The size assumed for a terminal that does not report one.
 const WINDOW_DEFAULT: (usize, usize) = (80, 24);
@@ -264,31 +309,27 @@ mod tests {
         ]
     }
 
-    fn with_starting() -> Vec<MemberStatus> {
-        let mut starting = member(3, Some(13), Role::Learner);
-        starting.term = 0;
-        members().into_iter().chain([starting]).collect()
-    }
-
     #[test]
-    fn lines_report_only_changes() {
+    fn lines_have_one_table_and_then_only_changes_that_matter() {
+        let screen = Screen::with_format(OutputFormat::Lines);
+        screen.expect(ServiceKind::Tftp);
+        let mut state = screen.0.lock().unwrap();
+        (state.members, state.note) = (members(), "waiting for tftp-2".to_owned());
+        assert_eq!(state.news(&[], ""), "");
+        state.starting.clear();
+        assert_eq!(state.news(&members(), ""), status::render(&members()));
+        state.members[2].role = Role::Follower;
+        assert_eq!(state.news(&members(), ""), "");
+        state.members = vec![
+            member(1, Some(21), Role::Follower),
+            member(2, Some(12), Role::Leader),
+        ];
         expect![[r#"
-            tftp-0 is leader (node id 1, term 3, process 10)
-            tftp-1 is down
-            tftp-2 runs as process 12 without a node id
-            tftp-3 runs as process 13
+            tftp-1 runs as process 21
+            tftp-2 is leader (term 3, process 12)
+            tftp-0 has left the group
         "#]]
-        .assert_eq(&changes(&[], &with_starting()));
-        let mut later = members();
-        later[0].commit_index += 1;
-        assert_eq!(changes(&members(), &later), "");
-        later.pop();
-        later[0].role = Role::Follower;
-        expect![[r#"
-            tftp-0 is follower (node id 1, term 3, process 10)
-            tftp-2 has left the group
-        "#]]
-        .assert_eq(&changes(&members(), &later));
+        .assert_eq(&state.news(&members(), ""));
     }
 
     #[test]
