@@ -5,6 +5,7 @@ mod backup;
 mod caches;
 mod certificates;
 mod chart;
+mod command_line;
 mod dashboards;
 mod disaster_recovery;
 mod fleet;

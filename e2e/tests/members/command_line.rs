@@ -3,8 +3,13 @@
 use std::process::Command;
 
 use anyhow::ensure;
-use e2e::{Group, GroupOptions};
+use e2e::clock::DEADLINE;
+use e2e::machines::{CONFIG_FILE, Machines};
+use e2e::namespace::isolated;
+use e2e::{Group, GroupOptions, eventually};
 use operator_api::ServiceKind;
+use rustix::process::Signal;
+use serde_json::json;
 
 #[test]
 fn closed_pipe_changes_no_exit_code() -> anyhow::Result<()> {
@@ -82,4 +87,130 @@ fn commands_find_the_only_hub_locally_and_through_variables() -> anyhow::Result<
         }
     }
     Ok(())
+}
+
+fn says(machines: &Machines, number: usize, line: &str, expected: (i32, &str)) -> anyhow::Result<()> {
+    let (code, text) = machines.outcome(number, &Vec::from_iter(line.split(' ')))?;
+    ensure!(
+        code == expected.0 && text.contains(expected.1),
+        "{line}: exit code {code}: {text}"
+    );
+    Ok(())
+}
+
+#[test]
+fn machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key() {
+    isolated(
+        "command_line::machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key",
+        || {
+            let place = tempfile::tempdir()?;
+            let mut machines = Machines::connect(1, place.path())?;
+            let secret = machines.secret_file()?;
+            let yaml = format!(
+                "seeds: [10.0.0.1]\nsecretFile: {}\nservice:\n  kind: adc\n  name: First\n",
+                secret.display()
+            );
+            let file = machines.disk(1).join("member.json");
+            std::fs::write(&file, format!("{yaml}  name: Last # again\n"))?;
+            machines.start_configured(1)?;
+            let (apply, repeated) = (
+                format!("config apply {CONFIG_FILE}"),
+                "line 6: the key `name` is repeated",
+            );
+            eventually("the alarm", DEADLINE, || {
+                says(&machines, 1, "status --check", (4, repeated))
+            })?;
+            says(&machines, 1, "config show", (0, "Last"))?;
+            says(&machines, 1, &apply, (1, repeated))?;
+            std::fs::write(&file, yaml)?;
+            machines.agent(1)?.signal(Signal::HUP)?;
+            eventually("the alarm ends", DEADLINE, || {
+                says(&machines, 1, "status --check", (0, ""))
+            })?;
+            for (line, expected) in [
+                (apply.as_str(), (0, "version 1")),
+                ("config history --json", (0, r#""version":1"#)),
+                ("members ls", (0, "leader")),
+                ("adc ban 192.0.2.1", (0, "banned")),
+                ("adc bans --json", (0, r#""id":1"#)),
+                ("backup /var/lib/quorate/backup --max-age 1w", (0, "bytes")),
+                ("recover", (1, "needs no recovery")),
+            ] {
+                says(&machines, 1, line, expected)?;
+            }
+            Ok(())
+        },
+    )
+    .unwrap();
+}
+
+#[test]
+fn commands_work_through_one_follower_and_list_without_a_quorum() {
+    isolated(
+        "command_line::commands_work_through_one_follower_and_list_without_a_quorum",
+        || {
+            let place = tempfile::tempdir()?;
+            let mut machines = Machines::connect(4, place.path())?;
+            for number in 1..=3 {
+                let seeds = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+                machines.configure(
+                    number,
+                    &json!({"seeds": seeds, "priority": number, "service": {"kind": "tftp"}}),
+                )?;
+                machines.start_configured(number)?;
+            }
+            eventually("machine 3 leads", DEADLINE, || {
+                ensure!(machines.leader(&[1, 2, 3], 3)? == 3);
+                Ok(())
+            })?;
+            for number in [2, 3] {
+                machines.block(number, "ip saddr 10.0.0.4")?;
+            }
+            std::fs::write(machines.disk(4).join("file"), "content")?;
+            let token = machines.disk(1).join("tftp/keys/token");
+            for (line, expected) in [
+                ("files put /var/lib/quorate/file a/100%?", "7 bytes"),
+                ("files get a/100%?", "content"),
+                ("files rm a/100%?", ""),
+                ("profiles assign local default", "boots"),
+                (
+                    "backup --archive /var/lib/quorate/archive --backup named",
+                    "named",
+                ),
+                ("status", "leader"),
+            ] {
+                let line = format!("{line} --admin 10.0.0.1:9401 --token-file {}", token.display());
+                says(&machines, 4, &line, (0, expected))?;
+            }
+            let committed = machines.status(3)?.commit_index;
+            eventually("machine 1 has all files", DEADLINE, || {
+                let status = machines.status(1)?;
+                ensure!(
+                    status.applied_index >= committed && status.detail.is_some_and(|detail| detail.ready)
+                );
+                Ok(())
+            })?;
+            machines.kill(2);
+            machines.kill(3);
+            for (line, part) in [
+                ("files ls", "start.ipxe"),
+                ("files history", "a/100%?"),
+                ("profiles ls", "default"),
+                ("members ls", "10.0.0.3"),
+                ("devices", "devices"),
+            ] {
+                for part in [part, r#""stale":true"#, "possibly stale"] {
+                    says(&machines, 1, &format!("{line} --json --wait 0"), (0, part))?;
+                }
+            }
+            says(&machines, 1, "config history", (0, "possibly stale"))?;
+            says(
+                &machines,
+                1,
+                "files export /var/lib/quorate/out --wait 0",
+                (1, "no leader"),
+            )
+        },
+    )
+    .unwrap();
 }
