@@ -35,7 +35,7 @@ fn drawn() -> Arrows {
     arrows
 }
 
-/// The dependencies between the product's crates, without `base` and without those of tests.
+/// The dependencies between the product's crates, without `base`, `parse` and those of tests.
 fn real() -> Arrows {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--no-deps", "--format-version", "1"]);
@@ -53,7 +53,7 @@ fn real() -> Arrows {
         let ours = dependencies.filter(|used| used["path"].is_string() && used["kind"].is_null());
         arrows.extend(ours.map(|used| (name(package), name(used))));
     }
-    arrows.retain(|(_, to)| to != "base");
+    arrows.retain(|(_, to)| to != "base" && to != "parse");
     arrows
 }
 
