@@ -159,6 +159,9 @@ mod tests {
             "quorate-agent backup --service kv --dir d file",
             "quorate-agent restore file --dir d --replicas 3",
             "quorate-agent restore file --check",
+            "quorate-agent backup --archive a --name n --wait 2m",
+            "quorate-agent run kv --restore-archive a --restore-backup n --restore-before 2026-12-21T09:36:15Z",
+            "quorate-agent run kv --archive a --backup n --before 2h",
             "quorate-agent kv get key --dir d --json",
             "quorate-agent kv --endpoint http://h:1 --endpoint http://h:2 swap key old new --blocking",
             "quorate-agent kv set key --local --token-file t",
@@ -181,6 +184,19 @@ mod tests {
         }
         assert!(Cli::try_parse_from(["quorate-agent", "run"]).is_err());
         assert!(Cli::try_parse_from("quorate-agent files ls --dir d --admin h:1".split(' ')).is_err());
+    }
+
+    #[test]
+    fn file_refuses_the_archive_flags_that_would_change_its_result() {
+        for line in [
+            "backup f --archive-key k",
+            "backup f --list",
+            "restore f --before 2h",
+            "restore f --backup b",
+        ] {
+            let error = Cli::try_parse_from(format!("quorate-agent {line}").split(' ')).unwrap_err();
+            assert_eq!(error.kind(), clap::error::ErrorKind::ArgumentConflict, "{line}");
+        }
     }
 
     /// A subcommand's argument shadows a global one of the same name, which clap's own assertions miss. Reading the

@@ -127,6 +127,22 @@ impl Leader {
         }
     }
 
+    /// The status of the leader, or of the member of [`Self::stale_at`].
+    pub async fn status(&self) -> anyhow::Result<MemberStatus> {
+        self.ask(|client, _| async move {
+            let status = client.status().await?;
+            if status.leads() || self.is_stale() {
+                return Ok(status);
+            }
+            // This member has just lost leadership. The error triggers a new search for the leader.
+            Err(ClientError::NotLeader {
+                address: client.address().to_owned(),
+                leader: None,
+            })
+        })
+        .await
+    }
+
     /// Requests all members' statuses concurrently, and returns the leader's admin address.
     async fn find(&self) -> anyhow::Result<String> {
         let responses = join_all(self.members.iter().map(|address| {

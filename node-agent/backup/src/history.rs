@@ -51,10 +51,10 @@ pub(super) struct History(Vec<ArchiveEntry>);
 /// The retention policy. The new backup, named backups and backups of other groups are always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct Retention {
-    /// Keep at most this many backups, and remove the oldest. Backups with a --name are always kept.
+    /// Keep at most this many backups, and remove the oldest. Named backups are always kept.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keep_last: Option<u32>,
-    /// Remove backups that are older than this many days. The newest one and those with a --name are always kept.
+    /// Remove backups that are older than this many days. The newest one and named ones are always kept.
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36500))]
     pub(super) keep_days: Option<u32>,
 }

@@ -28,8 +28,7 @@ impl SourceMembers {
     /// Finds the members. If there is a leader, the backup will include every write that was acknowledged before this
     /// call.
     pub(super) async fn of(leader: &Leader) -> anyhow::Result<Self> {
-        let known = leader.ask(|client, _| async move { client.status().await }).await;
-        let status = match known {
+        let status = match leader.status().await {
             Ok(status) => status,
             Err(error) => return Self::without_leader(leader, error).await,
         };

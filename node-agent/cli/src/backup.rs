@@ -21,7 +21,8 @@ pub struct Args {
     #[arg(
         value_name = "FILE",
         required_unless_present_any = ["archive", "max_age"],
-        conflicts_with = "archive"
+        // clap drops `requires = "archive"` beside a file, which would then be written without encryption.
+        conflicts_with_all = ["archive", "archive_key", "list", "remove"]
     )]
     file: Option<PathBuf>,
     #[command(flatten)]

@@ -15,7 +15,7 @@ use crate::output;
 /// Waits for the leader. Without one, warns and returns a client of the member with the newest copy. Only a command
 /// that changes nothing may use it.
 pub(crate) async fn source(group: &Leader, service: ServiceKind) -> anyhow::Result<Leader> {
-    let Err(error) = source_status(group).await else {
+    let Err(error) = group.status().await else {
         return Ok(group.clone());
     };
     // An edge cache has only a part of the state, and a new or quarantined member has none.
@@ -35,23 +35,6 @@ pub(crate) fn warn_of_stale(member: &MemberStatus) -> std::io::Result<()> {
         base::printable(&member.name),
         member.applied_index
     )
-}
-
-/// The status of the leader, or of the member that [`source`] has chosen.
-pub(crate) async fn source_status(leader: &Leader) -> anyhow::Result<MemberStatus> {
-    leader
-        .ask(|client, _| async move {
-            let status = client.status().await?;
-            if status.leads() || leader.is_stale() {
-                return Ok(status);
-            }
-            // This member has just lost leadership. The error triggers a new search for the leader.
-            Err(ClientError::NotLeader {
-                address: client.address().to_owned(),
-                leader: None,
-            })
-        })
-        .await
 }
 
 /// One line of JSON. If it is stale, the object, or each object of the list, has `"stale": true`.

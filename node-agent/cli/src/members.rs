@@ -147,7 +147,7 @@ async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
 
 /// Returns the leader's status and its member list.
 async fn members(leader: &Leader) -> anyhow::Result<(MemberStatus, Vec<GroupMember>)> {
-    let status = listing::source_status(leader).await?;
+    let status = leader.status().await?;
     let members = status
         .detail
         .as_ref()

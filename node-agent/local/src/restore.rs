@@ -20,7 +20,7 @@ pub struct RestoreArgs {
     #[arg(
         value_name = "FILE",
         required_unless_present = "archive",
-        conflicts_with = "archive"
+        conflicts_with_all = ["archive", "backup", "before"]
     )]
     file: Option<PathBuf>,
     #[command(flatten)]
