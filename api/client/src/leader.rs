@@ -82,7 +82,14 @@ impl Leader {
         F: Future<Output = Result<T, ClientError>>,
     {
         if self.is_stale() {
-            return Ok(request(self.client.clone(), 0).await?);
+            return request(self.client.clone(), 0)
+                .await
+                .map_err(|error| match error {
+                    ClientError::NotLeader { .. } => anyhow::anyhow!(
+                        "{error}, and its version neither relays requests nor lists its own copy"
+                    ),
+                    error => error.into(),
+                });
         }
         let mut deadline = Instant::now() + self.wait;
         let mut hint: Option<String> = None;

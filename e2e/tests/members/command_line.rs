@@ -167,6 +167,8 @@ fn commands_work_through_one_follower_and_list_without_a_quorum() {
                 machines.block(number, "ip saddr 10.0.0.4")?;
             }
             std::fs::write(machines.disk(4).join("file"), "content")?;
+            machines.configure(4, &json!({}))?;
+            std::fs::write(machines.disk(4).join("new.yaml"), "service: {cacheBytesMax: 1Mi}")?;
             let token = machines.disk(1).join("tftp/keys/token");
             for (line, expected) in [
                 ("files put /var/lib/quorate/file a/100%?", "7 bytes"),
@@ -178,39 +180,75 @@ fn commands_work_through_one_follower_and_list_without_a_quorum() {
                     "named",
                 ),
                 ("status", "leader"),
+                ("config diff /var/lib/quorate/member.json --json", "[]"),
+                ("config apply /var/lib/quorate/new.yaml", "restart 10.0.0.2"),
             ] {
                 let line = format!("{line} --admin 10.0.0.1:9401 --token-file {}", token.display());
                 says(&machines, 4, &line, (0, expected))?;
             }
-            let committed = machines.status(3)?.commit_index;
-            eventually("machine 1 has all files", DEADLINE, || {
-                let status = machines.status(1)?;
-                ensure!(
-                    status.applied_index >= committed && status.detail.is_some_and(|detail| detail.ready)
-                );
-                Ok(())
-            })?;
-            machines.kill(2);
-            machines.kill(3);
-            for (line, part) in [
-                ("files ls", "start.ipxe"),
-                ("files history", "a/100%?"),
-                ("profiles ls", "default"),
-                ("members ls", "10.0.0.3"),
-                ("devices", "devices"),
-            ] {
-                for part in [part, r#""stale":true"#, "possibly stale"] {
-                    says(&machines, 1, &format!("{line} --json --wait 0"), (0, part))?;
-                }
-            }
-            says(&machines, 1, "config history", (0, "possibly stale"))?;
-            says(
-                &machines,
-                1,
-                "files export /var/lib/quorate/out --wait 0",
-                (1, "no leader"),
-            )
+            last_machine_lists_its_copy(&mut machines)
         },
     )
     .unwrap();
+}
+
+fn last_machine_lists_its_copy(machines: &mut Machines) -> anyhow::Result<()> {
+    let committed = machines.status(3)?.commit_index;
+    eventually("machine 1 has all files", DEADLINE, || {
+        let status = machines.status(1)?;
+        ensure!(status.applied_index >= committed && status.detail.is_some_and(|detail| detail.ready));
+        Ok(())
+    })?;
+    machines.kill(2);
+    machines.kill(3);
+    for (line, part) in [
+        ("files ls", "start.ipxe"),
+        ("files history", "a/100%?"),
+        ("profiles ls", "default"),
+        ("members ls", "10.0.0.3"),
+        ("devices", "devices"),
+    ] {
+        for part in [part, r#""stale":true"#, "possibly stale"] {
+            says(machines, 1, &format!("{line} --json --wait 0"), (0, part))?;
+        }
+    }
+    says(machines, 1, "config history", (0, "possibly stale"))?;
+    says(
+        machines,
+        1,
+        "files export /var/lib/quorate/out --wait 0",
+        (1, "no leader"),
+    )
+}
+
+#[test]
+fn leader_without_a_quorum_warns_of_its_backup_and_kv_waits() -> anyhow::Result<()> {
+    let group = Group::start_with(GroupOptions {
+        service: ServiceKind::Kv,
+        ..GroupOptions::default()
+    })?;
+    let leader = group.all_ready()?;
+    for follower in group
+        .statuses()
+        .iter()
+        .flatten()
+        .filter(|status| status.name != leader.name)
+    {
+        e2e::process::signal(e2e::group::pid(follower)?, Signal::STOP)?;
+    }
+    let file = group.scratch().join("backup").display().to_string();
+    for (line, expected) in [
+        (
+            &["backup", &file, "--wait", "0"][..],
+            "may lack the newest writes",
+        ),
+        (&["kv", "get", "a", "--wait", "1s"], "no leader"),
+    ] {
+        eventually(expected, DEADLINE, || {
+            let text = String::from_utf8(group.command(line)?.stderr)?;
+            ensure!(text.contains(expected), "{text}");
+            Ok(())
+        })?;
+    }
+    Ok(())
 }

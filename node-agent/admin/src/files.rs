@@ -104,8 +104,8 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Result<Response, ErrorResponse> {
     let is_stale = accepts_stale(&headers);
     // This member's access rules may be stale too, and a witness has none.
-    if is_stale && !matches!(reader, Reader::Authorized) {
-        return Err(needs_token("a listing without a leader"));
+    if is_stale {
+        ensure_token(&admin, &headers, "a listing without a leader")?;
     }
     let first = admin.files()?.list(is_stale.then(String::new)).await;
     let first = first.map_err(|error| admin.file_refusal(error))?;
@@ -164,6 +164,14 @@ async fn explain(
         ];
     }
     Ok(axum::Json(preview))
+}
+
+/// Fails without the token, and says whether it is wrong or `what` lacks it.
+pub(super) fn ensure_token(admin: &Admin, headers: &HeaderMap, what: &str) -> Result<(), ErrorResponse> {
+    match headers.contains_key(header::AUTHORIZATION) {
+        true => authorize(&(admin.tokens)(), headers).map(drop),
+        false => Err(needs_token(what)),
+    }
 }
 
 pub(super) fn needs_token(what: &str) -> ErrorResponse {

@@ -15,7 +15,8 @@ use axum::routing::any;
 use axum::{Json, Router};
 use http_body_util::BodyExt as _;
 
-use super::{Admin, ErrorResponse, Reader, Shared, authorize};
+use super::files::ensure_token;
+use super::{Admin, ErrorResponse, Reader, Shared};
 
 /// Shorter than a client's timeout for a status, so that the client learns which member is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -49,12 +50,11 @@ async fn relay(
             status(&address).await
         }
         _ => {
-            authorize(&(admin.tokens)(), request.headers()).map_err(|refusal| {
-                match request.headers().contains_key(header::AUTHORIZATION) {
-                    true => refusal,
-                    false => super::files::needs_token("a request that this member relays to another"),
-                }
-            })?;
+            ensure_token(
+                &admin,
+                request.headers(),
+                "a request that this member relays to another",
+            )?;
             pass_on(&address, request).await
         }
     };

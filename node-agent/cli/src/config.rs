@@ -1,6 +1,5 @@
 //! `quorate-agent config`: shows, compares, changes and rolls back a group's configuration, and checks files.
 
-use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,6 +12,7 @@ use futures::future::join_all;
 use member_config::{ServiceCheck, document};
 use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigShown};
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::listing;
@@ -96,13 +96,16 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
         }
         Command::Diff { file } => {
             let (group, wanted) = args.read(file, check).await?;
-            let text = diff(&newest(&group, None).await?.config, &wanted);
-            code = if text.is_empty() {
-                code
+            let is_stale = warn_without_leader(&group).await?;
+            let changes = diff(&newest(&group, None).await?.config, &wanted);
+            if !changes.is_empty() {
+                code = ExitCode::from(EXIT_DIFFERS);
+            }
+            if args.json {
+                listing::json(&changes, is_stale)?
             } else {
-                ExitCode::from(EXIT_DIFFERS)
-            };
-            text
+                changes.iter().map(Change::lines).collect()
+            }
         }
         Command::Apply {
             file,
@@ -147,7 +150,7 @@ fn warn(warnings: &[String]) -> std::io::Result<()> {
 
 /// Asks all members, so that this works without a quorum, and returns the newest response.
 async fn newest(group: &Leader, version: Option<u64>) -> anyhow::Result<ConfigShown> {
-    let clients = group.clients();
+    let clients = responding(group).await;
     let responses = join_all(clients.iter().map(async |client| {
         let status = client.status().await?;
         let is_witness = status.detail.as_ref().is_some_and(|detail| detail.witness);
@@ -165,20 +168,25 @@ async fn newest(group: &Leader, version: Option<u64>) -> anyhow::Result<ConfigSh
 
 /// Returns whether it has warned. It does not wait, because every member has the configuration.
 async fn warn_without_leader(group: &Leader) -> std::io::Result<bool> {
-    let statuses = join_all(group.clients().iter().map(admin_client::AdminClient::status)).await;
-    let Some(newest) = statuses
+    let members = listing::all_members(group)
+        .await
         .into_iter()
-        .flatten()
-        .max_by_key(|status| status.applied_index)
-    else {
-        return Ok(false);
-    };
-    let members = listing::request_statuses(group, newest.service).await;
-    let is_stale = !members.iter().any(|(_, status)| status.leads());
-    if is_stale {
-        listing::warn_of_stale(&newest)?;
+        .filter_map(|(_, status)| status);
+    match members.max_by_key(|status| (status.leads(), status.applied_index)) {
+        Some(newest) if !newest.leads() => listing::warn_of_stale(&newest).map(|()| true),
+        _ => Ok(false),
     }
-    Ok(is_stale)
+}
+
+/// The members that respond. If none does, the known ones, so that a request reports why.
+async fn responding(group: &Leader) -> Vec<admin_client::AdminClient> {
+    let members = listing::all_members(group).await.into_iter();
+    let clients = Vec::from_iter(members.filter_map(|(client, status)| status.map(|_| client)));
+    if clients.is_empty() {
+        group.clients()
+    } else {
+        clients
+    }
 }
 
 fn show(shown: &ConfigShown, file: Option<&str>) -> anyhow::Result<String> {
@@ -199,26 +207,46 @@ fn show(shown: &ConfigShown, file: Option<&str>) -> anyhow::Result<String> {
     Ok(format!("{:#}\n", shown.config.document()))
 }
 
-/// Two lines for each changed option. Files may hold secrets, so their content is not shown.
-fn diff(current: &GroupConfig, wanted: &GroupConfig) -> String {
+/// An option that `apply` would change. `None` is its default.
+#[derive(serde::Serialize)]
+struct Change {
+    option: String,
+    from: Option<Value>,
+    to: Option<Value>,
+}
+
+impl Change {
+    fn lines(&self) -> String {
+        let shown = |value: &Option<Value>| match value {
+            Some(Value::String(file)) if FILE_OPTIONS.contains(&self.option.as_str()) => printable(file),
+            Some(value) => printable(&value.to_string()),
+            None => "(default)".to_owned(),
+        };
+        format!(
+            "- {0}: {1}\n+ {0}: {2}\n",
+            self.option,
+            shown(&self.from),
+            shown(&self.to)
+        )
+    }
+}
+
+/// Files may hold secrets, so only their sizes are shown.
+fn diff(current: &GroupConfig, wanted: &GroupConfig) -> Vec<Change> {
     let mut wanted = wanted.clone();
     for (option, text) in &current.files {
         if wanted.options.contains_key(option) {
             wanted.files.entry(option.clone()).or_insert_with(|| text.clone());
         }
     }
-    let mut text = String::new();
-    for option in wanted.changes(current) {
-        for (sign, config) in [('-', current), ('+', &wanted)] {
-            let value = match (config.files.get(&option), config.options.get(&option)) {
-                (Some(file), _) => format!("a file of {} bytes", file.len()),
-                (None, Some(value)) => value.to_string(),
-                (None, None) => "(default)".to_owned(),
-            };
-            writeln!(text, "{sign} {option}: {}", printable(&value)).ok();
-        }
-    }
-    text
+    let change = |option: String| {
+        let [from, to] = [current, &wanted].map(|config| match config.files.get(&option) {
+            Some(file) => Some(format!("a file of {} bytes", file.len()).into()),
+            None => config.options.get(&option).cloned(),
+        });
+        Change { option, from, to }
+    };
+    wanted.changes(current).into_iter().map(change).collect()
 }
 
 async fn apply(
@@ -246,15 +274,9 @@ async fn apply(
             changed.join(", ")
         ),
     };
+    let members = listing::all_members(group).await.into_iter();
     let deadline = Instant::now() + ROLLOUT_WAIT;
-    for line in join_all(
-        group
-            .clients()
-            .into_iter()
-            .map(|client| await_member(client, version, deadline)),
-    )
-    .await
-    {
+    for line in join_all(members.map(|(client, _)| await_member(client, version, deadline))).await {
         text += &line.map_or_else(String::new, |line| format!("{}\n", printable(&line)));
     }
     Ok(text)
@@ -290,7 +312,7 @@ async fn await_member(client: admin_client::AdminClient, version: u64, deadline:
 }
 
 async fn history(group: &Leader, json: bool) -> anyhow::Result<String> {
-    let clients = group.clients();
+    let clients = responding(group).await;
     let responses = join_all(clients.iter().map(admin_client::AdminClient::config_history)).await;
     let newest = responses
         .into_iter()

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use admin_client::AdminClient;
+use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use base::printable;
 use kv_client::{CallOptions, Client, KvResponse, Options};
@@ -32,7 +33,7 @@ pub struct Args {
     #[command(flatten)]
     target: Target,
     /// The client URL of a member, instead of a local group. May be repeated.
-    #[arg(long = "endpoint", value_name = "URL", conflicts_with_all = ["dir", "admin"], global = true)]
+    #[arg(long = "endpoint", value_name = "URL", conflicts_with_all = ["dir", "admin", "wait"], global = true)]
     endpoints: Vec<String>,
     /// The CA certificates to trust, PEM; by default those of the system.
     #[arg(long, value_name = "FILE", global = true)]
@@ -159,11 +160,21 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
     };
-    let answer = answer?;
-    if let Some(rest) = rest(&answer).filter(|_| !args.json) {
+    conclude(&args, &answer?)
+}
+
+/// Prints the response, and the notes about it.
+fn conclude(args: &Args, answer: &KvResponse) -> anyhow::Result<ExitCode> {
+    if args.local && matches!(args.command, Command::Range { .. } | Command::Entries { .. }) {
+        writeln!(
+            output::stderr(),
+            "warning: possibly stale: with --local, this may be one member's copy"
+        )?;
+    }
+    if let Some(rest) = rest(answer).filter(|_| !args.json) {
         writeln!(output::stderr(), "quorate-agent: {rest}")?;
     }
-    report(&answer, Printed::of(&args.command), args.json)
+    report(answer, Printed::of(&args.command), args.json)
 }
 
 /// A hint on how to continue if the response was truncated at its limit.
@@ -444,6 +455,20 @@ async fn member_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
         .await?
         .pop()
         .unwrap_or_default();
+    if let Some(seconds) = args.target.wait {
+        let addresses = members
+            .iter()
+            .map(|member| member.admin_address.clone())
+            .collect();
+        let found = Leader::new(addresses, None, Duration::from_secs(seconds.into()))?
+            .status()
+            .await;
+        match found {
+            Ok(leader) => members.insert(0, leader),
+            Err(_) if args.local => {}
+            Err(error) => return Err(error),
+        }
+    }
     members.sort_by_key(|status| (status.role != Role::Cache, status.role != Role::Leader));
     let scheme = if args.ca_file.is_some() || args.cert_file.is_some() {
         "https"

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::Write as _;
 
+use admin_client::AdminClient;
 use admin_client::leader::Leader;
-use admin_client::{AdminClient, ClientError};
 use futures::future::join_all;
 use operator_api::{MemberStatus, Role, ServiceKind};
 use serde::Serialize;
@@ -55,26 +55,27 @@ pub(crate) async fn request_statuses(
     group: &Leader,
     service: ServiceKind,
 ) -> Vec<(AdminClient, MemberStatus)> {
-    let ask = async |clients: Vec<AdminClient>| {
-        let asked = clients.into_iter().map(|client| async move {
-            let status = client.status().await.ok()?;
-            (status.service == service).then_some((client, status))
-        });
-        join_all(asked).await.into_iter().flatten().collect::<Vec<_>>()
+    let members = all_members(group).await.into_iter();
+    members
+        .filter_map(|(client, status)| Some((client, status.filter(|status| status.service == service)?)))
+        .collect()
+}
+
+/// A client of each known member and of each that they list, with its status if it responds.
+pub(crate) async fn all_members(group: &Leader) -> Vec<(AdminClient, Option<MemberStatus>)> {
+    let ask = |client: AdminClient| async move {
+        let status = client.status().await.ok();
+        (client, status)
     };
-    let known = group.clients();
-    let mut answers = ask(known.clone()).await;
-    let details = answers.iter().filter_map(|(_, status)| status.detail.as_ref());
-    let further: BTreeSet<_> = details
+    let known = join_all(group.clients().into_iter().map(ask)).await;
+    let statuses = || known.iter().filter_map(|(_, status)| status.as_ref());
+    let further: BTreeSet<_> = statuses()
+        .filter_map(|status| status.detail.as_ref())
         .flat_map(|detail| &detail.members)
-        .filter(|member| !answers.iter().any(|(_, status)| status.name == member.name))
+        .filter(|member| !statuses().any(|status| status.name == member.name))
         .map(|member| member.admin_address.as_str())
-        .filter(|address| !known.iter().any(|client| client.address() == *address))
+        .filter(|address| !known.iter().any(|(client, _)| client.address() == *address))
         .collect();
-    let further = further
-        .into_iter()
-        .map(|address| group.client_at(address))
-        .collect();
-    answers.extend(ask(further).await);
-    answers
+    let further = Vec::from_iter(further.into_iter().map(|address| group.client_at(address)));
+    [known, join_all(further.into_iter().map(ask)).await].concat()
 }

@@ -36,6 +36,19 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let service = args.target.service(args.positional_service).await?;
     let answers = request_statuses(&args.target.leader(service)?, service).await;
+    if let Some(word) = args.member.as_ref().filter(|_| !answers.is_empty()) {
+        let is_meant =
+            |name: &String, id| name == word || word.parse::<u64>().is_ok_and(|number| Some(number) == id);
+        let is_known = answers.iter().any(|(_, status)| {
+            let mut listed = status.detail.iter().flat_map(|detail| &detail.members);
+            is_meant(&status.name, status.node_id)
+                || listed.any(|member| is_meant(&member.name, Some(member.node_id)))
+        });
+        anyhow::ensure!(
+            is_known,
+            "no member that responds knows a member {word}; `quorate-agent status` lists them"
+        );
+    }
     let quorum = recovery::quorum(answers.iter().map(|(_, status)| status));
     let outage = quorum.recoverable(args.force).map_err(|why| anyhow!(why))?;
     let client = |member: &MemberStatus| {

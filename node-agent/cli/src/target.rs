@@ -26,9 +26,19 @@ pub struct Target {
     /// For `kv`: the file with a client's token, which has no default.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// Seconds to wait while the group has no leader.
-    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS, global = true)]
-    wait: u32,
+    /// How long to wait while the group has no leader, such as `30` or `2m`. Default: 10 s; `kv` has only its timeout.
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
+    pub(crate) wait: Option<u32>,
+}
+
+/// Parses a number of seconds, or a duration with a unit.
+pub(crate) fn seconds(text: &str) -> Result<u32, &'static str> {
+    text.parse().or_else(|_| {
+        parse::duration(text)?
+            .as_secs()
+            .try_into()
+            .map_err(|_| "that is too long")
+    })
 }
 
 /// An empty variable counts as unset.
@@ -122,7 +132,7 @@ impl Target {
     /// Returns a client for the leader of the group that runs `service`.
     pub fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
         self.expect(service)?;
-        let wait = Duration::from_secs(self.wait.into());
+        let wait = Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into());
         // A token that was exported for a remote group must not go to a local one.
         let exported = self
             .admin()

@@ -202,7 +202,7 @@ pub(super) enum Hold {
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct HoldArgs {
     /// The lease's TTL in seconds, 1 to 315360000: how long others wait if this process dies or cannot reach a quorum.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = lock_ttl)]
     pub ttl: u32,
 }
 
@@ -213,7 +213,7 @@ pub(super) struct Lifetime {
     #[arg(long, value_name = "ID")]
     lease: Option<u64>,
     /// Remove the key after this many seconds, 1 to 315360000.
-    #[arg(long, value_name = "SECONDS", conflicts_with = "lease")]
+    #[arg(long, value_name = "SECONDS", conflicts_with = "lease", value_parser = crate::target::seconds)]
     ttl: Option<u32>,
 }
 
@@ -249,4 +249,10 @@ pub(super) enum Lease {
         /// The lease's ID.
         id: u64,
     },
+}
+
+fn lock_ttl(text: &str) -> Result<u32, &'static str> {
+    Some(crate::target::seconds(text)?)
+        .filter(|seconds| *seconds > 0)
+        .ok_or("it must be at least 1 s")
 }
