@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use operator_api::config::group::{GroupConfig, STORED, Scope, placeholder};
 use operator_api::{MemberConfig, ServiceKind};
 use serde_json::Value;
 
-use super::lines;
 use crate::effective::{Effective, Part, stored_text};
 use crate::machine;
+use crate::syntax::Parsed;
 use crate::{Checked, ServiceCheck};
 
 /// A valid file.
@@ -23,21 +23,16 @@ pub struct Document {
 
 /// The service that a file names, if any.
 pub fn service_of(file: &Path) -> anyhow::Result<Option<ServiceKind>> {
-    Ok(serde_json::from_value(parse(file)?.1["service"]["kind"].take()).ok())
+    let fields = Value::from(parse(file)?.fields);
+    Ok(serde_json::from_value(fields["service"]["kind"].clone()).ok())
 }
 
 /// Reads the group's options from a file, with the content of the files that they name. A relative path starts at the
 /// file's directory. An error names the line.
 pub fn read(file: &Path, kind: ServiceKind, service_check: ServiceCheck) -> anyhow::Result<Document> {
-    let (text, fields) = parse(file)?;
     let directory = file.parent().unwrap_or(Path::new("."));
-    let validate = |fields: &Value| {
-        group_config(fields, kind, directory, service_check).map_err(|error| format!("{error:#}"))
-    };
-    validate(&fields).map_err(|why| {
-        let line = lines::of_error(&text, &fields, &why, &|fields| validate(fields).err());
-        let line = line.map_or_else(String::new, |line| format!(", line {line}"));
-        anyhow!("{}{line}: {why}", file.display())
+    parse(file)?.validated(file, |fields| {
+        group_config(&fields, kind, directory, service_check)
     })
 }
 
@@ -53,9 +48,9 @@ pub fn check(
         kind.context("the file has no service.kind: name the service with --service")?,
         service_check,
     )?;
-    let fields = parse(file)?.1;
+    let fields = parse(file)?.fields;
     // Command-line options may supply what a file lacks, so only a complete file is checked as a whole.
-    let has = |names: [&str; 2]| names.iter().all(|name| fields.get(name).is_some());
+    let has = |names: [&str; 2]| names.iter().all(|name| fields.contains_key(*name));
     if has(["seeds", "secretFile"]) || has(["peer", "admin"]) {
         let (own, _) = machine::read(
             service.filter(|_| has(["seeds", "secretFile"])),
@@ -69,9 +64,8 @@ pub fn check(
     Ok(document)
 }
 
-fn parse(file: &Path) -> anyhow::Result<(String, Value)> {
-    let parsed = crate::file::open(file)?.refuse_repeated()?;
-    Ok((parsed.text, parsed.fields.into()))
+fn parse(file: &Path) -> anyhow::Result<Parsed> {
+    crate::file::open(file)?.refuse_repeated()
 }
 
 fn group_config(

@@ -9,8 +9,6 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
-use crate::syntax::visit_scalars;
-
 /// The line, counted from 1, of the innermost value in `text` that causes `error`. `validate` returns the error of a
 /// document. `None` if no single value causes it.
 pub(super) fn of_error(
@@ -53,6 +51,35 @@ pub(super) fn of_error(
         (line, outline) = (Some(at), inner);
     }
 }
+
+/// The methods of a visitor that accepts every scalar, and keeps none.
+macro_rules! visit_scalars {
+    () => {
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("any value")
+        }
+        fn visit_unit<E>(self) -> Result<Self, E> {
+            Ok(self)
+        }
+        fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
+            Ok(self)
+        }
+        fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
+            Ok(self)
+        }
+        fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
+            Ok(self)
+        }
+        fn visit_f64<E>(self, _: f64) -> Result<Self, E> {
+            Ok(self)
+        }
+        fn visit_str<E>(self, _: &str) -> Result<Self, E> {
+            Ok(self)
+        }
+    };
+}
+
+pub(crate) use visit_scalars;
 
 /// The line and the outline of each field or item of a value, by its name or index.
 #[derive(Default)]

@@ -9,6 +9,8 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use serde_json::{Map, Value};
 use serde_saphyr::DuplicateKeyPolicy;
 
+use crate::lines::{self, visit_scalars};
+
 /// A configuration file whose options are not validated yet.
 #[derive(Debug)]
 pub struct Parsed {
@@ -55,6 +57,26 @@ impl Parsed {
         })
     }
 
+    /// Passes the fields to `validate`. An error names `path` and the line of the value that causes it.
+    pub fn validated<T>(
+        &self,
+        path: &Path,
+        validate: impl Fn(Value) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let fields = Value::from(self.fields.clone());
+        let validate = |fields: &Value| validate(fields.clone()).map_err(|error| format!("{error:#}"));
+        validate(&fields).map_err(|why| {
+            let line = lines::of_error(&self.text, &fields, &why, &|fields| validate(fields).err());
+            let line = line.map_or_else(String::new, |line| format!(", line {line}"));
+            let hint = if why.ends_with("expected a string") {
+                ": put a text in quotes"
+            } else {
+                ""
+            };
+            anyhow!("{}{line}: {why}{hint}", path.display())
+        })
+    }
+
     /// Fails if a key is repeated.
     pub fn refuse_repeated(self) -> anyhow::Result<Self> {
         match self.repeated {
@@ -62,6 +84,12 @@ impl Parsed {
             None => Ok(self),
         }
     }
+}
+
+/// Names the first repeated key in valid JSON.
+#[must_use]
+pub fn repeated_in_json(text: &str) -> Option<String> {
+    json::<UniqueKeys>(text).err().map(|(_, why)| why)
 }
 
 fn json<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Mistake> {
@@ -75,12 +103,24 @@ fn json<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Mistake> {
 
 fn yaml(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Mistake> {
     // With strict booleans, `no` and `on` stay text (YAML 1.2). A snippet could quote a password from the next line.
-    let options =
-        serde_saphyr::options! { duplicate_keys: repeated, strict_booleans: true, with_snippet: false };
+    let mut options = serde_saphyr::Options::default();
+    (options.strict_booleans, options.with_snippet) = (true, false);
+    // Otherwise `motd: !rules for help` would lose its first word.
+    options.reject_unsupported_tags = true;
+    options.duplicate_keys = repeated;
+    // Tools that join files leave a separator at the end.
+    let text = text
+        .trim_end()
+        .strip_suffix("---")
+        .filter(|rest| rest.ends_with('\n'))
+        .unwrap_or(text);
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let why = match &error {
             serde_saphyr::Error::DuplicateMappingKey { key, .. } => {
                 repeated_key(key.as_deref().unwrap_or_default())
+            }
+            serde_saphyr::Error::UnsupportedTag { .. } | serde_saphyr::Error::UnknownAnchor { .. } => {
+                "put a text that starts with `!` or `*` in quotes".to_owned()
             }
             other => cause(&other.render_with_formatter(&serde_saphyr::UserMessageFormatter)),
         };
@@ -119,34 +159,6 @@ fn empty_field(fields: &Map<String, Value>) -> Option<String> {
         .iter()
         .find_map(|(name, value)| Some(format!("{name}{}", below(value)?)))
 }
-
-/// The methods of a visitor that accepts every scalar, and keeps none.
-macro_rules! visit_scalars {
-    () => {
-        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("any value")
-        }
-        fn visit_unit<E>(self) -> Result<Self, E> {
-            Ok(self)
-        }
-        fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
-            Ok(self)
-        }
-        fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
-            Ok(self)
-        }
-        fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
-            Ok(self)
-        }
-        fn visit_f64<E>(self, _: f64) -> Result<Self, E> {
-            Ok(self)
-        }
-        fn visit_str<E>(self, _: &str) -> Result<Self, E> {
-            Ok(self)
-        }
-    };
-}
-pub(crate) use visit_scalars;
 
 /// Any JSON value in which no object repeats a key.
 struct UniqueKeys;
@@ -191,7 +203,7 @@ mod tests {
 
     #[test]
     fn yaml_with_comments_gives_the_fields_of_its_json() {
-        let text = "# A hub.\r\n---\r\nseeds: [10.0.0.1]\r\nservice:\r\n  name: no # Norway\r\n  usersMax: 5\r\n  exactNicks: true\r\n";
+        let text = "# A hub.\r\n---\r\nseeds: [10.0.0.1]\r\nservice:\r\n  name: no # Norway\r\n  usersMax: 5\r\n  exactNicks: true\r\n---\r\n";
         let parsed = parse(text).unwrap().refuse_repeated().unwrap();
         let service = json!({"name": "no", "usersMax": 5, "exactNicks": true});
         assert_eq!(
@@ -214,6 +226,7 @@ mod tests {
     fn yaml_that_would_drop_options_is_refused() {
         for (text, part) in [
             ("", "must hold"),
+            ("motd: !rules for help", "in quotes"),
             ("# only a comment\n", "must hold"),
             (
                 "service:\n  names:\n  - users:\n",

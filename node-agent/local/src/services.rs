@@ -139,15 +139,15 @@ impl LocalMember<'_> {
 }
 
 /// Reads a file of options. A repeated key is only a warning, because the group may have run from this file before.
-fn read_options(file: &Path) -> anyhow::Result<Value> {
+fn read_options<T>(file: &Path, check: fn(Value) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let parsed = member_config::file::open(file)?;
-    if let Some(repeated) = parsed.repeated {
+    if let Some(repeated) = &parsed.repeated {
         writeln!(
             cli::output::stderr(),
             "warning: {repeated}, so only its last value is in force"
         )?;
     }
-    Ok(parsed.fields.into())
+    parsed.validated(file, check)
 }
 
 /// Makes the paths in these fields absolute, because the next start may have another working directory.

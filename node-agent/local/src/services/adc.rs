@@ -1,7 +1,7 @@
 //! The ADC hub's options in `quorate-agent local`, and its member configuration.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context;
 use operator_api::config::{ServiceKind, ServiceSettings};
@@ -38,7 +38,7 @@ struct SavedOptions {
 impl LocalOptions for LocalArgs {
     fn choose(&self) -> anyhow::Result<ServiceOptions> {
         let file = self.adc_options.as_deref();
-        let read = file.map(|file| read(file).with_context(|| format!("--adc-options {}", file.display())));
+        let read = file.map(|file| read_options(file, checked).context("--adc-options"));
         let (listen, adc) = read.transpose()?.unzip();
         let chosen = ServiceOptions {
             // A file without `listen` resets a saved address to loopback.
@@ -66,9 +66,8 @@ pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
     }
 }
 
-/// Reads and validates the hub's options. Returns `listen` separately from the others.
-fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Map<String, Value>)> {
-    let mut options = read_options(file)?;
+/// Validates a file's options, and makes their paths absolute. Returns `listen` separately from the others.
+fn checked(mut options: Value) -> anyhow::Result<(Option<SocketAddr>, Map<String, Value>)> {
     let fields = options
         .as_object_mut()
         .context("the file must hold a JSON object")?;

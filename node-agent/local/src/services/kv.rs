@@ -1,7 +1,7 @@
 //! The key-value store's options in `quorate-agent local`, and its member configuration.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
 use member_config::service::with_options;
@@ -37,7 +37,7 @@ struct SavedOptions {
 impl LocalOptions for LocalArgs {
     fn choose(&self) -> anyhow::Result<ServiceOptions> {
         let file = self.kv_options.as_deref();
-        let options = file.map(|file| read(file).with_context(|| format!("--kv-options {}", file.display())));
+        let options = file.map(|file| read_options(file, checked).context("--kv-options"));
         let chosen = ServiceOptions {
             port: self.kv_port,
             ..ServiceOptions::default()
@@ -61,9 +61,8 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSe
     )
 }
 
-/// Reads options from a file, and checks them.
-fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
-    let mut options = read_options(file)?;
+/// Validates a file's options, and makes their paths absolute.
+fn checked(mut options: Value) -> anyhow::Result<Map<String, Value>> {
     make_absolute(
         &mut options,
         &["/tokensFile", "/clientCaFile", "/tls/certFile", "/tls/keyFile"],

@@ -64,8 +64,7 @@ impl LocalOptions for LocalArgs {
             ..ServiceOptions::default()
         };
         let file = self.tftp_options.as_deref();
-        let options =
-            file.map(|file| read(file).with_context(|| format!("--tftp-options {}", file.display())));
+        let options = file.map(|file| read_options(file, checked).context("--tftp-options"));
         chosen.with(&SavedOptions {
             tftp: options.transpose()?,
             uploads: (!self.tftp_uploads.is_empty()).then(|| self.tftp_uploads.clone()),
@@ -120,9 +119,8 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSe
     Ok(ServiceSettings::Tftp(config))
 }
 
-/// Reads options from a file, and checks them.
-fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
-    let mut options = read_options(file)?;
+/// Validates a file's options, and makes their paths absolute.
+fn checked(mut options: Value) -> anyhow::Result<Map<String, Value>> {
     make_absolute(
         &mut options,
         &[

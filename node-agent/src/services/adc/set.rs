@@ -62,6 +62,12 @@ async fn set(live: LiveConfig, nick: &str, Setting { option, value }: Setting) -
         let parsed = serde_json::from_str(&value)
             .ok()
             .filter(|_| !settable(&option).is_some_and(|declared| declared.is_text));
+        if let Some(repeated) = parsed
+            .as_ref()
+            .and_then(|_| member_config::syntax::repeated_in_json(&value))
+        {
+            anyhow::bail!(repeated);
+        }
         config
             .options
             .insert(name, parsed.unwrap_or(Value::String(value)));

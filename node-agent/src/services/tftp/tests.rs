@@ -18,6 +18,7 @@ fn a_mistake_is_refused_with_its_line() {
     let rules = "{\"service\": {\n\"ignoreCase\": true,\n\"names\": [\n{\"pattern\": \"a\"},\n{\"pattern\": \"(\"},\n{}]}}";
     for (text, line, part) in [
         (rules, 5, "rule 2"),
+        ("service: tftp", 1, "an object"),
         (&rules.replace('\n', "\n\t"), 5, "rule 2"),
         (
             "# Rules.\nservice:\n  names:\n  - pattern: a\n  - pattern: (\n",
