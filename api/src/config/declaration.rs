@@ -2,15 +2,19 @@
 
 use std::sync::LazyLock;
 
+use serde_json::Value;
+
 use super::group::Scope;
 use super::{MemberConfig, ServiceKind};
 use crate::services::options::{Declared, camel_case};
 
-/// What an option declares besides its type, default and bounds.
+/// What an option declares besides its type and bounds.
 #[derive(Debug, Clone)]
 pub struct Declaration {
     name: String,
     fields: Vec<Self>,
+    /// Its default; null if it has none, or is a field of `settings!`.
+    pub default: Value,
     /// Its scope outside Kubernetes.
     pub scope: Scope,
     /// Whether a witness takes the group's value.
@@ -53,6 +57,7 @@ impl Declaration {
         Self {
             name: camel_case(field),
             fields: Vec::new(),
+            default: Value::Null,
             scope,
             applies_to_witnesses: false,
             is_members_only: false,

@@ -174,7 +174,7 @@ options! {
 
         // The options below are omitted at their defaults, because members of older versions reject unknown options.
 
-        /// Lowest class that may write in the main chat: `guest` (the default), `registered`, `operator` or `owner`.
+        /// Lowest class that may write in the main chat: `guest`, `registered`, `operator` or `owner`.
         #[serde(skip_serializing_if = "is_default")]
         [live, hub_owners]
         chat_class_min: AdcClass = AdcClass::Guest;

@@ -61,7 +61,12 @@ macro_rules! options {
 
         impl $crate::services::options::Declared for $name {
             fn declarations() -> Vec<$crate::config::Declaration> {
-                [$($crate::services::options::declare!($option: $type, $($tags)+)),+].concat()
+                let mut all = [$($crate::services::options::declare!($option: $type, $($tags)+)),+].concat();
+                let defaults = Self::default();
+                for (declared, default) in all.iter_mut().zip([$(serde_json::json!(defaults.$option)),+]) {
+                    declared.default = default;
+                }
+                all
             }
         }
 

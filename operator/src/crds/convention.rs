@@ -1,6 +1,8 @@
 //! Adjusts a derived CRD to the Kubernetes API conventions.
 
-use operator_api::Bytes;
+use operator_api::config::Declaration;
+use operator_api::resources::KINDS;
+use operator_api::{Bytes, ServiceKind};
 use serde_json::{Map, Value, json};
 
 /// Fixes up a derived CRD in place.
@@ -9,6 +11,9 @@ pub(super) fn apply(crd: &mut Value) {
         // Only the API server writes a CRD's status.
         object.remove("status");
     }
+    let kind = KINDS
+        .iter()
+        .find(|known| crd["spec"]["names"]["kind"] == known.kind);
     let Some(schema) = super::schema(crd) else {
         return;
     };
@@ -16,7 +21,7 @@ pub(super) fn apply(crd: &mut Value) {
         // The fields of the status need no defaults: only the operator writes it, and the operator sets every field.
         without_defaults(status);
     }
-    walk(schema, "");
+    walk(schema, "", kind.map(|kind| kind.service));
     if let Some(status) = schema.pointer_mut("/properties/status") {
         // Helm and Flux consider a resource without a status ready. With this default, they wait for the operator.
         status["default"] = json!({"observedGeneration": -1});
@@ -27,7 +32,7 @@ pub(super) fn apply(crd: &mut Value) {
 }
 
 /// Adjusts a schema and, recursively, all nested schemas. `path` is the field's path, such as `spec.limits`.
-fn walk(schema: &mut Value, path: &str) {
+fn walk(schema: &mut Value, path: &str, service: Option<ServiceKind>) {
     let Some(object) = schema.as_object_mut() else {
         return;
     };
@@ -51,12 +56,12 @@ fn walk(schema: &mut Value, path: &str) {
     }
     if let Some(properties) = object.get_mut("properties").and_then(Value::as_object_mut) {
         for (name, below) in properties {
-            walk(below, format!("{path}.{name}").trim_start_matches('.'));
+            walk(below, format!("{path}.{name}").trim_start_matches('.'), service);
         }
     }
     for below in ["items", "additionalProperties"] {
         if let Some(below) = object.get_mut(below) {
-            walk(below, path);
+            walk(below, path, service);
         }
     }
     if let Some(names) = object.get_mut("enum").and_then(Value::as_array_mut) {
@@ -73,7 +78,20 @@ fn walk(schema: &mut Value, path: &str) {
         spell(object, &mut default);
         describe(object, range, &default);
         object.insert("default".to_owned(), default);
+    } else if let Some(mut default) = service.and_then(|service| declared_default(service, path)) {
+        spell(object, &mut default);
+        describe(object, range, &default);
     }
+}
+
+/// The default of an option that is omitted at its default, and so has none in the derived schema.
+fn declared_default(service: ServiceKind, path: &str) -> Option<Value> {
+    let name = match path.rsplit_once('.')? {
+        ("spec.limits" | "spec.hub" | "spec.admission", name) => format!("service.{name}"),
+        ("spec.http", name) => format!("service.http.{name}"),
+        _ => return None,
+    };
+    Some(Declaration::of(service, &name)?.default.clone())
 }
 
 /// Whether a schema describes a byte size, which may be a string such as `64Mi`.

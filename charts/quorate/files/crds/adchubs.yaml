@@ -63,7 +63,7 @@ spec:
                 description: Who may log in, and the requirements for users.
                 properties:
                   chatClassMin:
-                    description: 'Lowest class that may write in the main chat: `guest` (the default), `registered`, `operator` or `owner`.'
+                    description: 'Lowest class that may write in the main chat: `guest`, `registered`, `operator` or `owner`. Default: `Guest`.'
                     enum:
                     - Guest
                     - Registered
@@ -77,7 +77,7 @@ spec:
                     minimum: 0
                     type: integer
                   downloadClassMin:
-                    description: Lowest class that may ask another user for a connection, as in `chatClassMin`. Every user may upload.
+                    description: 'Lowest class that may ask another user for a connection, as in `chatClassMin`. Every user may upload. Default: `Guest`.'
                     enum:
                     - Guest
                     - Registered
@@ -135,7 +135,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   privateClassMin:
-                    description: Lowest class that may send private messages, as in `chatClassMin`. Every user may write to operators.
+                    description: 'Lowest class that may send private messages, as in `chatClassMin`. Every user may write to operators. Default: `Guest`.'
                     enum:
                     - Guest
                     - Registered
@@ -169,7 +169,7 @@ spec:
                     minimum: 0
                     type: integer
                   searchClassMin:
-                    description: Lowest class that may search, as in `chatClassMin`.
+                    description: 'Lowest class that may search, as in `chatClassMin`. Default: `Guest`.'
                     enum:
                     - Guest
                     - Registered
