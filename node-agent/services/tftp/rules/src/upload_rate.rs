@@ -10,7 +10,7 @@ const LAG_MAX: Duration = Duration::from_secs(8);
 /// The error message for the client of an evicted upload.
 pub const TOO_SLOW: &str = "the upload is too slow while other clients are waiting: try again later";
 
-/// Tracks how far an upload has fallen behind [`RATE_MIN`]. Fast periods earn no credit for later.
+/// Tracks how far an upload has fallen behind the minimum rate. Fast periods earn no credit for later.
 #[derive(Debug, Default)]
 pub struct UploadRate {
     lag: Duration,
