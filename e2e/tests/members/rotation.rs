@@ -173,7 +173,9 @@ fn hub_keeps_its_users_passwords_keyprint_and_backups() {
         ServiceKind::Adc,
         &ALL,
         |site| {
-            site.apply(json!({"motd": "configured"}))?;
+            // The users chat at every poll, which on a fast machine exceeds the default rate limit.
+            let unlimited = json!({"chat": {"burst": 1, "intervalMilliseconds": 0}});
+            site.apply(json!({"motd": "configured", "floodLimits": unlimited}))?;
             let mut users = Vec::new();
             for (number, nick) in [(1, "ann"), (2, "bob"), (3, "cat")] {
                 site.register(nick)?;
@@ -194,7 +196,7 @@ fn hub_keeps_its_users_passwords_keyprint_and_backups() {
             site.register("dan")?;
             log_in(2, "dan")?;
             site.await_status("adc is healthy")?;
-            (0..3).try_for_each(|_| chat())?;
+            (0..60).try_for_each(|_| chat())?;
             ensure!(site.keyprint()? == keyprint);
             site.run("backup --service adc ~/new")?;
 
