@@ -237,6 +237,45 @@ impl Machines {
         agent.with_context(|| format!("nothing runs on machine {number}"))
     }
 
+    /// The end of each machine's log.
+    #[must_use]
+    pub fn logs(&self) -> String {
+        const LOG_LINES_SHOWN: usize = 25;
+        let log = |number| {
+            let text = std::fs::read_to_string(self.place.join(format!("m{number}.log"))).unwrap_or_default();
+            let lines = Vec::from_iter(text.lines());
+            format!(
+                "\nmachine {number}:\n{}",
+                lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
+            )
+        };
+        (1..=self.agents.len()).map(log).collect()
+    }
+
+    /// Makes every `fsync` of a machine's agent hang, until the returned process is dropped.
+    pub fn stall_disk(&self, number: usize) -> anyhow::Result<Process> {
+        let mut command = Command::new("strace");
+        command
+            .args([
+                "-f",
+                "-o",
+                "/dev/null",
+                "-e",
+                "trace=fsync,fdatasync",
+                "-e",
+                "inject=fsync,fdatasync:delay_enter=1000s",
+            ])
+            .args(["-p", &self.agent(number)?.pid().to_string()]);
+        let output = self.place.join(format!("strace{number}.log"));
+        std::fs::write(&output, "")?;
+        let strace = Process::start("strace", command, output)?;
+        eventually("strace has attached", DEADLINE, || {
+            ensure!(strace.output().contains("attached") || !strace.is_alive());
+            Ok(())
+        })?;
+        Ok(strace)
+    }
+
     /// Kills a machine's agent.
     pub fn kill(&mut self, number: usize) {
         self.agents[number - 1] = None;

@@ -3,6 +3,7 @@
 //! It fails if the verdict is healthy while the client is not served, or if the group does not survive as many failures
 //! as the verdict promises. It must run in its own namespaces ([`crate::namespace::isolated`]).
 
+pub mod crossed;
 mod observer;
 mod site;
 
@@ -40,16 +41,16 @@ pub fn campaign(machines: usize, rounds: usize, seed: u64, report: impl Fn(&str)
     let mut kinds = Mishap::ALL;
     kinds.shuffle(&mut random);
     for round in 0..rounds {
-        let leader = await_repaired(&mut site, &observer).with_context(|| site.logs())?;
+        let leader = await_repaired(&mut site, &observer).with_context(|| site.machines.logs())?;
         let mishaps = choose(kinds.get(round).copied(), leader, machines, &mut random);
         let what = format!("round {round}, in which {leader} led: {mishaps:?}");
         let played = play(&mut site, &mut observer, &mishaps, &mut random);
-        let verdict = played.with_context(|| format!("{}\nseed {seed}, {what}", site.logs()))?;
+        let verdict = played.with_context(|| format!("{}\nseed {seed}, {what}", site.machines.logs()))?;
         let reasons = Vec::from_iter(verdict.findings.iter().map(|finding| &finding.reason));
         report(&format!("{what}: {} {reasons:?}", verdict.summary()));
         survived += verdict.failures_tolerated;
     }
-    await_repaired(&mut site, &observer).with_context(|| site.logs())?;
+    await_repaired(&mut site, &observer).with_context(|| site.machines.logs())?;
     Ok(Summary {
         survived,
         ..observer.check()?

@@ -39,7 +39,7 @@ impl Observer {
             while let Some(samples) = recorded.upgrade() {
                 let at = now();
                 let is_served = download(ALIAS).is_ok_and(|content| content == MENU);
-                let verdict = verdict(machines);
+                let verdict = verdict(ServiceKind::Tftp, machines);
                 Self(samples).samples().push(Sample {
                     at,
                     is_served,
@@ -117,14 +117,9 @@ impl Observer {
 }
 
 /// The verdict as `quorate-agent status` derives it.
-fn verdict(machines: usize) -> Verdict {
-    let status = |number| {
-        Admin::new()?.status_at(&format!(
-            "{}:{}",
-            address(number),
-            ServiceKind::Tftp.local_admin_port()
-        ))
-    };
+pub(super) fn verdict(service: ServiceKind, machines: usize) -> Verdict {
+    let status =
+        |number| Admin::new()?.status_at(&format!("{}:{}", address(number), service.local_admin_port()));
     let statuses = std::thread::scope(|scope| {
         let asked = Vec::from_iter((1..=machines).map(|number| scope.spawn(move || status(number))));
         Vec::from_iter(asked.into_iter().filter_map(|thread| thread.join().ok()?.ok()))
@@ -134,12 +129,16 @@ fn verdict(machines: usize) -> Verdict {
 
 /// Downloads a file of less than one block from the virtual IP, without a retry.
 pub(super) fn download(name: &str) -> anyhow::Result<Vec<u8>> {
+    download_from(VIRTUAL_IP, name)
+}
+
+pub(super) fn download_from(host: &str, name: &str) -> anyhow::Result<Vec<u8>> {
     let (socket, mut buffer) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?, [0; 516]);
     socket.set_read_timeout(Some(PROBE_INTERVAL))?;
-    socket.send_to(&request(1, name, "octet", &[]), (VIRTUAL_IP, 69))?;
+    socket.send_to(&request(1, name, "octet", &[]), (host, 69))?;
     let (length, server) = socket
         .recv_from(&mut buffer)
-        .context("no response at the virtual IP")?;
+        .with_context(|| format!("no response at {host}"))?;
     let Packet::Data { bytes, .. } = decode(&buffer[..length])? else {
         bail!("the server refused {name}");
     };

@@ -208,19 +208,6 @@ impl Site {
         }
     }
 
-    /// The end of each machine's log.
-    pub(super) fn logs(&self) -> String {
-        let log = |number| {
-            let text = fs::read_to_string(self.place.join(format!("m{number}.log"))).unwrap_or_default();
-            let lines = Vec::from_iter(text.lines());
-            format!(
-                "\nmachine {number}:\n{}",
-                lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
-            )
-        };
-        self.all().map(log).collect()
-    }
-
     fn configure(&self, number: usize, target: &str) -> anyhow::Result<()> {
         let fields = json!({
             "seeds": Vec::from_iter(self.all().map(address)),
@@ -261,8 +248,6 @@ impl Site {
     }
 }
 
-const LOG_LINES_SHOWN: usize = 25;
-
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     run("cp", &["-aT", &from.to_string_lossy(), &to.to_string_lossy()])
 }

@@ -7,6 +7,7 @@
 
 mod adc;
 mod caches;
+mod crossed;
 mod kill;
 mod kv;
 mod machines;
@@ -25,6 +26,7 @@ enum Command {
     Machines(machines::Arguments),
     Caches(caches::Arguments),
     Mishaps(mishaps::Arguments),
+    Crossed(crossed::Arguments),
     Upgrade(upgrade::Arguments),
 }
 
@@ -36,6 +38,7 @@ fn main() -> anyhow::Result<()> {
         Command::Machines(arguments) => machines::run(arguments),
         Command::Caches(arguments) => caches::run(arguments),
         Command::Mishaps(arguments) => mishaps::run(arguments),
+        Command::Crossed(arguments) => crossed::run(arguments),
         Command::Upgrade(arguments) => upgrade::run(arguments),
     }
 }

@@ -1,0 +1,71 @@
+//! A seeded campaign that crosses features: pairs of mishaps befall a group with protected data, a witness and an edge
+//! cache, while three [oracles](Oracle) watch from outside. It must run in its own namespaces.
+
+mod clients;
+mod oracles;
+mod site;
+mod steps;
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use operator_api::ServiceKind;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+pub use oracles::Oracle;
+use oracles::Oracles;
+use site::Site;
+pub use steps::Step;
+
+/// All pairs of different steps.
+#[must_use]
+pub fn pairs() -> Vec<[Step; 2]> {
+    let all = Step::ALL
+        .into_iter()
+        .flat_map(|one| Step::ALL.map(|other| [one, other]));
+    all.filter(|[one, other]| one < other).collect()
+}
+
+/// Plays up to `rounds` of the [`pairs`], and returns those. `report` gets a line for each.
+///
+/// # Errors
+/// When an oracle fails, or the group does not recover. The message ends with the seed and the round.
+pub fn campaign(
+    service: ServiceKind,
+    rounds: usize,
+    seed: u64,
+    report: impl Fn(&str),
+) -> anyhow::Result<BTreeSet<[Step; 2]>> {
+    let place = tempfile::tempdir()?;
+    let mut site = Site::start(service, place.path())?;
+    let (oracles, mut random, mut drawn) = (Oracles::start(service), StdRng::seed_from_u64(seed), pairs());
+    drawn.shuffle(&mut random);
+    drawn.truncate(rounds);
+    for (round, mut steps) in drawn.iter().copied().enumerate() {
+        steps.shuffle(&mut random);
+        // Both steps hit one machine. Two lost disks would need an administrator's decision.
+        let victim = random.random_range(site::VOTERS);
+        let what = format!("{service}, seed {seed}, round {round}: {steps:?} on machine {victim}");
+        let played = play(&mut site, &oracles, steps, victim);
+        oracles
+            .check()
+            .and(played)
+            .with_context(|| format!("{}\n{what}", site.machines.logs()))?;
+        report(&what);
+    }
+    Ok(drawn.into_iter().collect())
+}
+
+fn play(site: &mut Site, oracles: &Oracles, steps: [Step; 2], victim: usize) -> anyhow::Result<()> {
+    site.take_image(victim)?;
+    site.write()?;
+    for step in steps {
+        step.cause(site, victim)?;
+        oracles.await_agreement()?;
+    }
+    oracles.check()?;
+    site.repair()?;
+    site.check_data()
+}
