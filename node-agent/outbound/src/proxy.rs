@@ -1,6 +1,7 @@
 //! The proxies that `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` name, in upper or lower case.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use anyhow::{anyhow, ensure};
 use hyper::Uri;
@@ -10,10 +11,10 @@ use hyper_util::client::proxy::matcher::Matcher;
 use super::{Environment, userinfo};
 
 /// Selects the proxy for a request. The default uses no proxy.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Proxies {
-    http: Option<ProxyVariable>,
-    https: Option<ProxyVariable>,
+    http: Option<Arc<ProxyVariable>>,
+    https: Option<Arc<ProxyVariable>>,
 }
 
 /// An HTTP proxy.
@@ -58,8 +59,8 @@ impl Proxies {
             })
         };
         Self {
-            http: setting("HTTP_PROXY"),
-            https: setting("HTTPS_PROXY"),
+            http: setting("HTTP_PROXY").map(Arc::new),
+            https: setting("HTTPS_PROXY").map(Arc::new),
         }
     }
 

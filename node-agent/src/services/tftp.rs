@@ -60,7 +60,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         settings,
         read_only: member.read_only,
     };
-    let configured = settings::sources(Inputs::all(&effective))?;
+    let configured = settings::sources(&effective, false)?;
     let sources = Sources::new(configured, LOCAL_ROOT, &files, &replica, registry)?;
     let sources = sources.removing_orphans_if(Arc::new(move || *member.are_sources_agreed.borrow()));
     let (shown, lacking, pending) = (replica.clone(), files.clone(), sources.pending());
@@ -122,7 +122,7 @@ fn passed_socket(
 
 pub(super) fn check(inputs: Inputs<'_>) -> anyhow::Result<Checked> {
     let (tftp, live) = (settings::of(inputs.effective)?, settings::live(inputs)?);
-    settings::sources(inputs)?;
+    settings::sources(inputs.effective, inputs.reads_files)?;
     Ok(Checked {
         flaw: tftp.flaw(),
         warnings: naming::warnings(tftp, &live.naming.names),

@@ -37,7 +37,7 @@ pub(super) fn reconfigure(
     health: Health,
 ) -> Reconfigure {
     Arc::new(move |effective| {
-        let (live, sources) = (live(Inputs::all(effective))?, sources(Inputs::all(effective))?);
+        let (live, sources) = (live(Inputs::all(effective))?, sources(effective, false)?);
         let tftp = of(effective)?;
         match tftp.flaw() {
             Some(flaw) => health.trouble(HEALTH_PART, flaw),
@@ -86,11 +86,12 @@ pub(super) const fn file_limits(tftp: &TftpSettings) -> FileLimits {
     }
 }
 
-pub(super) fn sources(inputs: Inputs<'_>) -> anyhow::Result<BTreeMap<String, Source>> {
-    let config = &inputs.effective.config;
+/// A running member does not set `checks_ca`, so that a missing `caFile` stops only its source.
+pub(super) fn sources(effective: &Effective, checks_ca: bool) -> anyhow::Result<BTreeMap<String, Source>> {
+    let config = &effective.config;
     // Pods mount the same volumes, and the members of `local` share one machine.
     let shares_directories = config.deployment() != Deployment::Machine;
-    let sources = of(inputs.effective)?.sources.iter().map(|configured| {
+    let sources = of(effective)?.sources.iter().map(|configured| {
         let name = configured.name();
         let source = match configured {
             FileSource::Directory {
@@ -119,10 +120,15 @@ pub(super) fn sources(inputs: Inputs<'_>) -> anyhow::Result<BTreeMap<String, Sou
                     sha256,
                     path,
                     bytes_max: bytes_max.0,
-                    ca_file: ca_file.as_deref().filter(|_| inputs.reads_files),
+                    ca_file: ca_file.as_deref(),
                 };
                 let proxies = Proxies::from_environment(&member_config::file::environment);
-                Source::http(&file, proxies).with_context(|| format!("source {name}"))?
+                let open = if checks_ca {
+                    Source::http
+                } else {
+                    Source::http_unchecked
+                };
+                open(&file, proxies).with_context(|| format!("source {name}"))?
             }
         };
         Ok((name.to_owned(), source))

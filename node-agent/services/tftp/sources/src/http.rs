@@ -1,6 +1,6 @@
 //! A single file downloaded over HTTP or HTTPS, as a file source.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -32,7 +32,9 @@ pub struct HttpFile<'a> {
 
 /// A file to download.
 pub(super) struct Download {
-    remote: Remote,
+    url: Url,
+    ca_file: Option<PathBuf>,
+    proxies: Proxies,
     path: FilePath,
     content: ContentHash,
     bytes_max: u64,
@@ -57,21 +59,24 @@ impl Download {
             bytes_max,
             ca_file,
         } = *file;
-        let mut url = userinfo::parse(url).context("url")?;
-        let trust = Trust::new(
-            ca_file,
-            "the source's `caFile` (in Kubernetes: `ca.crt` of its `caConfigMapRef`)",
-        )?;
         Ok(Self {
-            remote: Remote {
-                authorization: userinfo::take_basic(&mut url),
-                url,
-                client: Client::new(&trust, proxies, Timing::default())?,
-            },
+            url: userinfo::parse(url).context("url")?,
+            ca_file: ca_file.map(Path::to_owned),
+            proxies,
             path: FilePath::try_new(path).with_context(|| format!("path `{path}`"))?,
             content: sha256.to_ascii_lowercase().parse().context("sha256")?,
             bytes_max,
         })
+    }
+
+    /// Reads the CA certificates.
+    pub(super) fn client(&self) -> anyhow::Result<Client> {
+        let option = "the source's `caFile` (in Kubernetes: `ca.crt` of its `caConfigMapRef`)";
+        Client::new(
+            &Trust::new(self.ca_file.as_deref(), option)?,
+            self.proxies.clone(),
+            Timing::default(),
+        )
     }
 
     /// Lists the one file, with the configured hash. Sends no request.
@@ -85,9 +90,17 @@ impl Download {
     /// Downloads the file, resuming if the connection breaks. More than `bytes_max` bytes are an error. The caller
     /// checks the hash, and retries if the first request fails.
     pub(super) async fn open(&self) -> anyhow::Result<SourceFile> {
-        let what = format!("downloading {}", userinfo::shown(&self.remote.url));
-        let first = self.first_response().await.with_context(|| what.clone())?;
-        let remote = self.remote.clone();
+        let (mut url, client) = (self.url.clone(), self.client()?);
+        let remote = Remote {
+            authorization: userinfo::take_basic(&mut url),
+            url,
+            client: client.clone(),
+        };
+        let what = format!("downloading {}", userinfo::shown(&remote.url));
+        let first = self
+            .first_response(remote.clone())
+            .await
+            .with_context(|| what.clone())?;
         let get_again = move |headers| remote.clone().get(headers);
         let (bytes_max, mut received) = (self.bytes_max, 0);
         let mut count = move |chunk: Bytes| {
@@ -98,7 +111,7 @@ impl Download {
             );
             Ok(chunk)
         };
-        let bytes = outbound::resuming(&self.remote.client, first, get_again)
+        let bytes = outbound::resuming(&client, first, get_again)
             .map(move |chunk| chunk.and_then(&mut count).with_context(|| what.clone()));
         Ok(SourceFile {
             bytes: bytes.boxed(),
@@ -106,8 +119,8 @@ impl Download {
         })
     }
 
-    async fn first_response(&self) -> anyhow::Result<Response<Body>> {
-        let response = self.remote.clone().get(HeaderMap::new()).await;
+    async fn first_response(&self, remote: Remote) -> anyhow::Result<Response<Body>> {
+        let response = remote.get(HeaderMap::new()).await;
         let response = response.map_err(Failure::into_error)?;
         let length = response.headers().get(header::CONTENT_LENGTH);
         let length = length.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());

@@ -61,6 +61,15 @@ impl Source {
     /// # Errors
     /// When the URL, the path or the hash is invalid, or the CA certificates cannot be read.
     pub fn http(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
+        Download::new(file, proxies.clone())?.client()?;
+        Self::http_unchecked(file, proxies)
+    }
+
+    /// Like [`Source::http`], but unreadable CA certificates fail only the downloads.
+    ///
+    /// # Errors
+    /// When the URL, the path or the hash is invalid.
+    pub fn http_unchecked(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
         Ok(Self {
             kind: Kind::Http(Box::new(Download::new(file, proxies)?)),
             member: None,
