@@ -59,13 +59,17 @@ pub(crate) async fn start(member: Member<'_>) -> anyhow::Result<Started> {
 /// Keeps the member unready until its ports are open. Raft can catch up before the service has started, and a client that
 /// is sent to a ready member must not be refused.
 fn await_ports(started: &Started) -> Lacks {
-    let (health, lacks) = (started.node.health(), started.lacks.clone());
+    let (health, lacks, config) = (
+        started.node.health(),
+        started.lacks.clone(),
+        started.config.clone(),
+    );
     for port in &started.ports {
         health.expect_part(port);
     }
     Arc::new(move || match health.starting_part() {
         Some(port) => Some(format!("the {port} is not open yet")),
-        None => lacks(),
+        None => config.lacks().or_else(&*lacks),
     })
 }
 

@@ -132,7 +132,7 @@ options! {
         redirect_when_full: Option<String> = None;
 
         /// Whether only registered users may log in.
-        [live, hub_owners]
+        [live, witnesses, hub_owners]
         registered_only: bool = false;
 
         /// Whether users may register their own nick, with `+regme PASSWORD`.

@@ -124,23 +124,23 @@ settings! {
         pub sources: Vec<FileSource>,
         /// Which files clients may upload. Without any rule all uploads are refused.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        [live, members_only]
+        [live, witnesses, members_only]
         pub uploads: Vec<UploadRule>,
         /// Rules that rewrite or refuse requested file names.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        [live]
+        [live, witnesses]
         pub names: Vec<NameRule>,
         /// A remap file in the format of tftpd-hpa's `--map-file`. Its rules apply before those of `names`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        [live]
+        [live, witnesses]
         pub map_file: Option<PathBuf>,
         /// A file with a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        [live]
+        [live, witnesses]
         pub users_file: Option<PathBuf>,
         /// Whether to fall back to a case-insensitive match if no file has the exact name.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        [live]
+        [live, witnesses]
         pub ignore_case: bool,
         /// Also serve the files over HTTP. Disabled if unset.
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -18,7 +18,11 @@ pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Resp
     page.response(
         admin.status_for(reader),
         devices,
-        admin.restricted(reader).is_some(),
+        admin.restricted(reader).is_some()
+            || admin
+                .config
+                .as_ref()
+                .is_some_and(|config| config.node().rules().is_err()),
     )
     .await
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow};
 use base::TextInput;
 use operator_api::MemberConfig;
 use operator_api::config::group::{GroupConfig, STORED, Scope};
-use operator_api::config::{Declaration, ServiceKind};
+use operator_api::config::{Declaration, Deployment, ServiceKind};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -45,8 +45,6 @@ pub struct Effective {
     pub config: MemberConfig,
     /// The content of each stored file, by its option.
     files: BTreeMap<String, Arc<str>>,
-    /// Whether this is the member's own file because the group's configuration is unusable.
-    pub is_fallback: bool,
 }
 
 impl Effective {
@@ -55,7 +53,6 @@ impl Effective {
         Self {
             config,
             files: BTreeMap::new(),
-            is_fallback: false,
         }
     }
 
@@ -75,8 +72,15 @@ impl Effective {
             files: files
                 .map(|(option, text)| (option.clone(), text.as_str().into()))
                 .collect(),
-            is_fallback: false,
         })
+    }
+
+    /// The configuration with which a service starts that may serve no client. It has no virtual IP, no source and no file.
+    pub(super) fn closed(own: &MemberConfig) -> Self {
+        let mut nothing = GroupConfig::of_member(own, own.deployment() == Deployment::Pod);
+        nothing.options.retain(|option, _| option == "service.kind");
+        let config = nothing.overlay_on(own, |_, scope| scope == Scope::Live);
+        Self::own(config.unwrap_or_else(|_| own.clone()))
     }
 
     /// As much of `wanted` as a member that runs `self` can adopt without a restart.

@@ -9,11 +9,11 @@ use anyhow::{Context, anyhow};
 use base::blocking;
 use jiff::Timestamp;
 use keys::{Keys, Unreadable};
-use operator_api::MemberConfig;
 use operator_api::admin::config::ConfigStatus;
 use operator_api::config::Deployment;
 use operator_api::config::group::{GroupConfig, differing_options};
-use replication::{ConfigVersion, Node, Shutdown};
+use operator_api::{MemberConfig, ServiceKind};
+use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -69,6 +69,7 @@ pub(super) struct Shared {
 #[derive(Debug, Clone, Default)]
 struct State {
     status: ConfigStatus,
+    no_rules: Option<NoRules>,
     /// The group's configuration in force; `None` while the member runs from its own file.
     group: Option<GroupConfig>,
     /// When that version was committed, in milliseconds since the Unix epoch.
@@ -99,14 +100,11 @@ impl LiveConfig {
         let newest = node.config().borrow().newest().cloned();
         let wanted = live.wanted(newest.as_ref()).and_then(|(wanted, group)| {
             // The service checks the member's own file itself, and then refuses to start.
-            group.map_or(Ok(()), |_| (setup.check)(&wanted, true).map(drop))?;
+            group.map_or(Ok(()), |_| (setup.check)(&wanted, false).map(drop))?;
             Ok(wanted)
         });
-        let mut first = wanted.unwrap_or_else(|_| {
-            let mut fallback = Effective::own(setup.own);
-            fallback.is_fallback = true;
-            fallback
-        });
+        let mut first = wanted.unwrap_or_else(|_| Effective::closed(&setup.own));
+        live.set_rules(Err(NoRules::Pending));
         first.config.timing = timing;
         live.0.effective.send_replace(Arc::new(first));
         let (keys, keeps) = (setup.keys, setup.restores_config);
@@ -196,27 +194,42 @@ impl LiveConfig {
     fn try_apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> bool {
         let health = self.0.node.health();
         let Err(error) = self.apply(newest, reconfigure) else {
+            // A witness has no rules in its own file.
+            let is_known = self.0.part != Part::Witness || self.is_of_group();
+            self.set_rules(is_known.then_some(newest).ok_or(NoRules::Unusable));
             health.well(HEALTH_PART);
             return true;
         };
-        match newest {
+        match newest.filter(|_| self.0.node.rules().is_err()) {
             None => health.trouble(
                 HEALTH_PART,
                 format!("the changed configuration is not in force: {error:#}"),
             ),
-            Some(newest) => {
+            Some(ConfigVersion { version, .. }) => {
+                self.set_rules(Err(NoRules::Unusable));
                 let alarm = format!(
-                    "version {} of the group's configuration is not in force here: {error:#}",
-                    newest.version
+                    "version {version} of the group's configuration is not in force here, so this member serves no client: {error:#}"
                 );
-                // A pod cannot read it while a changed token or volume is being rolled out, which needs a leader.
-                match self.0.own.borrow().deployment() {
-                    Deployment::Pod => health.trouble(HEALTH_PART, alarm),
-                    Deployment::Local | Deployment::Machine => health.ineligible(HEALTH_PART, alarm),
-                }
+                health.ineligible(HEALTH_PART, alarm);
             }
         }
         false
+    }
+
+    fn set_rules(&self, in_force: Result<Option<&ConfigVersion>, NoRules>) {
+        // A store's edge cache gets the group's tokens apart from the configuration, and forwards requests without them.
+        if self.0.part != Part::Cache || self.0.own.borrow().service.kind() != ServiceKind::Kv {
+            self.0.node.set_rules(in_force);
+            self.0.state.send_modify(|state| state.no_rules = in_force.err());
+        }
+    }
+
+    /// Why this member cannot be ready, if it lacks the group's access rules.
+    pub fn lacks(&self) -> Option<String> {
+        let no_rules = self.0.state.borrow().no_rules;
+        no_rules
+            .filter(|_| self.0.part != Part::Witness)
+            .map(|why| why.to_string())
     }
 
     fn apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> anyhow::Result<()> {

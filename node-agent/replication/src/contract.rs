@@ -11,6 +11,7 @@ pub(crate) mod messages;
 pub(crate) mod observer;
 pub(crate) mod options;
 pub(crate) mod repairs;
+pub(crate) mod rules;
 pub(crate) mod shutdown;
 pub(crate) mod state;
 pub(crate) mod summary;

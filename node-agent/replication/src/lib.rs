@@ -50,6 +50,7 @@ pub use contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler}
 pub use contract::observer::{Observation, Observer};
 pub use contract::options::{PeerTls, Seeds, Timing};
 pub use contract::repairs::{Repaired, Repairs};
+pub use contract::rules::{NoRules, RulesInForce};
 pub use contract::shutdown::Shutdown;
 pub use contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 pub use contract::summary::EntrySummary;

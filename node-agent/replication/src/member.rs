@@ -11,6 +11,7 @@ pub(crate) mod readiness;
 pub(crate) mod recent;
 pub(crate) mod remains;
 pub(crate) mod requests;
+pub(crate) mod rules;
 pub(crate) mod scrub;
 pub(crate) mod state_check;
 pub(crate) mod status;
@@ -36,6 +37,7 @@ use crate::contract::health::Health;
 use crate::contract::messages::{PeerMessage, RequestHandler};
 use crate::contract::observer::ObserverSlot;
 use crate::contract::repairs::Repairs;
+use crate::contract::rules::RulesState;
 use crate::edge::registry::EdgeCacheRegistry;
 use crate::member::discovery::SeedDiscovery;
 use crate::member::options::NodeOptions;
@@ -131,6 +133,8 @@ pub(crate) struct Hooks {
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
     pub(crate) keeps_config: OnceLock<KeepsConfig>,
     pub(crate) export_config: OnceLock<ExportConfig>,
+    /// `None` in a program that gives its service fixed options, and uses no configuration in the log.
+    pub(crate) rules: watch::Sender<Option<RulesState>>,
     /// Where the service expects to be notified before a leadership transfer.
     pub(crate) transfer_notices: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
 }

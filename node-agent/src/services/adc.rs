@@ -88,7 +88,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             let tls = live.tls.clone().or_else(|| own_certificate.borrow().clone());
             let mut detail = adc::server::detail(&replica, member_address, tls.as_ref(), &shown);
             detail["hasOwnCertificate"] = (live.tls.is_none() && tls.is_some()).into();
-            public_detail(detail, live.limits.registered_only)
+            public_detail(detail, replica.rules().is_err() || live.limits.registered_only)
         }),
         lacks: Arc::new(|| None),
         files: None,

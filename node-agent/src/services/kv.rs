@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use base::TextInput;
 use kv::server::{LiveSettings, StatusHandle, load_tokens};
 use kv::state::Policy;
 use kv::{AccessFiles, Kv, Metrics, Options};
@@ -52,11 +51,14 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         .register(Box::new(gauges))
         .context("registering metrics")?;
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
+    let running = shown.clone();
     let started = Started {
         node,
         config,
         reconfigure: Arc::new(move |effective| {
-            updates.send_replace(live_settings(Inputs::all(effective))?);
+            let live = live_settings(Inputs::all(effective))?;
+            updates.send_replace(live.clone());
+            running.enforce_tokens(&live);
             Ok(())
         }),
         upstream: None,
@@ -92,13 +94,7 @@ fn of(effective: &Effective) -> anyhow::Result<&KvSettings> {
 fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
     let kv = of(inputs.effective)?;
     let (limits, is_cache) = (&kv.limits, inputs.effective.config.cache.is_some());
-    // The group may require tokens that this member cannot read, so it refuses all clients instead of admitting all.
-    let closed = || TextInput::Memory {
-        name: "the empty tokens file".to_owned(),
-        text: r#"{"tokens": []}"#.into(),
-    };
     let tokens = inputs.get("service.tokensFile", kv.tokens_file.as_ref());
-    let tokens = tokens.or_else(|| (inputs.effective.is_fallback && !is_cache).then(closed));
     Ok(LiveSettings {
         value_bytes_max: usize::try_from(limits.value_bytes_max.0).context("kv option valueBytesMax")?,
         // An edge cache is limited by its own budget, not by the group's quota.

@@ -60,7 +60,15 @@ impl LeadershipSettings {
 /// the members' file sources nor their certificates.
 pub(super) fn strip_for_witness(options: &mut Options, service: &mut Map<String, Value>) {
     (options.addresses, options.interface, options.virtual_mac) = (Vec::new(), None, false);
-    for field in ["sources", "http", "tls", "mapFile", "usersFile"] {
+    for field in [
+        "sources",
+        "http",
+        "tls",
+        "names",
+        "mapFile",
+        "usersFile",
+        "tokensFile",
+    ] {
         service.remove(field);
     }
 }

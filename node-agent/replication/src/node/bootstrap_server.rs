@@ -156,6 +156,10 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
 
     async fn ask(&self, request: Request<proto::Question>) -> Result<Response<ResponseStream>, Status> {
         self.admit_edge_cache()?;
+        self.member
+            .await_rules()
+            .await
+            .map_err(|why| Status::unavailable(why.to_string()))?;
         let proto::Question { bytes, guest: report } = request.into_inner();
         let parts = answer(&self.member, bytes).await?;
         let active = report.and_then(|report| self.member.edge_caches.receive(report.into()));

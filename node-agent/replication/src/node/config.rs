@@ -15,8 +15,10 @@ use crate::contract::config::{
 };
 use crate::contract::errors::ProposeError;
 use crate::contract::features::Feature;
+use crate::contract::rules::{NoRules, RulesInForce};
 use crate::edge::upstream::UpstreamLink;
 use crate::member::commit::commit;
+use crate::member::rules::stamp;
 use crate::storage::codec;
 
 /// Initial and maximum delay before an edge cache watches its group's configuration again. The delay doubles while
@@ -29,6 +31,32 @@ impl Node {
     #[must_use]
     pub fn config(&self) -> watch::Receiver<ConfigHistory> {
         self.member.applied.config()
+    }
+
+    /// Declares the version that the service runs (`None` if the log has none), or why it runs none. From the first
+    /// call on, clients are served only while that version is the newest.
+    pub fn set_rules(&self, in_force: Result<Option<&ConfigVersion>, NoRules>) {
+        let next = Some(in_force.map(stamp));
+        self.member
+            .hooks
+            .rules
+            .send_if_modified(|rules| std::mem::replace(rules, next) != next);
+    }
+
+    /// See [`Replica::rules`](crate::Replica::rules).
+    ///
+    /// # Errors
+    /// See [`NoRules`].
+    pub fn rules(&self) -> Result<RulesInForce, NoRules> {
+        self.member.rules()
+    }
+
+    /// See [`Replica::await_rules`](crate::Replica::await_rules).
+    ///
+    /// # Errors
+    /// See [`NoRules`].
+    pub async fn await_rules(&self) -> Result<RulesInForce, NoRules> {
+        self.member.await_rules().await
     }
 
     /// Commits `bytes` as the next version of the group's configuration, if the version in force is still `follows`

@@ -19,6 +19,7 @@ use crate::contract::health::Health;
 use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 use crate::contract::observer::Observer;
 use crate::contract::repairs::Repairs;
+use crate::contract::rules::{NoRules, RulesInForce};
 use crate::contract::state::State;
 use crate::member::Member;
 use crate::member::commit::commit;
@@ -230,10 +231,32 @@ impl<S: State> Replica<S> {
     }
 
     /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds
-    /// ago. Only such a member may serve the group's data to an edge cache.
+    /// ago, and has the group's access rules in force. Only such a member may serve the group's data to an edge cache.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        self.member.is_caught_up()
+        self.member.is_caught_up() && self.rules().is_ok()
+    }
+
+    /// The proof that this member may serve a client now. Read the service's settings after this call.
+    ///
+    /// # Errors
+    /// See [`NoRules`].
+    pub fn rules(&self) -> Result<RulesInForce, NoRules> {
+        self.member.rules()
+    }
+
+    /// Like [`Replica::rules`], but waits up to 2 s while they are pending.
+    ///
+    /// # Errors
+    /// See [`NoRules`].
+    pub async fn await_rules(&self) -> Result<RulesInForce, NoRules> {
+        self.member.await_rules().await
+    }
+
+    /// Resolves when the rules turn [unusable](NoRules::Unusable) from now on. Open streams must end then.
+    pub async fn rules_lost(&self) {
+        let mut rules = self.member.hooks.rules.subscribe();
+        while rules.changed().await.is_ok() && *rules.borrow() != Some(Err(NoRules::Unusable)) {}
     }
 
     /// Whether this member is still receiving its first copy of the state, because it is new or has lost its disk. Its

@@ -174,7 +174,7 @@ impl FileStore for Adapter {
     }
 
     fn has_access_rules(&self) -> bool {
-        self.controls.settings().naming.has_access_rules()
+        self.replica.rules().is_err() || self.controls.settings().naming.has_access_rules()
     }
 
     fn is_public(&self, path: &str, client: IpAddr) -> bool {
@@ -182,8 +182,10 @@ impl FileStore for Adapter {
             // No file can have an invalid name, so there is nothing to hide.
             return true;
         };
-        self.replica
-            .local(|state| self.controls.settings().naming.is_public(state, &path, client))
+        self.replica.rules().is_ok()
+            && self
+                .replica
+                .local(|state| self.controls.settings().naming.is_public(state, &path, client))
     }
 
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
@@ -237,6 +239,8 @@ impl FileStore for Adapter {
             // The client may have picked this member because it was the leader a moment ago, so catch up before
             // reading.
             self.replica.caught_up().await;
+            // The caller checks the rules afterwards, and must not meet a change that is under way.
+            self.replica.await_rules().await.ok();
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
                 GetError::NotFound(_) if self.replica.is_joining() => {
                     FileError::Unavailable("this member does not have its group's data yet".to_owned())

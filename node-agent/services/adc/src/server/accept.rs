@@ -137,7 +137,9 @@ impl Acceptor {
                 return std::future::pending().await;
             }
             let (stream, address) = listener.accept().await;
-            if let Some(accepted) = self.let_in(stream, address) {
+            if let Ok(rules) = self.replica.await_rules().await
+                && let Some(accepted) = self.let_in(stream, address, &rules)
+            {
                 let threads = self.workers.len() as u64;
                 let number = usize::try_from(accepted.link % threads).unwrap_or_default();
                 // Sending fails only if the worker thread has panicked. The connection is then closed.
@@ -148,7 +150,7 @@ impl Acceptor {
     }
 
     /// Assigns an id to a connection. A connection that exceeds a limit gets an error message and is closed.
-    fn let_in(&self, stream: TcpStream, address: IpAddr) -> Option<Accepted> {
+    fn let_in(&self, stream: TcpStream, address: IpAddr, _: &replication::RulesInForce) -> Option<Accepted> {
         let mut stream = stream.into_std().ok()?;
         let Some(permit) = self.limit.permit(address) else {
             // Does not block: the text fits into the empty buffer of a new connection.

@@ -147,6 +147,7 @@ impl CacheOrigin {
         let (mut changes, until) = (self.handles.authenticator.changes(), now() + FEED_DURATION);
         loop {
             changes.mark_unchanged();
+            self.replica.await_rules().await.ok();
             // A partitioned member may not have received the latest tokens file.
             if self.replica.group() == 0 || !self.replica.is_caught_up() {
                 return Err(AskError(OUTDATED.to_owned()));
@@ -242,6 +243,7 @@ impl CacheOrigin {
             }
             // End the feed if this member is not caught up with a leader: the edge cache would take stale data for
             // current.
+            self.replica.await_rules().await.ok();
             if !self.replica.is_caught_up() {
                 refuse(OUTDATED).await;
                 return;

@@ -56,6 +56,7 @@ use tonic::codegen::Service as _;
 
 pub use gateway::{is_json_path, serve_json};
 use metering::count;
+pub use probes::is_probe_path;
 use service::EtcdService;
 pub use websocket::WebSocketSession;
 

@@ -17,6 +17,12 @@ use crate::{COMMON_VERSION, VERSION};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
+/// Whether a path is one for monitoring, over HTTP or gRPC. Its response holds none of the store's data.
+#[must_use]
+pub fn is_probe_path(path: &str) -> bool {
+    is_path(path) || path.starts_with("/grpc.health.v1.Health/")
+}
+
 pub(crate) fn is_path(path: &str) -> bool {
     matches!(
         path,

@@ -39,6 +39,14 @@ impl StatusHandle {
             .unwrap_or_default()
     }
 
+    /// Puts the tokens of `live` into force before this call returns. The service adopts its other options on its own
+    /// thread, a moment later.
+    pub fn enforce_tokens(&self, live: &crate::LiveSettings) {
+        if let Some(authenticator) = self.authenticator() {
+            authenticator.replace_tokens(live.tokens.clone());
+        }
+    }
+
     pub(crate) fn authenticator(&self) -> Option<&Authenticator> {
         self.0.get().map(|(_, authenticator)| authenticator)
     }
@@ -60,7 +68,8 @@ pub fn detail(
     let (outbox, outbox_bytes, alarm) = status.outbox();
     let access = status.authenticator().map(Authenticator::describe);
     // The admin port requires no client token, so journal entries are shown only if the store has no tokens.
-    let is_public = access.as_ref().is_some_and(|access| access["tokens"].is_null());
+    let is_public =
+        replica.rules().is_ok() && access.as_ref().is_some_and(|access| access["tokens"].is_null());
     replica.local(|state| {
         serde_json::json!({
             "memberAddress": member_address.to_string(),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use http_body_util::Either;
-use hyper::Response;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -64,25 +63,15 @@ pub(super) async fn serve(
     client: ClientConnection,
 ) {
     let until = client.signals.until.clone();
-    let service = service_fn(move |mut request| {
-        let client = client.clone();
-        client.identify(&mut request);
-        // Box each branch's future separately. A combined future would be as large as the largest branch, and would be
-        // copied several times on its way into a task.
-        //
-        // Over the connection limit, gRPC clients get the plain HTTP refusal too, because they understand its status
-        // code.
-        let as_grpc = |answer: Response<_>| Ok::<_, Infallible>(answer.map(Either::Right));
-        if !is_grpc(&request) || client.is_full {
-            async move { Ok(client.serve_http(request).await.map(Either::Left)) }.boxed()
-        } else if kv_etcd_server::is_grpc_path(request.uri().path()) {
-            kv_etcd_server::serve_grpc(client.handles, client.signals, request)
-                .map(as_grpc)
-                .boxed()
-        } else {
-            kv_native::grpc::serve(client.native, client.signals, request)
-                .map(as_grpc)
-                .boxed()
+    let service = service_fn(move |request| {
+        let (client, is_grpc) = (client.clone(), is_grpc(&request));
+        async move {
+            Ok::<_, Infallible>(match client.admit(request).await {
+                Ok(admitted) if is_grpc => client.serve_grpc(admitted).await.map(Either::Right),
+                Ok(admitted) => client.serve_http(admitted).boxed().await.map(Either::Left),
+                // gRPC clients understand its status code too.
+                Err(refusal) => refusal.map(Either::Left),
+            })
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())

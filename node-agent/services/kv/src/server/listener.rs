@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use front::{Serve, common_name};
+use futures::future::{BoxFuture, FutureExt as _};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
@@ -42,6 +43,9 @@ pub(super) const IDLE_LINGER: Duration = Duration::from_secs(1);
 /// At shutdown, how long in-flight responses may still take after `IDLE_LINGER` has passed.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A request that has passed [`ClientConnection::admit`].
+pub(super) struct Admitted(Request<Incoming>);
+
 /// The state of one client connection.
 #[derive(Clone)]
 pub(super) struct ClientConnection {
@@ -69,22 +73,45 @@ impl ClientConnection {
         }
     }
 
-    /// Adds the identity from the client's certificate to a request.
-    pub(super) fn identify<B>(&self, request: &mut Request<B>) {
+    /// Decides whether a request may reach a front end, and adds the identity from the client's certificate to it.
+    pub(super) async fn admit(&self, mut request: Request<Incoming>) -> Result<Admitted, HttpResponse> {
+        let is_head = request.method() == Method::HEAD;
+        let refuse = |status, why: &str| {
+            let response = kv_native::http::refused(&Refusal::new(status, why));
+            if is_head { without_body(response) } else { response }
+        };
+        if self.is_full {
+            let why = "this member has reached its connection limit (connectionsMax): use another member";
+            return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+        if !kv_etcd_server::is_probe_path(request.uri().path())
+            && let Err(why) = self.handles.cluster.replica().await_rules().await
+        {
+            return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()));
+        }
         self.handles
             .authenticator
             .identify(self.name.as_deref(), request.headers_mut());
+        Ok(Admitted(request))
+    }
+
+    /// Passes a gRPC request to etcd's API or to the native one. Each future is boxed on its own: a combined one would
+    /// be as large as the larger, and would be copied several times on its way into a task.
+    pub(super) fn serve_grpc(
+        self,
+        Admitted(request): Admitted,
+    ) -> BoxFuture<'static, hyper::Response<tonic::body::Body>> {
+        if kv_etcd_server::is_grpc_path(request.uri().path()) {
+            kv_etcd_server::serve_grpc(self.handles, self.signals, request).boxed()
+        } else {
+            kv_native::grpc::serve(self.native, self.signals, request).boxed()
+        }
     }
 
     /// Passes a request that is not gRPC to the native API or to etcd's JSON gateway.
-    pub(super) async fn serve_http(&self, request: Request<Incoming>) -> HttpResponse {
+    pub(super) async fn serve_http(&self, Admitted(request): Admitted) -> HttpResponse {
         let is_head = request.method() == Method::HEAD;
-        let response = if self.is_full {
-            kv_native::http::refused(&Refusal::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "this member has reached its connection limit (connectionsMax): use another member",
-            ))
-        } else if kv_etcd_server::is_json_path(request.uri().path()) {
+        let response = if kv_etcd_server::is_json_path(request.uri().path()) {
             kv_etcd_server::serve_json(&self.handles, &self.signals, request).await
         } else {
             kv_native::http::serve(&self.native, &self.signals, request).await
@@ -97,9 +124,11 @@ impl Serve for ClientConnection {
     async fn serve(mut self, stream: TcpStream, is_full: bool) {
         let eviction = EvictionSignal::default();
         (self.is_full, self.signals.eviction) = (is_full, eviction.clone());
+        let replica = self.handles.cluster.replica().clone();
         tokio::select! {
             biased;
             () = negotiate(stream, self) => {}
+            () = replica.rules_lost() => {}
             () = eviction.evicted() => debug!("a slow client was disconnected: other requests waited for its memory"),
         }
     }
@@ -143,11 +172,13 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
 async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, client: ClientConnection) {
     let (until, upgraded) = (client.signals.until.clone(), Mutex::new(None::<WebSocketSession>));
     let upgraded = || upgraded.lock().unwrap_or_else(PoisonError::into_inner);
-    let service = service_fn(move |mut request| {
+    let service = service_fn(move |request| {
         let client = client.clone();
         async move {
-            client.identify(&mut request);
-            let mut reply = client.serve_http(request).await;
+            let mut reply = match client.admit(request).await {
+                Ok(admitted) => client.serve_http(admitted).await,
+                Err(refusal) => refusal,
+            };
             if let Some(session) = reply.extensions_mut().remove() {
                 *upgraded() = Some(session);
             } else if client.is_full || client.signals.until.is_requested() {

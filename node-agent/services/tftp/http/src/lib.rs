@@ -132,6 +132,15 @@ impl HttpServer {
         }
     }
 
+    /// The rules that decide a request, or the response of a member that lacks them.
+    async fn settings(&self) -> Result<Arc<LiveSettings>, HttpResponse> {
+        self.caught_up().await;
+        match self.replica.await_rules().await {
+            Ok(_) => Ok(self.controls.settings()),
+            Err(why) => Err(HttpResponse::text(Status::Unavailable, &why.to_string())),
+        }
+    }
+
     /// Serves clients until shutdown is requested, then drains the open connections.
     ///
     /// # Errors
@@ -199,8 +208,10 @@ impl HttpServer {
                 None,
             );
         }
-        self.caught_up().await;
-        let naming = self.controls.settings().naming.clone();
+        let naming = match self.settings().await {
+            Ok(settings) => settings.naming.clone(),
+            Err(response) => return (response, None),
+        };
         let named = match self.look_up(&naming, request, client, declined) {
             Ok(named) => named,
             Err(response) => return (response, None),

@@ -128,7 +128,7 @@ impl HttpServer {
         request: &Request,
         client: IpAddr,
     ) -> io::Result<(HttpResponse, bool)> {
-        let (path, framing, overwrite) = match self.permit(request, client) {
+        let (path, framing, overwrite) = match self.permit(request, client).await {
             Ok(permitted) => permitted,
             Err(refused) => return Ok((refused, !request.has_body())),
         };
@@ -144,8 +144,6 @@ impl HttpServer {
             Framing::Sized(length) => Some(length),
             Framing::Chunked => None,
         };
-        // Wait for the log to be applied. A member that has just started would otherwise treat an existing file as new.
-        self.replica.caught_up().await;
         let found = self
             .replica
             .local(|state| self.controls.settings().naming.find(state, &path));
@@ -200,8 +198,12 @@ impl HttpServer {
 
     /// Checks an upload against the rules. Returns the target path, the body framing, and whether it may overwrite a
     /// file.
-    fn permit(&self, request: &Request, client: IpAddr) -> Result<(FilePath, Framing, bool), HttpResponse> {
-        let settings = self.controls.settings();
+    async fn permit(
+        &self,
+        request: &Request,
+        client: IpAddr,
+    ) -> Result<(FilePath, Framing, bool), HttpResponse> {
+        let settings = self.settings().await?;
         let forbidden = |text: &str| HttpResponse::text(Status::Forbidden, text);
         if self.absent.is_some() {
             return Err(forbidden(

@@ -122,7 +122,8 @@ impl ProxyDhcp {
         let mut buffer = [0; MESSAGE_BYTES_MAX];
         loop {
             let (length, arrival) = socket.receive(&mut buffer).await?;
-            let serves = self.replica.lease().is_valid() || *self.controls.read_only.borrow();
+            let serves = (self.replica.lease().is_valid() || *self.controls.read_only.borrow())
+                && self.replica.rules().is_ok();
             if let Some(request) = BootRequest::decode(&buffer[..length], socket.port()).filter(|_| serves)
                 && let Some(address) = server_address(options.address, &request, &arrival)
             {

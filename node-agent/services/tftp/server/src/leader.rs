@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use replication::{Leadership, ProposeError, Shutdown};
+use replication::{Leadership, NoRules, ProposeError, RulesInForce, Shutdown};
 use tftp_files::content::ContentError;
 use tftp_files::files::PartialUpload;
 use tftp_files::state::{Outcome, SessionId, SessionKey};
@@ -68,6 +68,11 @@ enum Done {
     Closed(Vec<SessionId>, Result<Outcome, ProposeError>),
     Loaded(SessionKey, Result<(), ContentError>),
     LoadedAhead,
+    AwaitedRules(
+        SessionKey,
+        tftp_protocol::packet::Request,
+        Result<RulesInForce, NoRules>,
+    ),
     Uploading(SessionKey, u64, UploadEvent),
     Forgotten,
     FoundUploads(Vec<Arc<PartialUpload>>),
@@ -351,6 +356,8 @@ impl Leader {
     fn finish_job(&mut self, done: Done) {
         match done {
             Done::Opened { key, opened, since } => self.finish_opening(key, opened, since),
+            Done::AwaitedRules(key, request, Ok(rules)) => self.serve_request(key, request, &rules),
+            Done::AwaitedRules(_, _, Err(_)) => self.context.options.metrics.request("ignored"),
             Done::Checkpointed(positions, result) => {
                 self.checkpoint_runs = false;
                 // A failed commit needs no handling here, because each transfer requests its checkpoint again.

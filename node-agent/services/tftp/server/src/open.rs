@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::error_chain;
 use bytes::Bytes;
-use replication::ProposeError;
+use replication::{ProposeError, RulesInForce};
 use tftp_files::files::RenderedContent;
 use tftp_files::path::FilePath;
 use tftp_files::state::{Command, ContentHash, NewSession, Outcome, SessionId, SessionKey, TransferMode};
@@ -65,7 +65,12 @@ pub(crate) fn may_respond(key: &SessionKey) -> bool {
 }
 
 /// Validates a read request and resolves its name to a file.
-pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Result<ReadRequest, Refusal> {
+pub(crate) fn check(
+    context: &Context,
+    key: SessionKey,
+    request: &Request,
+    _: &RulesInForce,
+) -> Result<ReadRequest, Refusal> {
     check_without(context, key, request, &[])
 }
 

@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use replication::RulesInForce;
 use tftp_files::state::SessionKey;
 use tftp_protocol::packet::{self, ErrorCode, Packet, Request, RequestKind};
 use tftp_protocol::refusal::Refusal;
@@ -93,14 +94,15 @@ impl ReadOnlyServer {
             return;
         };
         if open::may_respond(&key)
-            && let Err(refusal) = self.start(key, &request)
+            && let Ok(rules) = self.context.replica.rules()
+            && let Err(refusal) = self.start(key, &request, &rules)
         {
             let error = refuse(&self.context, key, &request.path, &refusal);
             socket.send(key.peer(), key.local(), &error, error.len());
         }
     }
 
-    fn start(&mut self, key: SessionKey, request: &Request) -> Result<(), Refusal> {
+    fn start(&mut self, key: SessionKey, request: &Request, rules: &RulesInForce) -> Result<(), Refusal> {
         if request.kind == RequestKind::Write {
             let message = "the server has no quorum and is read-only: upload the file later";
             return Err(Refusal::new(ErrorCode::AccessViolation, message, "write_refused"));
@@ -117,7 +119,7 @@ impl ReadOnlyServer {
         {
             return Ok(());
         }
-        let wanted = open::check(&self.context, key, request)?;
+        let wanted = open::check(&self.context, key, request, rules)?;
         if let Some(replaced) = self.running.remove(&key.peer()) {
             replaced.task.abort();
         }

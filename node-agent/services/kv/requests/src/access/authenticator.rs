@@ -105,6 +105,10 @@ impl Authenticator {
                 log_change(alarm);
             }));
         }
+        self.replace_tokens(tokens);
+    }
+
+    pub(crate) fn replace_tokens(&self, tokens: Option<Reloadable<Tokens>>) {
         self.tokens.send_replace(tokens);
         self.changed.send_replace(());
     }

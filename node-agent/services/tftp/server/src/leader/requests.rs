@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use replication::{NoRules, RulesInForce};
 use tftp_files::state::{SessionId, SessionKey};
 use tftp_protocol::packet::{self, ErrorCode, Mode, PROBE_MODE, Request, RequestKind};
 use tftp_protocol::refusal::Refusal;
@@ -38,17 +39,30 @@ impl Leader {
         if !open::may_respond(&key) {
             return self.context.options.metrics.request("ignored");
         }
+        match self.context.replica.rules() {
+            Ok(rules) => self.serve_request(key, request, &rules),
+            Err(NoRules::Pending) if self.jobs.len() < OPENING_MAX => {
+                let replica = self.context.replica.clone();
+                let job = async move { Done::AwaitedRules(key, request, replica.await_rules().await) };
+                self.jobs.push(job.boxed());
+            }
+            // An ERROR would end the client's boot, whereas its retry reaches the next leader.
+            Err(_) => self.context.options.metrics.request("ignored"),
+        }
+    }
+
+    pub(super) fn serve_request(&mut self, key: SessionKey, request: Request, rules: &RulesInForce) {
         if matches!(&request.mode, Mode::Unknown(mode) if mode == PROBE_MODE) {
             return self.send_error(key, ErrorCode::IllegalOperation, "this port is reachable");
         }
         if request.kind == RequestKind::Write {
-            return self.handle_write(key, &request);
+            return self.handle_write(key, &request, rules);
         }
         if let Some(opening) = self.opening.get_mut(&key) {
             opening.then = (opening.request != request).then_some(request);
             return;
         }
-        let wanted = match open::check(&self.context, key, &request) {
+        let wanted = match open::check(&self.context, key, &request, rules) {
             Ok(wanted) => wanted,
             Err(refusal) => return self.refuse(key, &request.path, &refusal),
         };

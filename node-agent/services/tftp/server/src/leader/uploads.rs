@@ -58,7 +58,7 @@ pub(super) enum UploadEvent {
 }
 
 impl Leader {
-    pub(super) fn handle_write(&mut self, key: SessionKey, request: &Request) {
+    pub(super) fn handle_write(&mut self, key: SessionKey, request: &Request, _: &replication::RulesInForce) {
         let now = self.now();
         let options = &self.context.settings();
         if self.context.options.absent.is_some() {

@@ -1,0 +1,23 @@
+//! No rules, no service: a member serves clients only under the newest configuration in its log.
+
+/// Proof that this member had its group's data and access rules when a request arrived. Only
+/// [`Replica::rules`](crate::Replica::rules) and its variants yield one, and the services' request handlers take it.
+#[derive(Debug)]
+pub struct RulesInForce(pub(crate) ());
+
+/// Why a member may serve no client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoRules {
+    /// The member is joining, or is putting a new version into force.
+    #[error(
+        "this member is not up to date with its group's data and access rules: retry, or use another member"
+    )]
+    Pending,
+    /// The member cannot decrypt or run the newest version.
+    #[error("this member cannot use its group's access rules, so it serves no client: use another member")]
+    Unusable,
+}
+
+/// The number and the time of the version in force. A restored group may use a number again.
+pub(crate) type RulesState = Result<(u64, u64), NoRules>;
