@@ -2,6 +2,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod describe;
+mod hosts;
 mod moves;
 mod removal;
 mod shell;
@@ -52,6 +53,11 @@ pub(crate) async fn start(
     tasks.spawn(find(node.clone(), machine.seeds, lacks));
     tasks.spawn(discovery.clone().follow(node.clone(), live.clone()));
     tasks.spawn(describe::follow(node.clone(), config.clone()));
+    tasks.spawn(hosts::remember(
+        node.clone(),
+        discovery.clone(),
+        config.data_dir.clone(),
+    ));
     tasks.spawn(moves::follow(node.clone(), discovery.clone()));
     tasks.spawn(removal::follow(node.clone(), machine.remove_after));
     Ok(tasks)

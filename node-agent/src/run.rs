@@ -135,7 +135,7 @@ impl Member {
     async fn start(args: Args, config: &MemberConfig, machine: Option<Machine>) -> anyhow::Result<Self> {
         // Signals are caught before anything else, so that none is lost during the start.
         let (mut stop, hangups) = (StopRequests::new(config.exit_with_stdin)?, reload::catch()?);
-        let has_addresses = member_config::usable_virtual_ips(config)?.is_some();
+        let has_addresses = addresses::check(config)?;
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
         let setup = args.setup(config, machine.as_ref())?;

@@ -6,6 +6,7 @@
 
 mod advertise;
 mod cache;
+pub mod known_hosts;
 mod leadership;
 
 use std::path::{Path, PathBuf};
@@ -188,19 +189,19 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
         .collect();
     let known = Seeds::try_new(seeds.clone()).map_err(|why| anyhow!("--seeds: {why}"))?;
     let secret = group_secret(&options)?;
+    let data_dir = match fields.get("dataDir") {
+        Some(dir) => PathBuf::from(dir.as_str().context("field dataDir: it must be text")?),
+        None => Path::new(MACHINE_DIR).join(kind.name()),
+    };
     let place = match &options.advertise {
         Some(address) => AdvertiseAddress::new(&advertise::with_port(address, peer_port))?,
-        None => AdvertiseAddress::find(&seeds, peer_port)?,
+        None => AdvertiseAddress::find(&seeds, peer_port, &known_hosts::read(&data_dir))?,
     };
     ensure!(
         !fields.contains_key("cache"),
         "field cache: it cannot be combined with seeds; set `\"role\": \"cache\"` instead"
     );
     let cache = cache::chosen(&options, kind, &known, &place.at(place.port()))?;
-    let data_dir = match fields.get("dataDir") {
-        Some(dir) => PathBuf::from(dir.as_str().context("field dataDir: it must be text")?),
-        None => Path::new(MACHINE_DIR).join(kind.name()),
-    };
     let keys = secret::Files::in_dir(&data_dir);
     let member = Listeners {
         leader: place.listen(kind.service_port()),

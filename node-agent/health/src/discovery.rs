@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use gossip::{Facts, Gossip, Lifecycle, Member, Options, Secret, State, View};
 use member_config::LiveConfig;
-use member_config::machine::seen_by_others;
+use member_config::machine::{known_hosts, seen_by_others};
 use operator_api::MemberConfig;
 use operator_api::admin::{Neighbour, Neighbours, Phi};
 use prometheus::core::{Collector, Desc};
@@ -54,11 +54,15 @@ impl Discovery {
         secret: Secret,
         registry: &Registry,
     ) -> anyhow::Result<()> {
+        let mut known = known_hosts::read(&config.data_dir);
+        let own = known.remove(&config.peer.advertise);
         let options = Options {
             name: config.name.clone(),
             listen: config.peer.listen,
-            advertise: own_address(config, &seeds).await?,
-            seeds,
+            advertise: own_address(config, &seeds)
+                .await
+                .or_else(|error| own.ok_or(error))?,
+            seeds: known.values().map(SocketAddr::to_string).chain(seeds).collect(),
             secret,
             group: config.service.kind().name().to_owned(),
         };

@@ -28,6 +28,18 @@ pub(super) fn leave_root(config: &MemberConfig) -> anyhow::Result<()> {
     address::drop_root(POD_USER).with_context(|| format!("dropping root privileges for the user {POD_USER}"))
 }
 
+/// Whether the member's own file has virtual IPs. Only a new member must be able to hold them: one with data may have an
+/// outdated file, and its vote is needed in any case.
+pub(super) fn check(config: &MemberConfig) -> anyhow::Result<bool> {
+    let is_new = config.deployment() == Deployment::Pod || !replication::has_trace_of_group(&config.data_dir);
+    let read = if is_new {
+        member_config::usable_virtual_ips
+    } else {
+        member_config::virtual_ips
+    };
+    Ok(read(config)?.is_some())
+}
+
 /// Holds the virtual IPs while this member serves clients. When this value is dropped, they are released shortly
 /// afterwards.
 pub(super) struct VirtualIps {

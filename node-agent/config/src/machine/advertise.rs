@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 
 use anyhow::{Context, bail};
 
+use super::known_hosts::KnownHosts;
+
 /// The address at which the other members reach this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AdvertiseAddress {
@@ -40,12 +42,15 @@ impl AdvertiseAddress {
 
     /// Determines this machine's address by finding it among the seeds (`host:port`). A machine that is not a seed uses
     /// `port` and the local IP address from which it reaches the seeds.
-    pub(super) fn find(seeds: &[String], port: u16) -> anyhow::Result<Self> {
+    pub(super) fn find(seeds: &[String], port: u16, known: &KnownHosts) -> anyhow::Result<Self> {
         let (mut own, mut reached_from) = (Vec::new(), None);
         for seed in seeds {
             // Skip a seed name that does not resolve: assume that it belongs to another machine, which may be powered
             // off.
-            for address in seed.to_socket_addrs().into_iter().flatten() {
+            let resolved = seed
+                .to_socket_addrs()
+                .map_or_else(|_| Vec::from_iter(known.get(seed).copied()), Vec::from_iter);
+            for address in resolved {
                 match source_towards(address) {
                     Some(source) if source == address.ip() || is_own_host_name(seed, address) => {
                         own.push(seed)
@@ -169,7 +174,11 @@ mod tests {
     #[test]
     fn machine_finds_itself_among_the_seeds() {
         let find = |seeds: &[&str]| {
-            AdvertiseAddress::find(&seeds.iter().map(ToString::to_string).collect::<Vec<_>>(), 7)
+            AdvertiseAddress::find(
+                &seeds.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                7,
+                &KnownHosts::new(),
+            )
         };
         assert_eq!(
             find(&["127.0.0.1:1", "no-such-name.invalid:1"]).unwrap().at(1),
