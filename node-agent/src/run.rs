@@ -10,6 +10,7 @@ mod read_only;
 mod reload;
 mod restart;
 mod stale_connections;
+mod systemd;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -174,6 +175,10 @@ impl Member {
         })
         .await?;
         background.spawn(reloads);
+        background.spawn(systemd::report_readiness(
+            started.node.clone(),
+            started.lacks.clone(),
+        ));
         let (phase, phases) = watch::channel(Phase::Running);
         let admin = admin_of(&started, setup, &background, (metrics, archived, phases));
         tracing::info!(member = config.name, service = %kind, admin = %address(&listener), "the member runs");
