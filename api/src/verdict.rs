@@ -163,6 +163,14 @@ impl Verdict {
         verdict
     }
 
+    /// Why clients cannot reach the service, although the group has a leader.
+    #[must_use]
+    pub fn locks_clients_out(&self) -> Option<String> {
+        let find = |reason| self.findings.iter().find(|finding| finding.reason == reason);
+        let not_serving = find("LeaderNotServing").map(|general| find("MemberAlarm").unwrap_or(general));
+        Some(not_serving.or_else(|| find("ClientPortBlocked"))?.problem.clone())
+    }
+
     /// Adds a problem that the members cannot see. A healthy group becomes degraded.
     pub fn add(&mut self, finding: Finding) {
         self.health = self.health.max(GroupHealth::Degraded);

@@ -5,6 +5,7 @@
 
 pub(crate) mod addresses;
 mod background;
+mod config_changes;
 mod data_dir;
 mod read_only;
 mod reload;
@@ -73,7 +74,7 @@ impl Args {
         let files = CredentialFiles::of(own, machine.map(Machine::secret));
         Ok(Setup {
             own: own.clone(),
-            file: self.config.clone(),
+            flags: self.machine.group_options(),
             keys: Keys::open(files, part == Part::Witness)?,
             part,
             check: services::check,

@@ -2,7 +2,11 @@
 
 use hyper::Method;
 use operator_api::admin::RecordBackup;
-use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown, KeysStatus};
+use operator_api::admin::config::{
+    ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, KeysStatus, Origins,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::{AdminClient, Body, ClientError, MESSAGE_BYTES_MAX};
 
@@ -25,11 +29,37 @@ impl AdminClient {
 
     /// `POST /v1/config`, to the leader. Repeating a request makes no further version.
     pub async fn apply_config(&self, body: &ApplyConfig) -> Result<ConfigApplied, ClientError> {
-        let applied = async {
-            self.json(self.post(&["v1", "config"], body).await?, MESSAGE_BYTES_MAX)
-                .await
-        };
-        self.within(self.timeouts.membership, applied).await
+        self.change(&["v1", "config"], body).await
+    }
+
+    /// `POST /v1/config/edit`, to the leader. Members of commit 693aa96 respond with status 404.
+    pub async fn edit_config(&self, body: &EditConfig) -> Result<ConfigEdited, ClientError> {
+        self.change(&["v1", "config", "edit"], body).await
+    }
+
+    /// `POST /v1/config/confirm`, to the leader: keeps the change that is being tried. Returns the group's version.
+    pub async fn confirm_config(&self) -> Result<u64, ClientError> {
+        self.change(&["v1", "config", "confirm"], &()).await
+    }
+
+    /// `GET /v1/config/origins`, to any member.
+    pub async fn config_origins(&self, version: u64) -> Result<Origins, ClientError> {
+        let request = self.request_with(
+            Method::GET,
+            &["v1", "config", "origins"],
+            &format!("?version={version}"),
+        )?;
+        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
+            .await
+    }
+
+    async fn change<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let changed = async { self.json(self.post(path, body).await?, CONFIG_BYTES_MAX).await };
+        self.within(self.timeouts.membership, changed).await
     }
 
     /// `GET /v1/keys`, to any member.

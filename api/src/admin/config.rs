@@ -1,5 +1,7 @@
 //! Bodies of `/v1/config` and `/v1/keys`. All of their routes need the group's token.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 use crate::config::group::GroupConfig;
@@ -27,11 +29,11 @@ pub struct ConfigShown {
     pub config: GroupConfig,
 }
 
-/// `POST /v1/config`, to the leader: validates and commits a new version.
+/// `POST /v1/config`, to the leader: validates and commits a new version, which replaces the options of all writers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ApplyConfig {
-    /// The new configuration; `None` makes members run from their own files again. A file option that is `@stored`
+    /// The new configuration; `None` stands for the members' own files. A file option that is `@stored`
     /// but has no content here keeps its current content.
     pub config: Option<GroupConfig>,
     /// Refuse the change unless this is the current version.
@@ -57,6 +59,113 @@ pub struct ConfigApplied {
     pub is_new: bool,
     /// The options that have changed.
     pub changed: Vec<String>,
+}
+
+/// Who has set an option.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Writer {
+    /// The members' configuration files.
+    File,
+    /// The members' command lines.
+    Flags,
+    /// `config apply`.
+    #[default]
+    Apply,
+    /// `config edit`.
+    Edit,
+    /// A hub's owner.
+    Set,
+    /// The Kubernetes operator.
+    Operator,
+}
+
+impl Writer {
+    /// Names these writers in a sentence.
+    #[must_use]
+    pub fn list(writers: &BTreeSet<Self>) -> String {
+        let names = writers.iter().map(|writer| match writer {
+            Self::File => "the members' files",
+            Self::Flags => "the members' flags",
+            Self::Apply => "config apply",
+            Self::Edit => "config edit",
+            Self::Set => "+set",
+            Self::Operator => "the operator",
+        });
+        Vec::from_iter(names).join(" and ")
+    }
+}
+
+/// The response to `GET /v1/config/origins`: the writers of each option's value.
+pub type Origins = BTreeMap<String, BTreeSet<Writer>>;
+
+/// `POST /v1/config/edit`, to the leader: changes the options of one writer, and keeps all others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct EditConfig {
+    /// The values to set.
+    pub config: GroupConfig,
+    /// Further options to set. They get their defaults, unless `config` has them.
+    pub named: BTreeSet<String>,
+    /// With [`Writer::Apply`], an omitted option that no other writer has set gets its default too.
+    pub writer: Writer,
+    /// Whether the applied document is a member's whole file. It then speaks for [`Writer::File`] as well.
+    pub is_member_file: bool,
+    /// The options whose writer is [`Writer::Flags`] instead.
+    pub flags: BTreeSet<String>,
+    /// Refuse the change unless this is the current version.
+    pub if_version: Option<u64>,
+    /// A note for the history, at most [`ApplyConfig::COMMENT_BYTES_MAX`] bytes.
+    pub comment: String,
+    /// Commit nothing. Any member responds to such a request.
+    pub dry_run: bool,
+    /// Roll the change back after this many seconds, unless `POST /v1/config/confirm` has confirmed it.
+    pub try_seconds: Option<u32>,
+}
+
+/// The response to [`EditConfig`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ConfigEdited {
+    /// The group's version afterwards.
+    pub version: u64,
+    /// Whether that is a new version.
+    pub is_new: bool,
+    /// The changed options.
+    pub changes: Vec<OptionChange>,
+    /// What the change takes away or opens, such as `turns authentication off`.
+    pub effects: Vec<String>,
+    /// The options that the request omits, and that stay because of other writers.
+    pub kept: Origins,
+}
+
+/// A change of one option. A file appears only as its size, because it may hold secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OptionChange {
+    /// The option's name.
+    pub option: String,
+    /// Its value before; `None` for its default.
+    pub from: Option<serde_json::Value>,
+    /// Its value afterwards; `None` for its default.
+    pub to: Option<serde_json::Value>,
+}
+
+impl OptionChange {
+    /// The changes from one configuration to the next.
+    #[must_use]
+    pub fn between(current: &GroupConfig, next: &GroupConfig) -> Vec<Self> {
+        let change = |option: String| {
+            let [from, to] = [current, next].map(|config| match config.files.get(&option) {
+                Some(file) => Some(format!("a file of {} bytes", file.len()).into()),
+                None => config.options.get(&option).cloned(),
+            });
+            Self { option, from, to }
+        };
+        next.changes(current).into_iter().map(change).collect()
+    }
 }
 
 /// One entry of `GET /v1/config/history`, which lists the newest versions, oldest first.

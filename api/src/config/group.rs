@@ -117,6 +117,24 @@ impl GroupConfig {
         self.files.insert(option.to_owned(), content);
     }
 
+    /// Gives `option` the value that it has in `other`, with its file, or its default if it has none there.
+    pub fn copy(&mut self, option: &str, other: &Self) {
+        self.options.remove(option);
+        self.files.remove(option);
+        self.options.extend(
+            other
+                .options
+                .get(option)
+                .map(|value| (option.to_owned(), value.clone())),
+        );
+        self.files.extend(
+            other
+                .files
+                .get(option)
+                .map(|text| (option.to_owned(), text.clone())),
+        );
+    }
+
     /// Returns `own` with the options of this configuration. `takes` selects them by name and scope; it is not asked
     /// about [`Scope::Machine`]. An option that is selected but not set here gets its default.
     ///
@@ -289,7 +307,7 @@ const SOURCES: &str = "service.sources";
 const HTTP: &str = "service.http";
 const HTTP_LISTEN: &str = "service.http.listen";
 /// The objects whose fields are options of their own.
-const NESTED: [&str; 3] = ["service", HTTP, "service.tls"];
+pub const NESTED: [&str; 3] = ["service", HTTP, "service.tls"];
 const ANYWHERE: &str = "0.0.0.0:1";
 
 #[cfg(test)]

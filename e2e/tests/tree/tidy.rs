@@ -118,7 +118,7 @@ const ARROWS: &str = "
     admin-server: admin-client backup health member-config operator-api replication status-page telemetry;
     cli: adc admin-client backup kv-client member-config operator-api replication tftp;
     local: admin-client backup cli keys member-config operator-api replication;
-    node-agent: adc address admin-server backup cli gossip health heap keys kubernetes-client kv local
+    node-agent: adc address admin-client admin-server backup cli gossip health heap keys kubernetes-client kv local
         member-config operator-api outbound replication telemetry tftp;
     linearizability:;
     etcd-clients: etcd-api linearizability;

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use base::blocking;
 use member_config::{ChangeError, LiveConfig};
-use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown};
+use operator_api::admin::config::{
+    ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, Origins,
+};
 use replication::{CONFIG_BYTES_MAX, ConfigError, ProposeError};
 use serde::Deserialize;
 
@@ -23,6 +25,9 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/config", get(show).post(apply))
         .route("/v1/config/history", get(history))
+        .route("/v1/config/origins", get(origins))
+        .route("/v1/config/edit", post(edit))
+        .route("/v1/config/confirm", post(confirm))
 }
 
 #[derive(Debug, Deserialize)]
@@ -38,15 +43,33 @@ pub(super) fn live(admin: &Admin) -> Result<LiveConfig, ErrorResponse> {
         .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "this member has no configuration"))
 }
 
+type VersionQuery = Result<Query<Parameters>, QueryRejection>;
+
 async fn show(
     State(admin): Shared,
     _: Authorized,
-    query: Result<Query<Parameters>, QueryRejection>,
+    query: VersionQuery,
 ) -> Result<Json<ConfigShown>, ErrorResponse> {
+    read(&admin, query, LiveConfig::shown).await
+}
+
+async fn origins(
+    State(admin): Shared,
+    _: Authorized,
+    query: VersionQuery,
+) -> Result<Json<Origins>, ErrorResponse> {
+    read(&admin, query, LiveConfig::origins).await
+}
+
+async fn read<T: Send + 'static>(
+    admin: &Admin,
+    query: VersionQuery,
+    part: fn(&LiveConfig, Option<u64>) -> anyhow::Result<T>,
+) -> Result<Json<T>, ErrorResponse> {
     let Query(Parameters { version }) =
         query.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let live = live(&admin)?;
-    let shown = blocking(move || live.shown(version))
+    let live = live(admin)?;
+    let shown = blocking(move || part(&live, version))
         .await
         .map_err(anyhow::Error::from)
         .flatten();
@@ -68,7 +91,23 @@ async fn apply(
     _: Authorized,
     Body(request): Body<ApplyConfig, REQUEST_BYTES_MAX>,
 ) -> Result<Json<ConfigApplied>, ErrorResponse> {
-    live(&admin)?.change(request).await.map(Json).map_err(|error| {
+    respond(&admin, live(&admin)?.change(request).await)
+}
+
+async fn edit(
+    State(admin): Shared,
+    _: Authorized,
+    Body(request): Body<EditConfig, REQUEST_BYTES_MAX>,
+) -> Result<Json<ConfigEdited>, ErrorResponse> {
+    respond(&admin, live(&admin)?.edit(request).await)
+}
+
+async fn confirm(State(admin): Shared, _: Authorized) -> Result<Json<u64>, ErrorResponse> {
+    respond(&admin, live(&admin)?.confirm().await)
+}
+
+pub(super) fn respond<T>(admin: &Admin, changed: Result<T, ChangeError>) -> Result<Json<T>, ErrorResponse> {
+    changed.map(Json).map_err(|error| {
         let status = match &error {
             ChangeError::NotLeader
             | ChangeError::Log(ConfigError::Propose(ProposeError::NotLeader { .. })) => {

@@ -1,27 +1,23 @@
 //! `quorate-agent config`: shows, compares, changes and rolls back a group's configuration, and checks files.
 
+mod change;
+mod editor;
+
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use admin_client::leader::Leader;
-use anyhow::{Context, bail};
+use anyhow::Context;
 use base::printable;
 use futures::future::join_all;
 use member_config::{ServiceCheck, document};
-use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigShown};
-use operator_api::config::group::{FILE_OPTIONS, GroupConfig};
-use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use operator_api::admin::config::{ApplyConfig, ConfigShown, EditConfig, Writer};
+use operator_api::config::group::FILE_OPTIONS;
 
 use crate::listing;
 use crate::output;
 use crate::target::Target;
-
-/// How long `apply` waits for the members to put a version into force, and how often it asks them.
-const ROLLOUT_WAIT: Duration = Duration::from_secs(3);
-const ROLLOUT_POLL: Duration = Duration::from_millis(20);
 
 /// The arguments of `quorate-agent config`.
 #[derive(Debug, clap::Args)]
@@ -38,6 +34,8 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Print the group's configuration, in a form that `apply` accepts. Stored files appear as `@stored`.
+    ///
+    /// Each value's origin goes to standard error.
     Show {
         /// An earlier version, instead of the one in force.
         #[arg(long, value_name = "VERSION")]
@@ -53,23 +51,33 @@ enum Command {
     },
     /// Validate a file, and make its options those of all members and edge caches.
     ///
-    /// Options that the file does not set get their defaults. Machine settings in it, such as seeds, are ignored.
+    /// An option that the file omits returns to its default only if no other writer has set it; `null` resets any option.
+    /// Machine settings in the file, such as seeds, are ignored.
     Apply {
         /// A member's configuration file, or the output of `show`.
         file: PathBuf,
-        /// Change nothing unless the group's configuration has this version.
-        #[arg(long, value_name = "VERSION")]
-        if_version: Option<u64>,
-        /// A note for `history`.
-        #[arg(long, short = 'm', value_name = "TEXT")]
-        comment: Option<String>,
+        #[command(flatten)]
+        terms: change::Terms,
     },
+    /// Open the group's configuration in an editor, and apply the changes.
+    Edit {
+        /// The editor's command line.
+        #[arg(long, env = "EDITOR", default_value = "vi", value_name = "COMMAND")]
+        editor: String,
+        #[command(flatten)]
+        terms: change::Terms,
+    },
+    /// Keep the change that `--try` would roll back.
+    Confirm,
     /// List the newest versions.
     History,
     /// Apply an earlier version again, as a new one.
     Rollback {
-        /// The version; by default the one before the newest. 0 makes the members run from their own files again.
+        /// The version; by default the one before the last change. 0 stands for the members' own files.
         version: Option<u64>,
+        /// Do not ask before a change that removes or opens something.
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Validate a configuration file and the files that it names, without a group.
     Check {
@@ -92,35 +100,38 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
         Command::Show { version, file } => {
             let group = args.group().await?;
             warn_without_leader(&group).await?;
-            show(&newest(&group, *version).await?, file.as_deref())?
+            show(&group, *version, file.as_deref()).await?
         }
         Command::Diff { file } => {
-            let (group, wanted) = args.read(file, check).await?;
+            let (group, edit) = args.read(file, check).await?;
             let is_stale = warn_without_leader(&group).await?;
-            let changes = diff(&newest(&group, None).await?.config, &wanted);
-            if !changes.is_empty() {
+            let (preview, _) = change::preview(newest(&group, None).await?.1, edit).await?;
+            change::explain(&preview)?;
+            if !preview.changes.is_empty() {
                 code = ExitCode::from(EXIT_DIFFERS);
             }
             if args.json {
-                listing::json(&changes, is_stale)?
+                listing::json(&preview.changes, is_stale)?
             } else {
-                changes.iter().map(Change::lines).collect()
+                preview.changes.iter().map(change::lines).collect()
             }
         }
-        Command::Apply {
-            file,
-            if_version,
-            comment,
-        } => {
-            let (group, wanted) = args.read(file, check).await?;
-            let name = file.file_name().unwrap_or_default().to_string_lossy();
-            let comment = comment
-                .clone()
-                .unwrap_or_else(|| name.chars().take(ApplyConfig::COMMENT_BYTES_MAX / 4).collect());
-            apply(&group, Some(wanted), *if_version, comment).await?
+        Command::Apply { file, terms } => {
+            let (group, edit) = args.read(file, check).await?;
+            change::apply(&group, edit, terms).await?
+        }
+        Command::Edit { editor, terms } => editor::edit(&args.group().await?, editor, terms, check).await?,
+        Command::Confirm => {
+            let group = args.group().await?;
+            let version = group
+                .ask(|client, _| async move { client.confirm_config().await })
+                .await?;
+            format!("version {version} stays in force\n")
         }
         Command::History => history(&args.group().await?, args.json).await?,
-        Command::Rollback { version } => rollback(&args.group().await?, *version, check).await?,
+        Command::Rollback { version, yes } => {
+            change::rollback(&args.group().await?, *version, *yes, check).await?
+        }
     };
     output::stdout().write_all(&base::bytes::unescape(&text))?;
     Ok(code)
@@ -132,14 +143,21 @@ impl Args {
     }
 
     /// Reads a file, and selects the group of its service.
-    async fn read(&self, file: &Path, check: ServiceCheck) -> anyhow::Result<(Leader, GroupConfig)> {
+    async fn read(&self, file: &Path, check: ServiceCheck) -> anyhow::Result<(Leader, EditConfig)> {
         let service = self.target.service(document::service_of(file)?).await?;
         let (group, document) = (
             self.target.leader(service)?,
             document::read(file, service, check)?,
         );
         warn(&document.warnings)?;
-        Ok((group, document.config))
+        let (mut edit, name) = (
+            EditConfig::default(),
+            file.file_name().unwrap_or_default().to_string_lossy(),
+        );
+        (edit.config, edit.named, edit.is_member_file) =
+            (document.config, document.named, document.is_member_file);
+        edit.comment = name.chars().take(ApplyConfig::COMMENT_BYTES_MAX / 4).collect();
+        Ok((group, edit))
     }
 }
 
@@ -148,15 +166,21 @@ fn warn(warnings: &[String]) -> std::io::Result<()> {
     warnings.try_for_each(|warning| writeln!(output::stderr(), "warning: {warning}"))
 }
 
-/// Asks all members, so that this works without a quorum, and returns the newest response.
-async fn newest(group: &Leader, version: Option<u64>) -> anyhow::Result<ConfigShown> {
+/// Asks all members, so that this works without a quorum, and returns the newest response with its member.
+async fn newest(
+    group: &Leader,
+    version: Option<u64>,
+) -> anyhow::Result<(ConfigShown, admin_client::AdminClient)> {
     let clients = responding(group).await;
     let responses = join_all(clients.iter().map(async |client| {
         let status = client.status().await?;
         let is_witness = status.detail.as_ref().is_some_and(|detail| detail.witness);
         let shown = client.config(version).await?;
         // Members that run from their files may differ, and the leader's file is the one in use.
-        anyhow::Ok(((shown.version, !is_witness, status.leads()), shown))
+        anyhow::Ok((
+            (shown.version, !is_witness, status.leads()),
+            (shown, client.clone()),
+        ))
     }));
     let (shown, failed): (Vec<_>, Vec<_>) = responses.await.into_iter().partition(Result::is_ok);
     let best = shown.into_iter().flatten().max_by_key(|(rank, _)| *rank).map(Ok);
@@ -189,7 +213,8 @@ async fn responding(group: &Leader) -> Vec<admin_client::AdminClient> {
     }
 }
 
-fn show(shown: &ConfigShown, file: Option<&str>) -> anyhow::Result<String> {
+async fn show(group: &Leader, version: Option<u64>, file: Option<&str>) -> anyhow::Result<String> {
+    let (shown, member) = newest(group, version).await?;
     if let Some(option) = file {
         return shown
             .config
@@ -204,111 +229,16 @@ fn show(shown: &ConfigShown, file: Option<&str>) -> anyhow::Result<String> {
         ""
     };
     writeln!(output::stderr(), "version {}{source}", shown.version)?;
+    // Older members record no origins.
+    for (option, writers) in member.config_origins(shown.version).await.unwrap_or_default() {
+        writeln!(
+            output::stderr(),
+            "  {}: from {}",
+            printable(&option),
+            Writer::list(&writers)
+        )?;
+    }
     Ok(format!("{:#}\n", shown.config.document()))
-}
-
-/// An option that `apply` would change. `None` is its default.
-#[derive(serde::Serialize)]
-struct Change {
-    option: String,
-    from: Option<Value>,
-    to: Option<Value>,
-}
-
-impl Change {
-    fn lines(&self) -> String {
-        let shown = |value: &Option<Value>| match value {
-            Some(Value::String(file)) if FILE_OPTIONS.contains(&self.option.as_str()) => printable(file),
-            Some(value) => printable(&value.to_string()),
-            None => "(default)".to_owned(),
-        };
-        format!(
-            "- {0}: {1}\n+ {0}: {2}\n",
-            self.option,
-            shown(&self.from),
-            shown(&self.to)
-        )
-    }
-}
-
-/// Files may hold secrets, so only their sizes are shown.
-fn diff(current: &GroupConfig, wanted: &GroupConfig) -> Vec<Change> {
-    let mut wanted = wanted.clone();
-    for (option, text) in &current.files {
-        if wanted.options.contains_key(option) {
-            wanted.files.entry(option.clone()).or_insert_with(|| text.clone());
-        }
-    }
-    let change = |option: String| {
-        let [from, to] = [current, &wanted].map(|config| match config.files.get(&option) {
-            Some(file) => Some(format!("a file of {} bytes", file.len()).into()),
-            None => config.options.get(&option).cloned(),
-        });
-        Change { option, from, to }
-    };
-    wanted.changes(current).into_iter().map(change).collect()
-}
-
-async fn apply(
-    group: &Leader,
-    config: Option<GroupConfig>,
-    if_version: Option<u64>,
-    comment: String,
-) -> anyhow::Result<String> {
-    let request = &ApplyConfig {
-        config,
-        if_version,
-        comment,
-    };
-    let applied = group.ask(|client, _| async move { client.apply_config(request).await });
-    let ConfigApplied {
-        version,
-        is_new,
-        changed,
-    } = applied.await?;
-    let mut text = match (is_new, changed.is_empty()) {
-        (false, _) => format!("version {version} is unchanged\n"),
-        (true, true) => format!("version {version} is committed, with the options that the leader had\n"),
-        (true, false) => format!(
-            "version {version} is committed, and changes {}\n",
-            changed.join(", ")
-        ),
-    };
-    let members = listing::all_members(group).await.into_iter();
-    let deadline = Instant::now() + ROLLOUT_WAIT;
-    for line in join_all(members.map(|(client, _)| await_member(client, version, deadline))).await {
-        text += &line.map_or_else(String::new, |line| format!("{}\n", printable(&line)));
-    }
-    Ok(text)
-}
-
-/// Waits until a member runs `version`. Returns a line for the administrator, unless all of it is in force there.
-async fn await_member(client: admin_client::AdminClient, version: u64, deadline: Instant) -> Option<String> {
-    loop {
-        let Ok(status) = client.status().await else {
-            return Some(format!(
-                "the member at {} does not respond: it gets the change when it returns",
-                client.address()
-            ));
-        };
-        let (name, detail) = (status.name, status.detail?);
-        match detail.config.filter(|config| config.version >= version) {
-            Some(config) if config.needs_restart.is_empty() => return None,
-            Some(config) => {
-                return Some(format!(
-                    "restart {name} to put {} into force",
-                    config.needs_restart.join(", ")
-                ));
-            }
-            None if Instant::now() >= deadline => {
-                let why = detail
-                    .alarm
-                    .map_or_else(String::new, |alarm| format!(": {alarm}"));
-                return Some(format!("{name} does not run this version yet{why}"));
-            }
-            None => sleep(ROLLOUT_POLL).await,
-        }
-    }
 }
 
 async fn history(group: &Leader, json: bool) -> anyhow::Result<String> {
@@ -340,32 +270,4 @@ async fn history(group: &Leader, json: bool) -> anyhow::Result<String> {
         ["VERSION", "TIME", "COMMENT", "CHANGED"],
         &Vec::from_iter(rows),
     ))
-}
-
-async fn rollback(group: &Leader, version: Option<u64>, check: ServiceCheck) -> anyhow::Result<String> {
-    let current = group
-        .ask(|client, _| async move { client.config_history().await })
-        .await?;
-    let Some(current) = current.last().map(|newest| newest.version) else {
-        bail!("the group has no configuration to roll back: its members run from their own files");
-    };
-    let version = version.unwrap_or(current - 1);
-    let config = match version {
-        0 => None,
-        _ => Some(newest(group, Some(version)).await?)
-            .filter(|shown| !shown.is_from_files)
-            .map(|shown| shown.config),
-    };
-    if let Some(config) = &config {
-        let kind = serde_json::from_value(config.document()["service"]["kind"].take())?;
-        // The leader decides whether the version is valid: this binary may be older, or lack the service.
-        warn(&document::warnings(config, kind, check).unwrap_or_default())?;
-    }
-    apply(
-        group,
-        config,
-        Some(current),
-        format!("rollback to version {version}"),
-    )
-    .await
 }

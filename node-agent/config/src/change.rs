@@ -1,15 +1,25 @@
-//! Reads the versions of the group's configuration, and validates and commits new ones.
+//! Validates and commits new versions of the group's configuration.
+
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use base::blocking;
-use operator_api::admin::config::{ApplyConfig, ConfigApplied, ConfigRevision, ConfigShown};
-use operator_api::config::Deployment;
-use operator_api::config::group::{GroupConfig, STORED};
-use replication::{ConfigError, ConfigVersion};
+use operator_api::admin::config::{
+    ApplyConfig, ConfigApplied, ConfigEdited, EditConfig, OptionChange, Writer,
+};
+use operator_api::config::group::{GroupConfig, STORED, Scope};
+use operator_api::config::{Declaration, Deployment};
+use replication::{ConfigError, Feature};
 
-use super::effective::{Effective, Part};
-use super::live::LiveConfig;
-use super::version::Version;
+use crate::effective::{Effective, Part, SOURCES};
+use crate::effects::effects;
+use crate::live::LiveConfig;
+use crate::rollback::Rollback;
+use crate::version::Version;
+use crate::writers::{self, Writers};
+
+/// How long a probe of a new virtual IP waits for a response.
+const PROBE_TIME: Duration = Duration::from_millis(500);
 
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
@@ -29,138 +39,244 @@ pub enum ChangeError {
 }
 
 impl LiveConfig {
-    /// The newest version that this member has, or the one given. Blocks while it reads the member's own files.
-    pub fn shown(&self, version: Option<u64>) -> anyhow::Result<ConfigShown> {
-        let history = self.0.node.config().borrow().clone();
-        let version = version.unwrap_or_else(|| history.version());
-        let stored = history
-            .versions()
-            .iter()
-            .rfind(|stored| stored.version == version && version > 0);
-        ensure!(
-            version == 0 || stored.is_some(),
-            "version {version} is not in the history: `quorate-agent config history` lists the versions that are kept"
-        );
-        let opened = stored.map(|stored| self.open(stored)).transpose();
-        let config = opened
-            .with_context(|| format!("version {version} cannot be read"))?
-            .and_then(|opened| opened.config);
-        Ok(ConfigShown {
-            version,
-            is_from_files: config.is_none(),
-            config: config.map_or_else(|| self.own_files(false), Ok)?,
-        })
-    }
-
-    /// The versions that this member keeps, oldest first.
-    pub fn history(&self) -> Vec<ConfigRevision> {
-        let history = self.0.node.config().borrow().clone();
-        let revision = |stored: &ConfigVersion| {
-            let (comment, changed) = match self.open(stored) {
-                Ok(version) => (version.comment, version.changed),
-                Err(_) => ("(cannot be decrypted)".to_owned(), Vec::new()),
-            };
-            ConfigRevision {
-                version: stored.version,
-                unix_ms: stored.unix_ms,
-                comment,
-                changed,
-            }
-        };
-        history
-            .versions()
-            .iter()
-            .filter(|stored| stored.version > 0)
-            .map(revision)
-            .collect()
-    }
-
-    /// Validates a change on this member, and commits it. Only the leader can call this.
+    /// Replaces the options of all writers. Only the leader can call this.
     pub async fn change(&self, request: ApplyConfig) -> Result<ConfigApplied, ChangeError> {
-        if self.0.part != Part::Member || !self.0.node.lease().is_valid() {
+        let is_managed = request.config.as_ref().is_some_and(|config| config.is_managed);
+        self.check_manager(is_managed)?;
+        let prepare = move |live: &Self, next: &mut Version| {
+            let is_stored = live.node().supports(Feature::ConfigWriters);
+            let (current, mut writers) = live.or_own_files(next).unwrap_or_default();
+            let Some(config) = request.config else {
+                let (config, writers) = live.or_own_files(&Version::default())?;
+                live.check_addresses(&config, &current)?;
+                (next.config, next.writers, next.rollback) =
+                    (is_stored.then_some(config), writers, Rollback::No);
+                return Ok(());
+            };
+            let config = live.validated(config, &current)?;
+            live.check_addresses(&config, &current)?;
+            // The operator stores nothing while the pods' own files say the same, so that older versions can still run.
+            let is_needless = is_managed
+                && !is_stored
+                && live.node().config().borrow().version() == 0
+                && live.equals_own_files(&config);
+            if !is_needless && next.config.as_ref() != Some(&config) {
+                writers.replace(config.changes(&current));
+                next.writers = if is_managed {
+                    Writers::default()
+                } else {
+                    live.writers_of(&config).unwrap_or(writers)
+                };
+                next.rollback = live.rollback_for(&config.changes(&current), None, is_managed)?;
+                next.config = Some(config);
+            }
+            Ok(())
+        };
+        Ok(self.commit(request.if_version, request.comment, prepare).await?.0)
+    }
+
+    /// Changes the options of one writer. Only the leader can call this, unless it is a dry run.
+    pub async fn edit(&self, edit: EditConfig) -> Result<ConfigEdited, ChangeError> {
+        if edit.dry_run {
+            let (live, version) = (self.clone(), self.node().config().borrow().version());
+            let mut edited =
+                validating(move || live.merge(&mut live.version(version).unwrap_or_default(), &edit)).await?;
+            edited.version = version;
+            return Ok(edited);
+        }
+        self.check_manager(false)?;
+        let (if_version, comment) = (edit.if_version, edit.comment.clone());
+        let (applied, mut edited) = self
+            .commit(if_version, comment, move |live, next| live.merge(next, &edit))
+            .await?;
+        (edited.version, edited.is_new) = (applied.version, applied.is_new);
+        for effect in &edited.effects {
+            tracing::warn!(
+                version = edited.version,
+                "the change of the configuration {effect}"
+            );
+        }
+        Ok(edited)
+    }
+
+    /// On the leader of a group without a stored configuration: stores the options of this member's files.
+    pub async fn store_own_files(&self) -> Result<(), ChangeError> {
+        let prepare = |live: &Self, next: &mut Version| {
+            ensure!(
+                !live.is_unreadable(),
+                "the stored configuration cannot be decrypted"
+            );
+            let (config, writers) = live.or_own_files(next)?;
+            live.ensure_runnable(&config)?;
+            (next.config, next.writers) = (Some(config), writers);
+            Ok(())
+        };
+        self.commit(None, "the members' files".to_owned(), prepare)
+            .await
+            .map(drop)
+    }
+
+    fn ensure_runnable(&self, config: &GroupConfig) -> anyhow::Result<()> {
+        let wanted = Effective::of(&self.own(), Some(config), &Writers::default(), Part::Member)?;
+        (self.0.check)(&wanted, false).map(drop)
+    }
+
+    fn check_manager(&self, is_managed: bool) -> Result<(), ChangeError> {
+        (is_managed || self.own().deployment() != Deployment::Pod)
+            .then_some(())
+            .ok_or(ChangeError::Managed)
+    }
+
+    pub(super) fn is_unreadable(&self) -> bool {
+        let newest = self.node().config().borrow().version();
+        self.version(newest).is_err()
+    }
+
+    /// Lets `prepare` change the newest version, and commits the result if it differs. A version that cannot be decrypted
+    /// is passed as an empty one.
+    pub(super) async fn commit<T: Send + 'static>(
+        &self,
+        if_version: Option<u64>,
+        comment: String,
+        prepare: impl FnOnce(&Self, &mut Version) -> anyhow::Result<T> + Send + 'static,
+    ) -> Result<(ConfigApplied, T), ChangeError> {
+        let _turn = self.0.changing.lock().await;
+        if self.0.part != Part::Member || !self.node().lease().is_valid() {
             return Err(ChangeError::NotLeader);
         }
-        let is_managed = request.config.as_ref().is_some_and(|config| config.is_managed);
-        if self.0.own.borrow().deployment() == Deployment::Pod && !is_managed {
-            return Err(ChangeError::Managed);
-        }
-        let newest = self.0.node.config().borrow().newest().cloned();
-        let (follows, if_version) = (
-            newest.as_ref().map_or(0, |newest| newest.version),
-            request.if_version,
-        );
-        let live = self.clone();
-        let prepared = blocking(move || live.prepare(newest.as_ref(), request)).await;
-        let prepared = prepared
-            .context("validating")
-            .flatten()
-            .map_err(ChangeError::Invalid)?;
-        let Some(next) = prepared else {
-            return Ok(ConfigApplied {
-                version: follows,
-                is_new: false,
-                changed: Vec::new(),
-            });
+        let (live, follows) = (self.clone(), self.node().config().borrow().version());
+        let prepared = validating(move || {
+            ensure!(
+                comment.len() <= ApplyConfig::COMMENT_BYTES_MAX,
+                "the comment has more than {} bytes",
+                ApplyConfig::COMMENT_BYTES_MAX
+            );
+            let stored = live.version(follows).ok();
+            let mut next = stored.clone().unwrap_or_default();
+            // Scripts use version 0 for a group that no command has configured.
+            let expected = if_version.filter(|version| *version > 0 || !next.writers.are_all_files());
+            let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
+            let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
+            let is_new = stored.as_ref() != Some(&next);
+            (next.comment, next.changed) = (base::printable(&comment), options(&next).changes(&before));
+            let (kind, is_managed) = (live.own().service.kind(), options(&next).is_managed);
+            next.changed
+                .retain(|option| Scope::of(kind, option, is_managed) != Scope::Machine);
+            Ok((is_new.then_some(next), expected, outcome))
+        });
+        let (next, expected, outcome) = prepared.await?;
+        let mut applied = ConfigApplied {
+            version: follows,
+            is_new: next.is_some(),
+            changed: Vec::new(),
         };
+        let Some(next) = next else {
+            return Ok((applied, outcome));
+        };
+        if expected.is_some_and(|expected| expected != follows) {
+            return Err(ChangeError::Log(ConfigError::Outdated(follows)));
+        }
         self.keys().create_data_keys(self.node()).await;
         let keys = self.keys().of_config().context("this member has no tokenFile");
-        let (sealed, changed) = (next.seal(&keys.map_err(ChangeError::Invalid)?), next.changed);
-        let version = self
-            .0
-            .node
-            .change_config(if_version.unwrap_or(follows), sealed.into())
-            .await;
-        Ok(ConfigApplied {
-            version: version.map_err(ChangeError::Log)?,
-            is_new: true,
-            changed,
-        })
+        let stored = self
+            .node()
+            .change_config(follows, next.seal(&keys.map_err(ChangeError::Invalid)?).into());
+        (applied.version, applied.changed) = (stored.await.map_err(ChangeError::Log)?, next.changed);
+        tracing::info!(target: "audit", version = applied.version, comment = next.comment, changed = ?applied.changed, "the configuration has a new version");
+        self.node().await_rules().await.ok();
+        Ok((applied, outcome))
     }
 
-    /// Returns the next version; `None` if it would change nothing.
-    fn prepare(
-        &self,
-        newest: Option<&ConfigVersion>,
-        request: ApplyConfig,
-    ) -> anyhow::Result<Option<Version>> {
-        let ApplyConfig { config, comment, .. } = request;
-        ensure!(
-            comment.len() <= ApplyConfig::COMMENT_BYTES_MAX,
-            "the comment has more than {} bytes",
-            ApplyConfig::COMMENT_BYTES_MAX
+    fn merge(&self, next: &mut Version, edit: &EditConfig) -> anyhow::Result<ConfigEdited> {
+        let (named, kind, mut edited) = (
+            writers::named(edit),
+            self.own().service.kind(),
+            ConfigEdited::default(),
         );
-        let is_managed = config.as_ref().is_some_and(|config| config.is_managed);
-        // `None` if the newest version cannot be decrypted. Any change may replace that one.
-        let stored = newest.map_or(Some(None), |newest| {
-            self.open(newest).ok().map(|version| version.config)
-        });
-        let current = stored
-            .clone()
-            .flatten()
-            .or_else(|| self.own_files(is_managed).ok())
-            .unwrap_or_default();
-        let config = config
-            .map(|config| self.validated(config, &current))
-            .transpose()?;
-        let changed = match &config {
-            Some(config) => config.changes(&current),
-            None => self.own_files(false)?.changes(&current),
-        };
-        // The operator stores nothing while the pods' own files say the same, so that older versions can still run.
-        let is_same_as_files = is_managed
-            && stored == Some(None)
-            && config
-                .as_ref()
-                .is_some_and(|config| self.equals_own_files(config));
-        if stored.as_ref() == Some(&config) || is_same_as_files {
-            return Ok(None);
+        ensure!(
+            edit.config.kind().is_none_or(|other| other == kind),
+            "it is not a configuration of a {kind} group"
+        );
+        if let Some(unknown) = named
+            .iter()
+            .find(|option| Declaration::of(kind, option).is_none())
+        {
+            anyhow::bail!("there is no option `{}`", unknown.escape_debug());
         }
-        let version = Version {
-            config,
-            comment: base::printable(&comment),
-            changed,
-        };
-        Ok(Some(version))
+        let (current, before) = self.or_own_files(next)?;
+        let (mut config, mut writers) = (current.clone(), before.clone());
+        writers.merge(&mut config, edit);
+        let config = self.validated(config, &current)?;
+        let changed = config.changes(&current);
+        edited.effects = effects(&current, &config, &|source| {
+            self.0.files_of.get().map(|count| count(source))
+        });
+        if self.is_unreadable() {
+            ensure!(
+                edit.writer == Writer::Apply,
+                "the stored configuration cannot be decrypted"
+            );
+            edited.effects.push(
+                "replaces a configuration that cannot be decrypted, with any access rules in it".to_owned(),
+            );
+        }
+        for option in changed.iter().filter(|_| edit.writer == Writer::Apply) {
+            let people = &before.of(option) & &[Writer::Set, Writer::Edit].into();
+            if !people.is_empty() {
+                edited.effects.push(format!(
+                    "overwrites {option}, which comes from {}",
+                    Writer::list(&people)
+                ));
+            }
+        }
+        if !edit.dry_run && !changed.is_empty() {
+            next.rollback.ensure_settled()?;
+            self.check_addresses(&config, &current)?;
+            next.rollback = self.rollback_for(&changed, edit.try_seconds, false)?;
+        }
+        (edited.changes, edited.kept) = (OptionChange::between(&current, &config), writers.origins(&config));
+        edited
+            .kept
+            .retain(|option, _| edit.writer == Writer::Apply && !named.contains(option));
+        (next.config, next.writers) = (Some(config), writers);
+        Ok(edited)
+    }
+
+    /// The writers of the newest earlier version with these options, which a rollback restores too.
+    fn writers_of(&self, config: &GroupConfig) -> Option<Writers> {
+        let history = self.node().config().borrow().clone();
+        let mut versions = history
+            .versions()
+            .iter()
+            .rev()
+            .filter_map(|stored| self.open(stored).ok());
+        Some(
+            versions
+                .find(|version| version.config.as_ref() == Some(config))?
+                .writers,
+        )
+    }
+
+    /// Checks that this machine can hold changed virtual IPs, and that no other host has a new one.
+    fn check_addresses(&self, config: &GroupConfig, current: &GroupConfig) -> anyhow::Result<()> {
+        if config.is_managed
+            || ["addresses", "virtualMac"]
+                .iter()
+                .all(|option| config.options.get(*option) == current.options.get(*option))
+        {
+            return Ok(());
+        }
+        let wanted = Effective::of(&self.own(), Some(config), &Writers::default(), Part::Member)?.config;
+        crate::usable_virtual_ips(&wanted)?;
+        let held = &self.effective().config.addresses;
+        for new in wanted.addresses.iter().filter(|address| !held.contains(address)) {
+            let probed = address::Addresses::parse(std::slice::from_ref(new), wanted.interface.clone())?;
+            ensure!(
+                !address::is_claimed(&probed, PROBE_TIME)?,
+                "field addresses: another host already has {new}"
+            );
+        }
+        Ok(())
     }
 
     /// Completes `config` with the files that it keeps from `current`, and checks that this member could run it.
@@ -187,20 +303,17 @@ impl LiveConfig {
             }
         }
         let own = self.0.own.borrow().clone();
-        let wanted = Effective::of(&own, Some(&config), Part::Member)?;
-        // A pod may lack the volumes that a new configuration needs, until it is replaced.
-        let checked = (self.0.check)(&wanted, !config.is_managed)?;
+        let wanted = Effective::of(&own, Some(&config), &Writers::default(), Part::Member)?;
+        // A pod may lack the volumes that a new configuration needs, until it is replaced. A broken source must not
+        // block the change of another option.
+        let has_new_sources = config.options.get(SOURCES) != current.options.get(SOURCES);
+        let checked = (self.0.check)(&wanted, !config.is_managed && has_new_sources)?;
         // The operator submits an unchanged resource again and again, also one with which the pods started.
         let is_running = |flaw: &String| {
             (self.0.check)(&self.effective(), true).is_ok_and(|running| running.flaw.as_ref() == Some(flaw))
         };
         if !(config.is_managed && checked.flaw.as_ref().is_some_and(is_running)) {
             checked.refuse_flaw()?;
-        }
-        let running = &self.effective().config;
-        if (&wanted.config.addresses, wanted.config.virtual_mac) != (&running.addresses, running.virtual_mac)
-        {
-            crate::usable_virtual_ips(&wanted.config)?;
         }
         // Drop machine options and defaults, so that equal configurations compare equal.
         Ok(GroupConfig {
@@ -211,13 +324,18 @@ impl LiveConfig {
 
     fn equals_own_files(&self, config: &GroupConfig) -> bool {
         let own = self.0.own.borrow().clone();
-        let wanted = Effective::of(&own, Some(config), Part::Member).and_then(|wanted| wanted.exported(true));
+        let wanted = Effective::of(&own, Some(config), &Writers::default(), Part::Member)
+            .and_then(|wanted| wanted.exported(true));
         matches!((wanted, self.own_files(true)), (Ok(wanted), Ok(own)) if wanted == own)
     }
+}
 
-    /// The group's options in this member's own file, with the content of the files that they name.
-    fn own_files(&self, is_managed: bool) -> anyhow::Result<GroupConfig> {
-        let own = self.0.own.borrow().clone();
-        Effective::own((*own).clone()).exported(is_managed)
-    }
+async fn validating<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> Result<T, ChangeError> {
+    blocking(work)
+        .await
+        .context("validating")
+        .flatten()
+        .map_err(ChangeError::Invalid)
 }

@@ -1,15 +1,19 @@
 //! Reads and validates a file that holds a group's configuration: a member's whole file, or only the group's options.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use operator_api::config::group::{GroupConfig, STORED, Scope, placeholder};
+use operator_api::config::Declaration;
+use operator_api::config::group::{GroupConfig, NESTED, STORED, Scope, placeholder};
 use operator_api::{MemberConfig, ServiceKind};
 use serde_json::Value;
 
 use crate::effective::{Effective, Part, stored_text};
 use crate::machine;
 use crate::syntax::Parsed;
+use crate::writers::Writers;
 use crate::{Checked, ServiceCheck};
 
 /// A valid file.
@@ -17,6 +21,10 @@ use crate::{Checked, ServiceCheck};
 pub struct Document {
     /// The group's options, with the content of the files that they name.
     pub config: GroupConfig,
+    /// The group's options that it names, also with their defaults or with `null`.
+    pub named: BTreeSet<String>,
+    /// Whether it is a member's whole file.
+    pub is_member_file: bool,
     /// Its options that had another meaning in earlier versions.
     pub warnings: Vec<String>,
 }
@@ -74,18 +82,35 @@ fn group_config(
     directory: &Path,
     service_check: ServiceCheck,
 ) -> anyhow::Result<Document> {
-    let mut group = GroupConfig::of_member(&typed(fields, kind)?, false);
-    let named = Vec::from_iter(
+    let (mut fields, mut named) = (fields.clone(), BTreeSet::new());
+    take_names(&mut fields, "", kind, &mut named);
+    let mut group = GroupConfig::of_member(&typed(&fields, kind)?, false);
+    let files = Vec::from_iter(
         group
             .file_options()
             .map(|(option, path)| (option, path.to_owned())),
     );
-    for (option, path) in named.iter().filter(|(_, path)| path != STORED) {
+    for (option, path) in files.iter().filter(|(_, path)| path != STORED) {
         let input = base::TextInput::File(directory.join(path));
         group.store(option, stored_text(option, &input)?);
     }
+    // A witness's or an edge cache's file lacks the members' options.
+    let is_member = fields.get("cache").is_none() && fields.get("role").is_none_or(|role| role == "member");
+    let is_member_file = is_member && (fields.get("seeds").is_some() || fields.get("peer").is_some());
+    let mut warnings = warnings(&group, kind, service_check)?;
+    let listen = fields["service"]["http"]["listen"]
+        .as_str()
+        .and_then(|listen| listen.parse::<SocketAddr>().ok());
+    if listen.is_some_and(|listen| !listen.ip().is_unspecified() && !is_member_file) {
+        warnings.push(
+            "the group stores only the port of service.http.listen: set its host in each member's file"
+                .to_owned(),
+        );
+    }
     Ok(Document {
-        warnings: warnings(&group, kind, service_check)?,
+        named,
+        is_member_file,
+        warnings,
         config: group,
     })
 }
@@ -97,7 +122,11 @@ pub fn warnings(
     service_check: ServiceCheck,
 ) -> anyhow::Result<Vec<String>> {
     let anywhere: MemberConfig = crate::file::typed(placeholder(kind))?;
-    service_check(&Effective::of(&anywhere, Some(group), Part::Member)?, false)?.refuse_flaw()
+    service_check(
+        &Effective::of(&anywhere, Some(group), &Writers::default(), Part::Member)?,
+        false,
+    )?
+    .refuse_flaw()
 }
 
 /// Parses the group's options in `fields`, with made-up settings in place of the machine's.
@@ -126,4 +155,21 @@ fn is_machine_field(name: &str, value: &Value, kind: ServiceKind) -> bool {
     let mut whole = placeholder(kind);
     whole[name] = value.clone();
     machine::OWN_FIELDS.contains(&name) || crate::file::typed::<MemberConfig>(whole).is_ok()
+}
+
+/// Adds the group's options in `fields` to `named`, and removes those that are `null`.
+fn take_names(fields: &mut Value, prefix: &str, kind: ServiceKind, named: &mut BTreeSet<String>) {
+    let Some(fields) = fields.as_object_mut() else {
+        return;
+    };
+    fields.retain(|name, value| {
+        let option = format!("{prefix}{name}");
+        if NESTED.contains(&option.as_str()) {
+            take_names(value, &format!("{option}."), kind, named);
+        }
+        let is_of_group =
+            Declaration::of(kind, &option).is_some_and(|declared| declared.scope != Scope::Machine);
+        named.extend(is_of_group.then_some(option));
+        !(is_of_group && value.is_null())
+    });
 }

@@ -9,6 +9,10 @@ use base::TextInput;
 use operator_api::MemberConfig;
 use operator_api::config::group::{GroupConfig, STORED, Scope};
 use operator_api::config::{Declaration, Deployment, ServiceKind};
+use serde_json::Value;
+
+use crate::effects::READ_RULES;
+use crate::writers::Writers;
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -57,21 +61,36 @@ impl Effective {
     }
 
     /// Combines a member's file with the group's configuration, and validates the options.
-    pub(super) fn of(own: &MemberConfig, group: Option<&GroupConfig>, part: Part) -> anyhow::Result<Self> {
-        let Some(group) = group else {
+    pub(super) fn of(
+        own: &MemberConfig,
+        group: Option<&GroupConfig>,
+        writers: &Writers,
+        part: Part,
+    ) -> anyhow::Result<Self> {
+        let Some(mut group) = group.cloned() else {
             return Ok(Self::own(own.clone()));
         };
-        let config = group.overlay_on(own, |option, _| {
-            part.takes(own.service.kind(), option, group.is_managed)
+        let named = GroupConfig::of_member(own, false);
+        if writers.leave_to_files(SOURCES) {
+            use_own_directories(&mut group, &named);
+        }
+        let config = group.overlay_on(own, |option, scope| {
+            // An edited option that needs a restart must take effect with that restart, before the log has it.
+            let is_own = scope == Scope::Restart
+                || part == Part::Cache
+                    && (named.options.contains_key(option) || !READ_RULES.contains(&option));
+            !(is_own && writers.leave_to_files(option))
+                && part.takes(own.service.kind(), option, group.is_managed)
         });
         let config = config.map_err(|why| anyhow!(why))?;
         crate::file::validate(&config)?;
-        let files = group.files.iter();
+        let files = group
+            .files
+            .into_iter()
+            .map(|(option, text)| (option, text.into()));
         Ok(Self {
             config,
-            files: files
-                .map(|(option, text)| (option.clone(), text.as_str().into()))
-                .collect(),
+            files: files.collect(),
         })
     }
 
@@ -126,4 +145,30 @@ pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<Str
         return Ok(base::bytes::escape(&bytes).into_owned());
     }
     String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))
+}
+
+pub(super) const SOURCES: &str = "service.sources";
+
+/// Each machine's file may keep a source's files in another place.
+pub(super) fn use_own_directories(group: &mut GroupConfig, own: &GroupConfig) {
+    for source in group
+        .options
+        .get_mut(SOURCES)
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        let mut own = own
+            .options
+            .get(SOURCES)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let own = own
+            .find(|own| own["name"] == source["name"])
+            .and_then(|own| own.get("directory"));
+        if let Some((directory, own)) = source.get_mut("directory").zip(own) {
+            directory.clone_from(own);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The group's configuration, which lives in the Raft log, and the member's own file, which it overrides.
+//! The group's configuration, which lives in the Raft log, and the member's own file, which is one of its writers.
 //!
 //! | file | job |
 //! |---|---|
@@ -7,25 +7,37 @@
 //! | `effective.rs` | combines it with the group's options into the configuration that a member runs |
 //! | `version.rs` | the encrypted content of each version |
 //! | `live.rs` | puts each change into force in the running member |
-//! | `change.rs` | on the leader: validates and commits a change; reads the history |
+//! | `writers.rs`, `effects.rs` | merge one writer's change, and say what it takes away |
+//! | `change.rs`, `rollback.rs` | on the leader: validate and commit a change, and take it back |
+//! | `own_files.rs`, `baseline.rs` | find the edits in the member's files |
+//! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
 //! | `startup.rs` | what a member must know before it can read its log |
 //! | `document.rs`, `lines.rs` | validate a file for `quorate-agent config`, and find the line of a mistake |
 
+mod baseline;
 mod change;
 mod check;
 pub mod document;
 mod effective;
+mod effects;
 pub mod file;
+mod history;
 mod lines;
 mod live;
 pub mod machine;
+mod own_files;
+mod restore;
+mod rollback;
 pub mod service;
 mod startup;
 pub mod syntax;
 mod version;
+mod writers;
 
+pub use baseline::Digests;
 pub use change::ChangeError;
 pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
+pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
 pub use startup::timing;

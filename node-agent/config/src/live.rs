@@ -1,17 +1,16 @@
 //! Keeps a running member's configuration current: applies each version in the log, and each reload of its own file.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use base::blocking;
 use jiff::Timestamp;
-use keys::{Keys, Unreadable};
+use keys::Keys;
 use operator_api::admin::config::ConfigStatus;
 use operator_api::config::Deployment;
-use operator_api::config::group::{GroupConfig, differing_options};
+use operator_api::config::group::differing_options;
 use operator_api::{MemberConfig, ServiceKind};
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use tokio::sync::watch;
@@ -20,25 +19,29 @@ use tracing::{info, warn};
 
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
+use super::own_files::OwnFiles;
+use super::restore::keeps_config;
 use super::startup::Hints;
 use super::version::Version;
 
 /// Puts a configuration into force in the service. On an error, nothing has changed.
 pub type Reconfigure = Arc<dyn Fn(&Effective) -> anyhow::Result<()> + Send + Sync>;
 
+/// Counts the files of the source with this name.
+type CountFiles = Box<dyn Fn(&str) -> usize + Send + Sync>;
+
 /// How often the member's own files are read for comparison, and a configuration that failed is tried again.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const HEALTH_PART: &str = "configuration";
-const IGNORED_HEALTH_PART: &str = "own configuration file";
 
 /// What [`LiveConfig::start`] needs besides the node.
 #[derive(Clone)]
 pub struct Setup {
     /// The member's own configuration.
     pub own: MemberConfig,
-    /// The file that it was read from, if any.
-    pub file: Option<PathBuf>,
+    /// The group's options that come from the command line.
+    pub flags: BTreeSet<String>,
     /// Decrypt the group's configuration.
     pub keys: Keys,
     /// Decides which of the group's options apply.
@@ -58,24 +61,29 @@ pub(super) struct Shared {
     pub(super) part: Part,
     pub(super) check: ServiceCheck,
     keys: Keys,
-    file: Option<PathBuf>,
+    pub(super) flags: BTreeSet<String>,
+    /// Held from reading the newest version until the next one is committed.
+    pub(super) changing: tokio::sync::Mutex<()>,
+    pub(super) files_of: OnceLock<CountFiles>,
     pub(super) own: watch::Sender<Arc<MemberConfig>>,
     effective: watch::Sender<Arc<Effective>>,
-    state: watch::Sender<State>,
+    pub(super) state: watch::Sender<State>,
     started_ms: u64,
     restart: Shutdown,
 }
 
 #[derive(Debug, Clone, Default)]
-struct State {
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(super) struct State {
     status: ConfigStatus,
     no_rules: Option<NoRules>,
-    /// The group's configuration in force; `None` while the member runs from its own file.
-    group: Option<GroupConfig>,
-    /// When that version was committed, in milliseconds since the Unix epoch.
-    since_ms: u64,
-    /// While the member runs from its own file: the digests that it compares with the other members'.
-    digests: Option<BTreeMap<String, String>>,
+    /// The version in force.
+    version: Arc<Version>,
+    pub(super) own_files: OwnFiles,
+    pub(super) has_outage: bool,
+    /// Whether the member serves no client until the edits in its file at the start are committed.
+    awaits_edits: bool,
+    is_reloaded: bool,
     /// Whether the file's settings for finding the group and for leading have changed since the start.
     has_new_machine_settings: bool,
 }
@@ -90,7 +98,9 @@ impl LiveConfig {
             part: setup.part,
             check: setup.check,
             keys: setup.keys.clone(),
-            file: setup.file,
+            flags: setup.flags.clone(),
+            changing: tokio::sync::Mutex::default(),
+            files_of: OnceLock::new(),
             effective: watch::Sender::new(Arc::new(Effective::own(setup.own.clone()))),
             own: watch::Sender::new(Arc::new(setup.own.clone())),
             state: watch::Sender::default(),
@@ -98,18 +108,51 @@ impl LiveConfig {
             restart: Shutdown::new(),
         }));
         let newest = node.config().borrow().newest().cloned();
-        let wanted = live.wanted(newest.as_ref()).and_then(|(wanted, group)| {
+        let wanted = live.wanted(newest.as_ref()).and_then(|(wanted, version)| {
             // The service checks the member's own file itself, and then refuses to start.
-            group.map_or(Ok(()), |_| (setup.check)(&wanted, false).map(drop))?;
+            version
+                .config
+                .map_or(Ok(()), |_| (setup.check)(&wanted, false).map(drop))?;
             Ok(wanted)
         });
         let mut first = wanted.unwrap_or_else(|_| Effective::closed(&setup.own));
         live.set_rules(Err(NoRules::Pending));
         first.config.timing = timing;
         live.0.effective.send_replace(Arc::new(first));
-        let (keys, keeps) = (setup.keys, setup.restores_config);
-        node.restore_config_if(Arc::new(move |newest| keeps_restored(newest, &keys, keeps)));
+        // A member that needs no majority for its edits would otherwise serve under the former rules for a moment.
+        let decides_alone = setup.own.deployment() == Deployment::Local || node.status().members.len() <= 1;
+        live.0
+            .state
+            .send_modify(|state| state.awaits_edits = decides_alone);
+        let keys = setup.keys.clone();
+        node.export_config_with(Arc::new(move |bytes| {
+            match Version::open(&keys.of_config()?, bytes) {
+                Ok(version) if !version.is_exported() => Some(Vec::new().into()),
+                _ => keys.export(bytes).map(Into::into),
+            }
+        }));
+        node.restore_config_if(Arc::new(move |newest| keeps_config(newest, &setup)));
         live
+    }
+
+    /// Sets how the effects of a change count the files of a source. Only the first call has an effect.
+    pub fn count_files_with(&self, count: impl Fn(&str) -> usize + Send + Sync + 'static) {
+        self.0.files_of.get_or_init(|| Box::new(count));
+    }
+
+    /// Lets the member serve although the edits in its file are not committed.
+    pub fn stop_awaiting_edits(&self) {
+        self.0.state.send_modify(|state| state.awaits_edits = false);
+    }
+
+    pub(super) fn own(&self) -> Arc<MemberConfig> {
+        self.0.own.borrow().clone()
+    }
+
+    /// The version in force, and its number.
+    pub(super) fn in_force(&self) -> (u64, Arc<Version>) {
+        let state = self.0.state.borrow();
+        (state.status.version, state.version.clone())
     }
 
     /// The member's keys.
@@ -144,21 +187,16 @@ impl LiveConfig {
         status
     }
 
-    /// A digest of each of the group's options that the member's own file sets; `None` if it need not be compared.
-    pub fn digests(&self) -> Option<BTreeMap<String, String>> {
-        self.0.state.borrow().digests.clone()
-    }
-
     /// Whether the group's configuration is in force, and not the member's own file.
     pub fn is_of_group(&self) -> bool {
-        self.0.state.borrow().group.is_some()
+        self.0.state.borrow().version.config.is_some()
     }
 
     /// Replaces the member's own configuration after its file was read again.
     pub fn reload(&self, own: MemberConfig, has_new_machine_settings: bool) {
-        self.0
-            .state
-            .send_modify(|state| state.has_new_machine_settings = has_new_machine_settings);
+        self.0.state.send_modify(|state| {
+            (state.has_new_machine_settings, state.is_reloaded) = (has_new_machine_settings, true)
+        });
         self.0.own.send_replace(Arc::new(own));
     }
 
@@ -194,6 +232,13 @@ impl LiveConfig {
     fn try_apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> bool {
         let health = self.0.node.health();
         let Err(error) = self.apply(newest, reconfigure) else {
+            if self.0.state.borrow().awaits_edits {
+                self.compare_own_files();
+                if !self.edits().is_empty() {
+                    return false;
+                }
+                self.stop_awaiting_edits();
+            }
             // A witness has no rules in its own file.
             let is_known = self.0.part != Part::Witness || self.is_of_group();
             self.set_rules(is_known.then_some(newest).ok_or(NoRules::Unusable));
@@ -233,19 +278,21 @@ impl LiveConfig {
     }
 
     fn apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> anyhow::Result<()> {
-        let (wanted, group) = self.wanted(newest)?;
+        let (wanted, stored) = self.wanted(newest)?;
         let next = self.effective().changed_to(&wanted)?;
         reconfigure(&next)?;
         let (version, since_ms) = newest.map_or((0, 0), |newest| (newest.version, newest.unix_ms));
         let needs_restart = differing_options(&wanted.config, &next.config);
         let mut hints = Hints::read(&next.config.data_dir);
-        hints.timing = group
+        hints.timing = stored
+            .config
             .as_ref()
-            .filter(|group| !group.is_managed)
+            .filter(|group| !group.is_managed && !stored.writers.leave_to_files("timing"))
             .map(|_| wanted.config.timing);
         // A member that was down during the change has no clients yet, so a restart disturbs none.
         let restarts = !needs_restart.is_empty()
             && version > 0
+            && !self.0.state.borrow().is_reloaded
             && since_ms < self.0.started_ms
             && hints.restarted_for != version;
         hints.restarted_for = if restarts { version } else { hints.restarted_for };
@@ -259,7 +306,7 @@ impl LiveConfig {
         }
         self.0.effective.send_replace(Arc::new(next));
         self.0.state.send_modify(|state| {
-            (state.group, state.since_ms) = (group, since_ms);
+            state.version = Arc::new(stored);
             state.status = ConfigStatus {
                 version,
                 needs_restart,
@@ -268,14 +315,21 @@ impl LiveConfig {
         Ok(())
     }
 
-    /// The configuration that this member should run at the version `newest`, and the group's part of it.
-    fn wanted(&self, newest: Option<&ConfigVersion>) -> anyhow::Result<(Effective, Option<GroupConfig>)> {
-        let group = newest
+    /// The configuration that this member should run at the version `newest`, and that version's content.
+    fn wanted(&self, newest: Option<&ConfigVersion>) -> anyhow::Result<(Effective, Version)> {
+        let version = newest
             .map(|newest| self.open(newest))
             .transpose()?
-            .and_then(|version| version.config);
-        let own = self.0.own.borrow().clone();
-        Ok((Effective::of(&own, group.as_ref(), self.0.part)?, group))
+            .unwrap_or_default();
+        Ok((
+            Effective::of(
+                &self.own(),
+                version.config.as_ref(),
+                &version.writers,
+                self.0.part,
+            )?,
+            version,
+        ))
     }
 
     pub(super) fn open(&self, version: &ConfigVersion) -> anyhow::Result<Version> {
@@ -288,119 +342,8 @@ impl LiveConfig {
             anyhow!("{error}; undo that change, or run `quorate-agent config apply` to replace it")
         })
     }
-
-    /// Reads the member's own files. If it runs from them, updates their digests. Otherwise raises an alarm if they
-    /// were edited in vain.
-    fn compare_own_files(&self) {
-        let own = self.0.own.borrow().clone();
-        // The operator and `local` give all members the same file.
-        if own.deployment() != Deployment::Machine {
-            return;
-        }
-        let (group, since_ms) = {
-            let state = self.0.state.borrow();
-            (state.group.clone(), state.since_ms)
-        };
-        let ignored = group
-            .as_ref()
-            .filter(|group| !group.is_managed)
-            .and_then(|group| self.ignored_edits(&own, group, since_ms));
-        match ignored {
-            Some(alarm) => self.0.node.health().trouble(IGNORED_HEALTH_PART, alarm),
-            None => self.0.node.health().well(IGNORED_HEALTH_PART),
-        }
-        let compares = self
-            .keys()
-            .of_config()
-            .filter(|_| group.is_none() && self.0.part == Part::Member);
-        let digests = compares
-            .as_ref()
-            .and_then(|_| Some(digests(self.keys(), self.effective().exported(false).ok()?)));
-        // A file that is being replaced may be unreadable for a moment, so keep the last digests then.
-        if digests.is_some() || compares.is_none() {
-            self.0.state.send_modify(|state| state.digests = digests);
-        }
-    }
-
-    /// Describes the options in the member's own files that were changed after `since_ms`, and differ from the group's.
-    fn ignored_edits(&self, own: &MemberConfig, group: &GroupConfig, since_ms: u64) -> Option<String> {
-        let is_newer = |path: &std::path::Path| {
-            let modified = std::fs::metadata(path)
-                .and_then(|metadata| metadata.modified())
-                .ok();
-            let modified = modified.and_then(|modified| Timestamp::try_from(modified).ok());
-            modified.is_some_and(|modified| {
-                u64::try_from(modified.as_millisecond()).is_ok_and(|ms| ms > since_ms)
-            })
-        };
-        let (named, is_edited) = (
-            GroupConfig::of_member(own, false),
-            self.0.file.as_deref().is_some_and(is_newer),
-        );
-        let edited_files = named.file_options().filter(|(_, path)| is_newer(path.as_ref()));
-        let edited_files: Vec<_> = edited_files.map(|(option, _)| option).collect();
-        if !is_edited && edited_files.is_empty() {
-            return None;
-        }
-        let mut options = Effective::own(own.clone()).exported(false).ok()?.changes(group);
-        options.retain(|option| {
-            let is_edited =
-                edited_files.contains(&option.as_str()) || is_edited && named.options.contains_key(option);
-            is_edited && self.0.part.takes(own.service.kind(), option, false)
-        });
-        (!options.is_empty()).then(|| {
-            format!(
-                "this machine's {} is ignored, because the group has a configuration that differs: run `quorate-agent config \
-                 apply` with the file, or remove the option from it",
-                options.join(", ")
-            )
-        })
-    }
 }
 
-/// Digests the options that must be the same on all members.
-fn digests(keys: &Keys, mut group: GroupConfig) -> BTreeMap<String, String> {
-    // Members on one machine need their own ports, and each machine may keep a source's files in another place.
-    group.options.remove("service.http.listen");
-    let sources = group
-        .options
-        .get_mut("service.sources")
-        .and_then(serde_json::Value::as_array_mut);
-    for source in sources
-        .into_iter()
-        .flatten()
-        .filter_map(serde_json::Value::as_object_mut)
-    {
-        source.remove("directory");
-    }
-    let digest = |(option, value): (String, serde_json::Value)| {
-        let text = group
-            .files
-            .get(&option)
-            .map_or_else(|| value.to_string(), |text| text.replace("\r\n", "\n"));
-        (option, keys.digest(text.trim_end()))
-    };
-    group.options.into_iter().map(digest).collect()
-}
-
-fn keeps_restored(newest: &ConfigVersion, keys: &Keys, keeps: bool) -> Result<bool, String> {
-    if !keeps {
-        warn!(
-            "the group's configuration in the backup is not restored: the members run from their own files"
-        );
-        return Ok(false);
-    }
-    match keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
-        Version::open(&keys, &newest.bytes)
-    }) {
-        Ok(_) => Ok(true),
-        Err(why) => Err(format!(
-            "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
-             --restore-without-config"
-        )),
-    }
-}
-
-fn unix_ms() -> u64 {
+pub(super) fn unix_ms() -> u64 {
     u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default()
 }

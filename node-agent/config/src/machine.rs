@@ -124,6 +124,21 @@ pub struct Options {
     data_dir: Option<PathBuf>,
 }
 
+impl Options {
+    /// The group's options that these flags set.
+    pub fn group_options(&self) -> std::collections::BTreeSet<String> {
+        let flags = [
+            ("addresses", !self.addresses.is_empty()),
+            ("virtualMac", self.virtual_mac),
+        ];
+        flags
+            .iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(option, _)| (*option).to_owned())
+            .collect()
+    }
+}
+
 /// The seed addresses and related settings with which a member outside Kubernetes finds its group.
 pub struct Machine {
     /// The machines that bootstrap the group.

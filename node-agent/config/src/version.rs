@@ -4,6 +4,10 @@ use keys::{DataKeys, Unreadable};
 use operator_api::config::group::GroupConfig;
 use serde::{Deserialize, Serialize};
 
+use crate::effects::restricts_access;
+use crate::rollback::Rollback;
+use crate::writers::Writers;
+
 /// The content of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -13,9 +17,20 @@ pub(super) struct Version {
     pub(super) comment: String,
     /// The options that differ from the version before.
     pub(super) changed: Vec<String>,
+    /// Since log format 9, like the following fields. Older members ignore them.
+    #[serde(default)]
+    pub(super) writers: Writers,
+    #[serde(default)]
+    pub(super) rollback: Rollback,
 }
 
 impl Version {
+    /// Whether backups and edge caches get this version. They do without one that only repeats the members' files and
+    /// protects nothing, so that they need neither the group's secret nor its options.
+    pub(super) fn is_exported(&self) -> bool {
+        !self.writers.are_all_files() || self.config.as_ref().is_some_and(restricts_access)
+    }
+
     pub(super) fn seal(&self, keys: &DataKeys) -> Vec<u8> {
         keys.seal(serde_json::to_vec(self).expect("a configuration is JSON"))
     }

@@ -1,4 +1,4 @@
-//! Compares the options of members that run from their own files.
+//! Compares the options that members take from their own files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

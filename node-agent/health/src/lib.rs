@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
-use member_config::LiveConfig;
+use member_config::{Digests, LiveConfig};
 use operator_api::config::Deployment;
 use operator_api::verdict::{MemberReport, Verdict};
 use replication::{Node, NodeId, ReportError};
@@ -61,12 +61,14 @@ struct Shared {
     recent: Mutex<own::Recent>,
 }
 
-/// What members exchange. Older versions ignore `keys`.
+/// What members exchange. Older versions read only `member`.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 struct Report {
     #[serde(flatten)]
     member: MemberReport,
     keys: Option<KeyReport>,
+    #[serde(default)]
+    edits: Digests,
 }
 
 /// What this member knows of another.
@@ -102,6 +104,20 @@ impl Monitor {
             Peer::Older | Peer::Unreachable(_) => None,
         });
         reports.collect()
+    }
+
+    /// Whether this member and those that `agree` are most of the members. Witnesses do not count. `agree` gets a
+    /// member's report and the edits in its files.
+    pub fn has_majority(&self, agree: impl Fn(&MemberReport, &Digests) -> bool) -> bool {
+        let (mut members, mut agreeing) = (self.0.observed.node.status().members.len(), 1);
+        for peer in lock(&self.0.peers).values() {
+            match peer {
+                Peer::Reported(report, _) if report.member.is_witness => members = members.saturating_sub(1),
+                Peer::Reported(report, _) => agreeing += usize::from(agree(&report.member, &report.edits)),
+                Peer::Older | Peer::Unreachable(_) => {}
+            }
+        }
+        2 * agreeing > members
     }
 
     /// The credentials of the other members.
@@ -157,6 +173,7 @@ impl Monitor {
             let report = Report {
                 member: own,
                 keys: observed.config.keys().report(),
+                edits: observed.config.edits(),
             };
             observed
                 .node

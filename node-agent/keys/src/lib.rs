@@ -104,14 +104,15 @@ impl Keys {
         })))
     }
 
-    /// Follows the data keys in the log of `node`, and lets it export the configuration.
+    /// Follows the data keys in the log of `node`.
     pub fn attach(&self, node: &Node) {
         self.known().history = Some(node.config());
-        let keys = self.clone();
-        node.export_config_with(Arc::new(move |bytes| {
-            let key = keys.known().active.config_key()?;
-            Some(cipher::seal(&key, keys.of_config()?.open(bytes).ok()?).into())
-        }));
+    }
+
+    /// Encrypts a version of the configuration for a reader that has the admin token, but not the data keys.
+    pub fn export(&self, version: &[u8]) -> Option<Vec<u8>> {
+        let key = self.known().active.config_key()?;
+        Some(cipher::seal(&key, self.of_config()?.open(version).ok()?))
     }
 
     /// Locks the state, and brings it up to date with the log. A task that did that could lag behind the first entry
@@ -140,6 +141,11 @@ impl Keys {
     /// The secret of gossip; `None` if the member has neither a secret nor an admin token.
     pub fn of_gossip(&self) -> Option<gossip::Secret> {
         (!self.known().active.gossip_key.is_empty()).then(|| self.0.gossip.clone())
+    }
+
+    /// The admin token in force.
+    pub fn token(&self) -> Option<String> {
+        self.known().active.token.clone()
     }
 
     /// The tokens that the admin port accepts now.

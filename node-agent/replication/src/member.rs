@@ -162,7 +162,10 @@ impl Member {
                 .is_empty()
                 .then(|| version.bytes.clone())?,
         };
-        Some(ConfigVersion { bytes, ..*version })
+        Some(match bytes.is_empty() {
+            true => ConfigVersion::default(),
+            false => ConfigVersion { bytes, ..*version },
+        })
     }
 
     /// Creates a member that has not joined a group. `runtime` is the one on which Raft runs.

@@ -120,6 +120,7 @@ impl BackgroundTasks {
             node.enable_state_checks(build());
             monitor.register(registry)?;
             tasks.spawn(monitor.clone().run(start.are_sources_agreed));
+            tasks.spawn(super::config_changes::follow(live.clone(), monitor.clone()));
         }
         if let Some(upstream) = upstream {
             let cache = node.clone();

@@ -17,9 +17,10 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use kubernetes_client::Route;
 use listenfd::ListenFd;
+use member_config::{LiveConfig, Setup};
 use operator_api::MemberConfig;
 use operator_api::config::{LOCAL_ROOT, TftpSettings};
-use replication::{Replica, ServeError, Shutdown};
+use replication::{Node, Replica, ServeError, Shutdown};
 use tftp::content::ContentStore;
 use tftp::files::{ContentRestorer, Files};
 use tftp::sources::{PendingSources, Sources};
@@ -35,7 +36,7 @@ const TRANSFERS_SHOWN_MAX: usize = 200;
 
 /// Starts the node and prepares the service.
 pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
-    let (node, replica, live) = start_node::<Tftp>(member.setup).await?;
+    let (node, replica, live) = start_counting(member.setup).await?;
     let effective = live.effective();
     let (config, tftp, registry) = (&effective.config, settings::of(&effective)?, member.registry);
     let (socket, client_address) = passed_socket(&mut member, tftp.listen)?;
@@ -104,6 +105,16 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         Some(cache) => cache::beside(cache, started, registry),
         None => Ok(started),
     }
+}
+
+/// Starts the node, and lets the effects of a change count the files of a source.
+async fn start_counting(setup: &Setup) -> anyhow::Result<(Node, Replica<TftpState>, LiveConfig)> {
+    let (node, replica, live) = start_node::<Tftp>(setup).await?;
+    let counted = replica.clone();
+    live.count_files_with(move |name| {
+        counted.local(|state| state.sourced().filter(|(.., source)| *source == name).count())
+    });
+    Ok((node, replica, live))
 }
 
 /// The client socket, if the parent has passed one, and its address; otherwise `listen`.

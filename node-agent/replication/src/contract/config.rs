@@ -52,7 +52,7 @@ pub enum KeyChange {
 }
 
 /// Encrypts a version for a reader that lacks the group's data keys: an edge cache, or a restore. It returns `None` if
-/// this member cannot decrypt the version.
+/// this member cannot decrypt the version, and no bytes if such a reader should get no configuration.
 pub type ExportConfig = Arc<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
 
 /// Why a new version was not stored.

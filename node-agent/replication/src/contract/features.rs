@@ -54,6 +54,8 @@ features! {
         "they continue to count from 1";
     BanLinks = 8, "a ban records the nick that it belongs to",
         "bans belong together if their authors and reasons match";
+    ConfigWriters = 9, "a configuration that is stored from the bootstrap on; `--try`; admin tokens with a scope",
+        "members run from their own files until the first `config apply`; the others are refused";
 }
 
 #[cfg(test)]

@@ -92,5 +92,8 @@ fn exported(member: &Member, config: &ConfigHistory) -> Result<ConfigHistory, &'
         .versions()
         .iter()
         .map(|version| member.exported(version).unwrap_or_else(|| version.clone()));
-    Ok(ConfigHistory::new(versions.collect(), &[]))
+    let mut versions = Vec::from_iter(versions);
+    let has_config = versions.last().is_some_and(|newest| newest.version > 0);
+    versions.retain(|version| has_config && version.version > 0);
+    Ok(ConfigHistory::new(versions, &[]))
 }

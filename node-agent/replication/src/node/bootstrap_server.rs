@@ -204,6 +204,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
 async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::ConfigVersion, Status> {
     let mut history = member.applied.config();
     let keys = history.borrow().keys().to_vec();
+    let mut withheld = known;
     while member.is_caught_up() && !member.stop.is_cancelled() {
         let newest = history.borrow_and_update().newest().cloned().unwrap_or_default();
         // A member counts as caught up while it lags by three seconds, so it may still have the previous version.
@@ -212,10 +213,17 @@ async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::Confi
             break;
         }
         // After a rotation, an edge cache that has only the new token needs the version again.
-        if (newest.version, newest.unix_ms) != known || history.borrow().keys() != keys {
+        if ![known, withheld].contains(&(newest.version, newest.unix_ms))
+            || history.borrow().keys() != keys && known.0 > 0
+        {
+            let stamp = (newest.version, newest.unix_ms);
             let Some(newest) = member.exported(&newest) else {
                 break;
             };
+            if newest.version == 0 && known.0 == 0 {
+                withheld = stamp;
+                continue;
+            }
             return Ok(proto::ConfigVersion {
                 version: newest.version,
                 unix_ms: newest.unix_ms,

@@ -59,6 +59,14 @@ impl Node {
         self.member.await_rules().await
     }
 
+    /// Whether every member reads the log format of `feature`.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.member
+            .running()
+            .is_some_and(|running| running.group_format() >= feature.format())
+    }
+
     /// Commits `bytes` as the next version of the group's configuration, if the version in force is still `follows`
     /// (0 for none). Returns the new version. Only the leader can call this.
     ///

@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use base::blocking;
 use member_config::{ChangeError, LiveConfig};
 use operator_api::ServiceKind;
-use operator_api::admin::config::{ApplyConfig, ConfigShown};
+use operator_api::admin::config::{ConfigShown, EditConfig, Writer};
 use operator_api::config::Declaration;
 use replication::{ConfigError, ProposeError};
 use serde_json::Value;
@@ -46,19 +46,16 @@ async fn set(live: LiveConfig, nick: &str, Setting { option, value }: Setting) -
         option.is_empty() || settable(&option).is_some(),
         "{option} cannot be shown or changed in the chat: use `quorate-agent config`"
     );
-    let reader = live.clone();
-    let shown = blocking(move || reader.shown(None))
-        .await
-        .context("reading the configuration")??;
     let Some(value) = value else {
+        let shown = blocking(move || live.shown(None))
+            .await
+            .context("reading the configuration")??;
         return Ok(show(&shown, &option));
     };
-    let (mut config, name) = (shown.config, format!("service.{option}"));
-    // The operator's configuration must not be edited here. Without this flag, `change` refuses and says so.
-    config.is_managed = false;
-    if value == "-" {
-        config.options.remove(&name);
-    } else {
+    let (mut edit, name) = (EditConfig::default(), format!("service.{option}"));
+    (edit.writer, edit.comment) = (Writer::Set, format!("+set by {nick}"));
+    edit.named.insert(name.clone());
+    if value != "-" {
         let parsed = serde_json::from_str(&value)
             .ok()
             .filter(|_| !settable(&option).is_some_and(|declared| declared.is_text));
@@ -68,29 +65,18 @@ async fn set(live: LiveConfig, nick: &str, Setting { option, value }: Setting) -
         {
             anyhow::bail!(repeated);
         }
-        config
+        edit.config
             .options
             .insert(name, parsed.unwrap_or(Value::String(value)));
     }
-    let request = ApplyConfig {
-        config: Some(config),
-        if_version: Some(shown.version),
-        comment: format!("+set by {nick}"),
-    };
-    let applied = live.change(request).await?;
-    let mut response = if applied.changed.is_empty() {
-        format!("{option} is unchanged.")
-    } else {
-        format!(
+    let edited = live.edit(edit).await?;
+    Ok(match edited.changes.is_empty() {
+        true => format!("{option} is unchanged."),
+        false => format!(
             "Changed {option} in version {} of the configuration.",
-            applied.version
-        )
-    };
-    if shown.is_from_files && applied.is_new {
-        response += "\nThe group now keeps all options, the users file and the certificate. After editing those files, \
-                     run `quorate-agent config apply`.";
-    }
-    Ok(response)
+            edited.version
+        ),
+    })
 }
 
 /// Lists one option, or all that differ from their defaults.

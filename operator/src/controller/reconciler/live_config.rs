@@ -59,7 +59,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             .await;
         let applied = applied.map_err(Apply::Config)?;
         memory.sent_config = sent(applied.version);
-        if applied.is_new {
+        if !applied.changed.is_empty() {
             let note = format!(
                 "version {} of the configuration changes {}",
                 applied.version,

@@ -1,0 +1,150 @@
+//! What a change of the configuration takes away from clients, or opens to them. Pure.
+
+use operator_api::config::group::{GroupConfig, MAP_FILE};
+use serde_json::Value;
+
+/// The options of a boot server that decide who may read a file.
+pub(super) const READ_RULES: [&str; 4] = [NAMES, MAP_FILE, USERS, "service.ignoreCase"];
+
+const NAMES: &str = "service.names";
+const TOKENS: &str = "service.tokensFile";
+const USERS: &str = "service.usersFile";
+const REGISTERED_ONLY: &str = "service.registeredOnly";
+
+/// What happens when an option is no longer set.
+const WHEN_UNSET: [(&str, &str); 8] = [
+    (TOKENS, "turns authentication by tokens off"),
+    (REGISTERED_ONLY, "opens the hub to guests"),
+    (MAP_FILE, "removes the map file, with any access rules in it"),
+    (USERS, "removes the users file"),
+    ("service.tlsClassMin", "admits all users without TLS"),
+    ("service.tls", "changes the hub's certificate and keyprint"),
+    ("service.http", "turns HTTP off"),
+    ("service.proxyDhcp", "turns ProxyDHCP off"),
+];
+
+/// Whether a configuration keeps some clients from some data.
+pub(super) fn restricts_access(config: &GroupConfig) -> bool {
+    [TOKENS, REGISTERED_ONLY, MAP_FILE]
+        .iter()
+        .any(|option| config.options.contains_key(*option))
+        || access_rules(config).chain(write_only(config)).next().is_some()
+}
+
+/// Describes the effects that an administrator should confirm. `files_of` counts the files of a source.
+pub fn effects(
+    current: &GroupConfig,
+    next: &GroupConfig,
+    files_of: &dyn Fn(&str) -> Option<usize>,
+) -> Vec<String> {
+    let unsets = |from: &GroupConfig, to: &GroupConfig, option: &str| {
+        from.options.contains_key(option) && !to.options.contains_key(option)
+    };
+    let unset = WHEN_UNSET
+        .iter()
+        .filter(|(option, _)| unsets(current, next, option));
+    let mut effects = Vec::from_iter(unset.map(|(_, effect)| (*effect).to_owned()));
+    if unsets(next, current, TOKENS) {
+        effects.push("refuses all clients without a token".to_owned());
+    }
+    let text = |value: &Value| base::printable(value.as_str().unwrap_or_default());
+    for address in gone(items(current, "addresses"), items(next, "addresses")) {
+        effects.push(format!("removes the virtual IP {}", text(address)));
+    }
+    for rule in gone(access_rules(current), access_rules(next)) {
+        effects.push(format!(
+            "removes or changes the access rule for `{}`",
+            text(&rule["pattern"])
+        ));
+    }
+    for prefix in gone(write_only(current), write_only(next)) {
+        effects.push(format!(
+            "lets clients read the write-only files under `{}`",
+            text(prefix)
+        ));
+    }
+    let sources = |config| items(config, "service.sources").map(|source| &source["name"]);
+    for name in gone(sources(current), sources(next)).map(text) {
+        effects.push(match files_of(&name) {
+            Some(1) => format!("removes 1 file of the source {name}"),
+            Some(count) => format!("removes {count} files of the source {name}"),
+            None => format!("removes the files of the source {name}"),
+        });
+    }
+    effects
+}
+
+fn items<'a>(config: &'a GroupConfig, option: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    config
+        .options
+        .get(option)
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+}
+
+fn gone<'a>(
+    before: impl Iterator<Item = &'a Value>,
+    after: impl Iterator<Item = &'a Value>,
+) -> impl Iterator<Item = &'a Value> {
+    let after = Vec::from_iter(after);
+    before.filter(move |item| !after.contains(item))
+}
+
+fn access_rules(config: &GroupConfig) -> impl Iterator<Item = &Value> {
+    items(config, NAMES).filter(|rule| rule["refuse"] == true || !rule["users"].is_null())
+}
+
+fn write_only(config: &GroupConfig) -> impl Iterator<Item = &Value> {
+    items(config, "service.uploads")
+        .filter(|rule| rule["writeOnly"] == true)
+        .map(|rule| &rule["prefix"])
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn removing_an_option_names_what_clients_lose_or_gain() {
+        for (option, value, is_closed, effect) in [
+            (
+                TOKENS,
+                json!("@stored"),
+                true,
+                "turns authentication by tokens off",
+            ),
+            (
+                NAMES,
+                json!([{"pattern": "a"}, {"pattern": "b", "users": ["c"]}]),
+                true,
+                "removes or changes the access rule for `b`",
+            ),
+            (
+                "service.uploads",
+                json!([{"prefix": "a/", "writeOnly": true}]),
+                true,
+                "lets clients read the write-only files under `a/`",
+            ),
+            (
+                "addresses",
+                json!(["10.0.0.9/24"]),
+                false,
+                "removes the virtual IP 10.0.0.9/24",
+            ),
+            (
+                "service.sources",
+                json!([{"name": "srv"}]),
+                false,
+                "removes 12 files of the source srv",
+            ),
+        ] {
+            let config: GroupConfig = serde_json::from_value(json!({"options": {option: value}})).unwrap();
+            assert_eq!(effects(&config, &GroupConfig::default(), &|_| Some(12)), [effect]);
+            assert!(effects(&config, &config, &|_| None).is_empty());
+            assert_eq!(restricts_access(&config), is_closed, "{option}");
+        }
+    }
+}

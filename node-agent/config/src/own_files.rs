@@ -1,0 +1,198 @@
+//! The member's own files as a writer. An edit is committed once most members have it, so that a slip on one machine
+//! changes nothing.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use operator_api::MemberConfig;
+use operator_api::admin::config::{EditConfig, Writer};
+use operator_api::config::Deployment;
+use operator_api::config::group::{GroupConfig, Scope};
+
+use crate::baseline::{self, Digests};
+use crate::effective::{Part, SOURCES, stored_text};
+use crate::live::LiveConfig;
+use crate::version::Version;
+use crate::writers::Writers;
+
+const HTTP_LISTEN: &str = "service.http.listen";
+const HEALTH_PART: &str = "own configuration file";
+
+/// The result of the last comparison of the member's files with the group's configuration.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OwnFiles {
+    baseline: Option<Digests>,
+    /// The version that was compared.
+    version: u64,
+    /// The values of the edited options.
+    edited: GroupConfig,
+    /// Their digests, which are empty for removed ones.
+    edits: Digests,
+    /// The edited options that differ only in what each machine decides for itself. They need no majority.
+    local: BTreeSet<String>,
+    running: Option<Digests>,
+}
+
+impl LiveConfig {
+    /// A digest of each of the group's options that this member takes from its own file; `None` if it need not be
+    /// compared.
+    pub fn digests(&self) -> Option<Digests> {
+        self.0.state.borrow().own_files.running.clone()
+    }
+
+    /// A digest of each option that was edited in this member's files, and that the group lacks.
+    pub fn edits(&self) -> Digests {
+        self.0.state.borrow().own_files.edits.clone()
+    }
+
+    /// The request that commits those [edits](Self::edits) for whose option and digest `has_majority` holds.
+    pub fn agreed_edit(&self, has_majority: impl Fn(&str, &String) -> bool) -> Option<EditConfig> {
+        let (files, mut edit) = (self.0.state.borrow().own_files.clone(), EditConfig::default());
+        for (option, digest) in &files.edits {
+            if files.local.contains(option) || has_majority(option, digest) {
+                edit.config.copy(option, &files.edited);
+                edit.named.insert(option.clone());
+            }
+        }
+        (edit.writer, edit.flags, edit.if_version) =
+            (Writer::File, self.0.flags.clone(), Some(files.version));
+        edit.comment = format!("the files of {}", self.own().name);
+        (!edit.named.is_empty()).then_some(edit)
+    }
+
+    /// Reads the member's own files, records their edits, and reports conflicts. Blocks.
+    pub(super) fn compare_own_files(&self) {
+        let (own, (number, version)) = (self.own(), self.in_force());
+        if own.deployment() == Deployment::Pod || self.0.part == Part::Witness {
+            return;
+        }
+        let mut files = OwnFiles {
+            version: number,
+            running: self.running_digests(&version),
+            ..OwnFiles::default()
+        };
+        let mut problems = Vec::new();
+        if let Some(group) = version.config.as_ref().filter(|group| !group.is_managed) {
+            problems = self.find_edits(&mut files, group, &version.writers);
+        }
+        match problems.is_empty() {
+            true => self.node().health().well(HEALTH_PART),
+            false => self.node().health().trouble(HEALTH_PART, problems.join("; ")),
+        }
+        self.0.state.send_modify(|state| state.own_files = files);
+    }
+
+    /// Fills in the edits and the baseline of `files`. Returns the conflicts, and why files cannot be read.
+    fn find_edits(&self, files: &mut OwnFiles, group: &GroupConfig, writers: &Writers) -> Vec<String> {
+        let (own, mut problems) = (self.own(), Vec::new());
+        let (named, unreadable) = read(&own);
+        let (mut digests, of_group) = (baseline::digests(&named), baseline::digests(group));
+        let (shared, shared_of_group) = (
+            self.shared_digests(named.clone()),
+            self.shared_digests(group.clone()),
+        );
+        let is_local = |option: &String| {
+            named.options.contains_key(option)
+                && group.options.contains_key(option)
+                && shared.get(option) == shared_of_group.get(option)
+        };
+        let before = self
+            .0
+            .state
+            .borrow()
+            .own_files
+            .baseline
+            .clone()
+            .or_else(|| baseline::read(&own.data_dir));
+        let mut base = before.clone().unwrap_or_else(|| {
+            let local = digests.clone().into_iter().filter(|(option, _)| is_local(option));
+            local.chain(baseline::first(digests.clone(), writers)).collect()
+        });
+        for (option, error) in unreadable {
+            digests.remove(option);
+            digests.extend(base.get(option).map(|digest| (option.to_owned(), digest.clone())));
+            problems.extend(
+                writers
+                    .leave_to_files(option)
+                    .then(|| format!("{error:#}; the previous version stays in use")),
+            );
+        }
+        for option in baseline::edited(&mut base, &digests, &of_group, writers) {
+            if self.0.part == Part::Member && writers.admit_files(&option) {
+                files.edited.copy(&option, &named);
+                files
+                    .edits
+                    .insert(option.clone(), shared.get(&option).cloned().unwrap_or_default());
+                files
+                    .local
+                    .extend((is_local(&option) && writers.leave_to_files(&option)).then_some(option));
+            } else if self.0.part.takes(own.service.kind(), &option, false)
+                && !writers.leave_to_files(&option)
+            {
+                problems.push(format!(
+                        "this machine's {option} is ignored, because {} has set another value: run `quorate-agent config \
+                         apply` with the file, or remove the option from it",
+                        Writer::list(&writers.of(&option))
+                    ));
+            }
+        }
+        if before.as_ref() != Some(&base)
+            && let Err(error) = baseline::write(&own.data_dir, &base)
+        {
+            tracing::warn!(%error, "cannot record the state of the configuration file");
+        }
+        files.baseline = Some(base);
+        problems
+    }
+
+    fn running_digests(&self, version: &Version) -> Option<Digests> {
+        // `local` gives all members the same file.
+        if self.0.part != Part::Member
+            || self.own().deployment() != Deployment::Machine
+            || self.keys().of_config().is_none()
+            || self.node().rules().is_err()
+        {
+            return None;
+        }
+        let Ok(mut running) = self.effective().exported(false) else {
+            // A file that is being replaced may be unreadable for a moment.
+            return self.digests();
+        };
+        let kind = self.own().service.kind();
+        running.options.retain(|option, _| {
+            version.config.is_none()
+                || Scope::of(kind, option, false) == Scope::Restart && version.writers.leave_to_files(option)
+        });
+        Some(self.shared_digests(running))
+    }
+
+    /// Digests the options that must be the same on all members.
+    fn shared_digests(&self, mut group: GroupConfig) -> Digests {
+        // Members on one machine need their own ports, and each machine may keep a source's files in another place.
+        group.options.remove(HTTP_LISTEN);
+        let sources = group
+            .options
+            .get_mut(SOURCES)
+            .and_then(serde_json::Value::as_array_mut);
+        for source in sources
+            .into_iter()
+            .flatten()
+            .filter_map(serde_json::Value::as_object_mut)
+        {
+            source.remove("directory");
+        }
+        baseline::digests_with(&group, |text| self.keys().digest(text))
+    }
+}
+
+/// The group's options in a member's file, and those whose files cannot be read.
+fn read(own: &MemberConfig) -> (GroupConfig, Vec<(&'static str, anyhow::Error)>) {
+    let (mut named, mut unreadable) = (GroupConfig::of_member(own, false), Vec::new());
+    for (option, path) in named.clone().file_options() {
+        match stored_text(option, &Path::new(path).into()) {
+            Ok(text) => named.store(option, text),
+            Err(error) => unreadable.push((option, error)),
+        }
+    }
+    (named, unreadable)
+}

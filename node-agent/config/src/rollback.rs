@@ -1,0 +1,146 @@
+//! Automatic rollback of a change that locks clients out, or that was only to be tried. The condition is a part of the
+//! version, so that any leader carries it out.
+
+use anyhow::ensure;
+use replication::Feature;
+use serde::{Deserialize, Serialize};
+
+use crate::change::ChangeError;
+use crate::live::{LiveConfig, unix_ms};
+use crate::version::Version;
+
+/// The options that can make the probes fail. Failed probes roll back only these, because an unrelated outage must not
+/// remove an access rule or a source.
+const PROBED_OPTIONS: [&str; 3] = ["addresses", "virtualMac", "service.proxyDhcp"];
+/// How long failed probes are blamed on a change, in milliseconds.
+const WATCH_MS: u64 = 20_000;
+/// How long an automatic rollback stays a finding, in milliseconds.
+const REPORT_MS: u64 = 600_000;
+
+const HEALTH_PART: &str = "rollback";
+
+/// When the group returns to the version `to`. Times are milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum Rollback {
+    #[default]
+    No,
+    IfProbesFail {
+        to: u64,
+        until_ms: u64,
+    },
+    UnlessConfirmed {
+        to: u64,
+        at_ms: u64,
+    },
+    /// This version is such a rollback, and its comment says why.
+    Done {
+        at_ms: u64,
+    },
+}
+
+impl Rollback {
+    /// Refuses another change during a trial, whose rollback would undo both.
+    pub(super) fn ensure_settled(self) -> anyhow::Result<()> {
+        ensure!(
+            !matches!(self, Self::UnlessConfirmed { .. }),
+            "an earlier change is being tried: run `quorate-agent config confirm` or `config rollback` first"
+        );
+        Ok(())
+    }
+}
+
+impl LiveConfig {
+    pub(super) fn rollback_for(
+        &self,
+        changed: &[String],
+        try_seconds: Option<u32>,
+        is_managed: bool,
+    ) -> anyhow::Result<Rollback> {
+        let to = self.node().config().borrow().version();
+        if let Some(seconds) = try_seconds {
+            ensure!(
+                self.node().supports(Feature::ConfigWriters),
+                "--try needs all members upgraded"
+            );
+            return Ok(Rollback::UnlessConfirmed {
+                to,
+                at_ms: unix_ms() + u64::from(seconds) * 1000,
+            });
+        }
+        let is_probed = changed
+            .iter()
+            .any(|option| PROBED_OPTIONS.contains(&option.as_str()));
+        Ok(
+            match is_probed && !is_managed && !self.0.state.borrow().has_outage {
+                true => Rollback::IfProbesFail {
+                    to,
+                    until_ms: unix_ms() + WATCH_MS,
+                },
+                false => Rollback::No,
+            },
+        )
+    }
+
+    /// On the leader: keeps the change that is being tried. Returns the group's version.
+    pub async fn confirm(&self) -> Result<u64, ChangeError> {
+        let confirmed = self.commit(None, "confirmed".to_owned(), |live, next| {
+            ensure!(
+                !live.is_unreadable(),
+                "the stored configuration cannot be decrypted"
+            );
+            ensure!(
+                !matches!(next.rollback, Rollback::Done { .. }),
+                "it is too late: {}",
+                next.comment
+            );
+            next.rollback = Rollback::No;
+            Ok(())
+        });
+        Ok(confirmed.await?.0.version)
+    }
+
+    /// Notes whether clients are locked out now. A change that is made then is not blamed for it.
+    pub fn note_outage(&self, has_outage: bool) {
+        self.0.state.send_modify(|state| state.has_outage = has_outage);
+    }
+
+    /// Rolls back if that is due, and reports a recent rollback. `outage` says why clients have been locked out for a
+    /// few seconds.
+    pub async fn roll_back_if_due(&self, outage: Option<&str>) -> Result<(), ChangeError> {
+        let (number, version) = self.in_force();
+        match version.rollback {
+            Rollback::Done { at_ms } if unix_ms() < at_ms + REPORT_MS => {
+                self.node().health().trouble(HEALTH_PART, &version.comment)
+            }
+            _ => self.node().health().well(HEALTH_PART),
+        }
+        let (to, why, is_whole) = match (version.rollback, outage) {
+            (Rollback::UnlessConfirmed { to, at_ms }, _) if unix_ms() >= at_ms => {
+                (to, "it was not confirmed in time", true)
+            }
+            (Rollback::UnlessConfirmed { to, .. }, Some(why)) => (to, why, true),
+            (Rollback::IfProbesFail { to, until_ms }, Some(why)) if unix_ms() < until_ms => (to, why, false),
+            _ => return Ok(()),
+        };
+        let mut comment = format!("version {} of the configuration was rolled back: {why}", to + 1);
+        comment.truncate(
+            comment.floor_char_boundary(operator_api::admin::config::ApplyConfig::COMMENT_BYTES_MAX),
+        );
+        let prepare = move |live: &Self, next: &mut Version| {
+            let (config, writers) = live.or_own_files(&live.version(to)?)?;
+            match next.config.as_mut().filter(|_| !is_whole) {
+                Some(kept) => {
+                    for option in PROBED_OPTIONS {
+                        kept.copy(option, &config);
+                        next.writers.copy(option, &writers);
+                    }
+                }
+                None => (next.config, next.writers) = (Some(config), writers),
+            }
+            next.rollback = Rollback::Done { at_ms: unix_ms() };
+            Ok(())
+        };
+        self.commit(Some(number), comment, prepare).await.map(drop)
+    }
+}

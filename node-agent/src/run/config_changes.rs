@@ -1,0 +1,135 @@
+//! The changes of the configuration that no command asks for: its first version, edits of the members' files, and
+//! automatic rollbacks.
+
+use std::time::Duration;
+
+use admin_client::{AdminClient, ClientError};
+use health::Monitor;
+use member_config::{ChangeError, LiveConfig};
+use operator_api::config::Deployment;
+use replication::{ConfigError, Feature};
+use tokio::time::{Instant, sleep};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an edit may wait without an alarm, and how long probes must fail before a rollback.
+const GRACE: Duration = Duration::from_secs(3);
+/// The pause after the leader has refused an edit.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+const HEALTH_PART: &str = "edited files";
+
+/// Returns at once in a pod, where the operator is the only writer.
+pub(super) async fn follow(live: LiveConfig, monitor: Monitor) {
+    if live.effective().config.deployment() != Deployment::Pod {
+        tokio::join!(write_files(&live, &monitor), roll_back(&live, &monitor));
+    }
+}
+
+async fn write_files(live: &LiveConfig, monitor: &Monitor) {
+    let (health, mut settled_at) = (live.node().health(), Instant::now());
+    // All members of `local` have the same files.
+    let is_local = live.effective().config.deployment() == Deployment::Local;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let problem = match live.is_of_group() {
+            true => submit_edits(live, monitor, is_local).await,
+            false => store_first(live, monitor, is_local).await,
+        };
+        match problem {
+            None => {
+                settled_at = Instant::now();
+                health.well(HEALTH_PART);
+            }
+            Some(problem) if settled_at.elapsed() >= GRACE => health.trouble(HEALTH_PART, problem),
+            Some(_) => {}
+        }
+    }
+}
+
+/// Returns why the members' files cannot be stored.
+async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
+    let (node, own) = (live.node(), live.digests());
+    let is_agreed = is_local || own.is_some() && monitor.has_majority(|other, _| other.options == own);
+    if !(is_agreed && node.rules().is_ok() && node.supports(Feature::ConfigWriters)) {
+        return None;
+    }
+    let error = live
+        .store_own_files()
+        .await
+        .err()
+        .filter(|error| !matches!(error, ChangeError::NotLeader))?;
+    sleep(RETRY_AFTER).await;
+    Some(format!("the group cannot store the members' options: {error}"))
+}
+
+/// Returns why edits of this member's files are not in force.
+async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
+    let options = Vec::from_iter(live.edits().into_keys());
+    if options.is_empty() {
+        return None;
+    }
+    let problem = |why: &dyn std::fmt::Display| {
+        Some(format!(
+            "this machine's edit of {} is not in force: {why}",
+            options.join(", ")
+        ))
+    };
+    let agreed = live.agreed_edit(|option, digest| {
+        is_local || monitor.has_majority(|_, edits| edits.get(option) == Some(digest))
+    });
+    let Some(edit) = agreed else {
+        live.stop_awaiting_edits();
+        return problem(
+            &"make the same edit on most members and reload them, or run `quorate-agent config apply` with the file",
+        );
+    };
+    let status = live.node().status();
+    let Some(leader) = status
+        .members
+        .iter()
+        .find(|member| Some(member.id) == status.leader)
+    else {
+        return problem(&"the group has no leader");
+    };
+    let (is_invalid, why) = if status.leader == status.node_id {
+        let error = live.edit(edit).await.err()?;
+        (
+            matches!(
+                error,
+                ChangeError::Invalid(_) | ChangeError::Log(ConfigError::TooLarge(_))
+            ),
+            error.to_string(),
+        )
+    } else {
+        let client = AdminClient::new(&leader.admin_address, live.keys().token());
+        let error = client.edit_config(&edit).await.err()?;
+        (
+            matches!(&error, ClientError::Refused { status, .. } if status.is_client_error() && *status != 409),
+            error.to_string(),
+        )
+    };
+    if is_invalid {
+        live.stop_awaiting_edits();
+        sleep(RETRY_AFTER).await;
+    }
+    problem(&why)
+}
+
+async fn roll_back(live: &LiveConfig, monitor: &Monitor) {
+    let (mut served_at, mut version) = (Instant::now(), 0);
+    loop {
+        sleep(2 * CHECK_INTERVAL).await;
+        let outage = monitor.verdict().locks_clients_out();
+        live.note_outage(outage.is_some());
+        if std::mem::replace(&mut version, live.status().version) != version || outage.is_none() {
+            served_at = Instant::now();
+        }
+        match live
+            .roll_back_if_due(outage.as_deref().filter(|_| served_at.elapsed() >= GRACE))
+            .await
+        {
+            Ok(()) | Err(ChangeError::NotLeader) => {}
+            Err(error) => tracing::warn!(%error, "cannot roll the configuration back; retrying"),
+        }
+    }
+}
