@@ -17,6 +17,8 @@ use crate::admin::{MemberStatus, Role};
 use crate::membership::recovery::{Quorum, quorum};
 pub use report::{BackupRecord, MemberReport, SeenMember};
 
+const WRITES_STALLED: &str = "WritesStalled";
+
 /// How well a group serves its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -163,6 +165,21 @@ impl Verdict {
         verdict
     }
 
+    /// Records that the leader's writes wait without progress. The group is then down, even if it serves reads.
+    pub fn add_stalled_writes(&mut self) {
+        let problem = "no write has been committed for over 4 s";
+        self.findings.insert(
+            0,
+            Finding::new(WRITES_STALLED, problem, "check the members' disks"),
+        );
+        (self.health, self.failures_tolerated) = (GroupHealth::Down, 0);
+    }
+
+    /// Whether the leader answers reads, whether or not it can commit writes.
+    fn serves_reads(&self) -> bool {
+        self.leader.is_some() && self.locks_clients_out().is_none()
+    }
+
     /// Why clients cannot reach the service, although the group has a leader.
     #[must_use]
     pub fn locks_clients_out(&self) -> Option<String> {
@@ -183,6 +200,15 @@ impl Verdict {
         let health = self.health.name();
         match (&self.leader, self.failures_tolerated) {
             (None, _) => format!("{health}: there is no leader"),
+            (Some(leader), _)
+                if self.serves_reads()
+                    && self
+                        .findings
+                        .iter()
+                        .any(|finding| finding.reason == WRITES_STALLED) =>
+            {
+                format!("{health}: {leader} leads and serves reads, but writes fail")
+            }
             (Some(leader), _) if self.health == GroupHealth::Down => {
                 format!("{health}: {leader} leads, but cannot serve clients")
             }

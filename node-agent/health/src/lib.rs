@@ -93,7 +93,15 @@ impl Monitor {
 
     /// The group's verdict, from this member's state now and the others' last reports.
     pub fn verdict(&self) -> Verdict {
-        Verdict::judge(&self.own_report(), &self.reports(), unix_seconds())
+        self.judge(&self.own_report(), &self.reports())
+    }
+
+    fn judge(&self, own: &MemberReport, others: &[MemberReport]) -> Verdict {
+        let mut verdict = Verdict::judge(own, others, unix_seconds());
+        if own.leads && self.0.observed.node.are_writes_stalled() {
+            verdict.add_stalled_writes();
+        }
+        verdict
     }
 
     /// The last reports of the members that this one reaches.
@@ -150,6 +158,7 @@ impl Monitor {
         tokio::join!(
             self.publish(&are_sources_agreed),
             self.fetch(),
+            self.0.observed.node.probe_writes(),
             self.probe_client_port()
         );
     }
@@ -169,7 +178,7 @@ impl Monitor {
                 || observed.config.effective().config.deployment() != Deployment::Machine;
             are_sources_agreed
                 .send_replace(is_same_everywhere || differences::are_sources_agreed(&own, &others));
-            own.verdict = own.leads.then(|| Verdict::judge(&own, &others, unix_seconds()));
+            own.verdict = own.leads.then(|| self.judge(&own, &others));
             let report = Report {
                 member: own,
                 keys: observed.config.keys().report(),

@@ -51,6 +51,7 @@ use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
 use crate::storage::backup::{BackupHook, BackupSource};
 use crate::storage::data_dir::DataDir;
+use crate::storage::progress::Progress;
 use crate::storage::types::MemberNode;
 use crate::transport::proto::Message;
 use crate::transport::tls::Certificates;
@@ -120,6 +121,7 @@ pub(crate) struct Faults {
     /// What the member has found on its disk. It matters until Raft runs.
     pub(crate) disk: Mutex<Disk>,
     pub(crate) repairs: Repairs,
+    pub(crate) progress: Arc<Progress>,
 }
 
 /// What the service and the agent install once. They need the running node for that, so it starts without them.
@@ -188,6 +190,7 @@ impl Member {
             },
             hooks: Hooks::default(),
             faults: Faults {
+                progress: Arc::default(),
                 failure: watch::channel(None).0,
                 alarm: Mutex::new(None),
                 rebuilding: Mutex::new(None),

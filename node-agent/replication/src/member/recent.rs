@@ -74,6 +74,9 @@ fn read(
                 )
             }
             EntryPayload::Normal(proposal) => match codec::decode_config(&proposal).map_err(unreadable)? {
+                Some((codec::PROBE_FOLLOWS, _)) => {
+                    (None, EntrySummary::of([("write probe", None::<String>)]))
+                }
                 Some((_, next)) => {
                     let version = Some(format!("version {}", next.version));
                     (Some(next.unix_ms), EntrySummary::of([("configuration", version)]))

@@ -71,7 +71,8 @@ pub(crate) async fn start_raft(
         observer.clone(),
     );
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
-    let log_store = LogStore::new(wal.clone());
+    let mut log_store = LogStore::new(wal.clone());
+    log_store.progress = member.faults.progress.clone();
     let (snapshots, damage) = (open_snapshots(member)?, log_store.damage.clone());
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());

@@ -237,6 +237,22 @@ impl<S: State> Replica<S> {
         self.member.is_caught_up() && self.rules().is_ok()
     }
 
+    /// Notes a write that needs the disks before it reaches the log. If no commit follows within 2 s, the leader writes a
+    /// probe, which finds stalled disks.
+    pub fn expect_commit(&self) {
+        self.member
+            .faults
+            .progress
+            .is_commit_expected
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Whether this member leads, and an entry has waited for 2 s in which none was committed.
+    #[must_use]
+    pub fn are_commits_slow(&self) -> bool {
+        self.member.faults.progress.commits.samples() >= crate::storage::progress::SLOW_SAMPLES
+    }
+
     /// The proof that this member may serve a client now. Read the service's settings after this call.
     ///
     /// # Errors

@@ -29,6 +29,9 @@ const KIND_KEYS: u8 = 4;
 /// Length of the kind and the time stamp.
 const COMMAND_HEADER_BYTES: usize = 9;
 
+/// A write probe is a configuration that replaces this version. None has that number, so every member ignores it.
+pub(crate) const PROBE_FOLLOWS: u64 = u64::MAX;
+
 pub(crate) type Payload = EntryPayload<Proposal, Membership>;
 
 /// An entry payload that cannot be decoded.

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::blocking;
@@ -13,6 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use wal::Wal;
 
 use crate::storage::codec;
+use crate::storage::progress::Progress;
 use crate::storage::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Maximum bytes of entries in one read for replication. A read always returns at least one entry.
@@ -26,6 +28,7 @@ pub(crate) struct LogStore {
     wal: Wal,
     /// Notified when a read finds damage.
     pub(crate) damage: Arc<Notify>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 impl LogStore {
@@ -33,6 +36,7 @@ impl LogStore {
         Self {
             wal,
             damage: Arc::default(),
+            progress: Arc::default(),
         }
     }
 
@@ -157,8 +161,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 payload: codec::encode(&entry.payload),
             })
             .collect();
-        self.wal
-            .append(entries, Box::new(move |result| callback.io_completed(result)))
+        let progress = self.progress.clone();
+        progress.appended.fetch_add(1, Ordering::Relaxed);
+        self.wal.append(
+            entries,
+            Box::new(move |result| {
+                progress.stored.fetch_add(1, Ordering::Relaxed);
+                callback.io_completed(result);
+            }),
+        )
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

@@ -215,6 +215,7 @@ impl FileStore for Adapter {
         Box::pin(async move {
             self.check_own()?;
             let path = checked(&path)?;
+            self.replica.expect_commit();
             let put = match source {
                 None => self.files.put(path.clone(), body, length).await,
                 Some(source) => {

@@ -144,6 +144,7 @@ impl HttpServer {
             Framing::Sized(length) => Some(length),
             Framing::Chunked => None,
         };
+        self.replica.expect_commit();
         let found = self
             .replica
             .local(|state| self.controls.settings().naming.find(state, &path));

@@ -31,6 +31,7 @@ use tracing::warn;
 use crate::Context;
 use crate::nat::relay::Relayed;
 use crate::open::{self, Opened};
+use crate::read_only::ReadOnlyServer;
 use crate::session::Session;
 use crate::socket::{Batch, Datagram, ServerSocket, unspecified};
 use blocks::Packets;
@@ -118,11 +119,19 @@ pub(crate) struct Leader {
     polls_until: Duration,
     packets: Packets,
     incoming: IncomingUploads,
+    /// Serves new downloads while the group commits nothing.
+    read_only: ReadOnlyServer,
 }
 
 impl Leader {
-    pub(crate) fn new(context: Arc<Context>, socket: ServerSocket, term: u64) -> Self {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        socket: ServerSocket,
+        term: u64,
+        read_only: ReadOnlyServer,
+    ) -> Self {
         Self {
+            read_only,
             egress: Egress::new(socket, context.replica.lease()),
             context,
             term,
@@ -156,7 +165,7 @@ impl Leader {
         leadership: &mut watch::Receiver<Leadership>,
         relayed: &mut mpsc::Receiver<Relayed>,
         until: &Shutdown,
-    ) {
+    ) -> ReadOnlyServer {
         let address_moves = self.context.options.address_moves.is_some();
         let mut settings = self.context.controls.settings.clone();
         let mut batch = self.context.options.batch(&settings.borrow_and_update());
@@ -224,6 +233,7 @@ impl Leader {
         }
         let leads_on = *leadership.borrow() == Leadership::Leader { term: self.term };
         self.publish_final_positions(until.is_requested() || !leads_on);
+        self.read_only
     }
 
     /// Adds a session and executes its first outputs.

@@ -210,8 +210,8 @@ async fn alternate(
         options.metrics.leading(matches!(turn, Turn::Lead { .. }));
         match turn {
             Turn::Lead { term, socket } => {
-                let leader = Leader::new(context.clone(), socket, term);
-                leader.run(port.leadership(), relayed, until).await;
+                let leader = Leader::new(context.clone(), socket, term, read_only);
+                read_only = leader.run(port.leadership(), relayed, until).await;
             }
             Turn::Follow { leader } => {
                 let following = async {

@@ -353,6 +353,7 @@ async fn store_rendered(
     path: &FilePath,
     bytes: Bytes,
 ) -> Result<RenderedContent, Refusal> {
+    context.replica.expect_commit();
     context
         .options
         .files

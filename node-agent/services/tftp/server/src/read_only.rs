@@ -1,4 +1,4 @@
-//! Serves downloads from this member's own disk while its group has no quorum. Nothing is written to the log.
+//! Serves downloads from this member's own disk while its group cannot commit. Nothing is written to the log.
 //!
 //! Each download uses a port of its own, as RFC 1350 §4 describes, while a leader sends all its downloads from the client
 //! port. A client can therefore never mix these blocks with those of a session that a leader resumes from its log.
@@ -102,7 +102,12 @@ impl ReadOnlyServer {
         }
     }
 
-    fn start(&mut self, key: SessionKey, request: &Request, rules: &RulesInForce) -> Result<(), Refusal> {
+    pub(super) fn start(
+        &mut self,
+        key: SessionKey,
+        request: &Request,
+        rules: &RulesInForce,
+    ) -> Result<(), Refusal> {
         if request.kind == RequestKind::Write {
             let message = "the server has no quorum and is read-only: upload the file later";
             return Err(Refusal::new(ErrorCode::AccessViolation, message, "write_refused"));

@@ -32,6 +32,8 @@ pub(super) struct PendingOpen {
     has_evicted: bool,
     /// A later, different request from the same client, which supersedes this one.
     then: Option<Request>,
+    /// Whether the client is served without the log instead.
+    is_abandoned: bool,
 }
 
 impl Leader {
@@ -58,8 +60,22 @@ impl Leader {
         if request.kind == RequestKind::Write {
             return self.handle_write(key, &request, rules);
         }
+        // NAT would drop the packets from a download's own port.
+        if self.context.replica.are_commits_slow()
+            && tftp_boot::confirmed_device(&request.path).is_none()
+            && self.context.options.address_moves.is_none()
+            && !self.sessions.contains_key(&key)
+        {
+            if let Some(opening) = self.opening.get_mut(&key) {
+                (opening.is_abandoned, opening.then) = (true, None);
+            }
+            if let Err(refusal) = self.read_only.start(key, &request, rules) {
+                self.refuse(key, &request.path, &refusal);
+            }
+            return;
+        }
         if let Some(opening) = self.opening.get_mut(&key) {
-            opening.then = (opening.request != request).then_some(request);
+            opening.then = (opening.is_abandoned || opening.request != request).then_some(request);
             return;
         }
         let wanted = match open::check(&self.context, key, &request, rules) {
@@ -91,6 +107,7 @@ impl Leader {
             wanted: wanted.clone(),
             has_evicted: !evicted.is_empty(),
             then: None,
+            is_abandoned: false,
         };
         self.opening.insert(key, opening);
         let (context, since) = (self.context.clone(), self.now());
@@ -125,13 +142,16 @@ impl Leader {
             return;
         };
         let request = opening.request;
-        if let Some(then) = opening.then {
+        if opening.then.is_some() || opening.is_abandoned {
             // The client has sent a second, different request meanwhile. Do not respond to the first one, because the
             // client would take that as the response to the second.
             if let Opened::Session { id, .. } = opened {
                 self.closing.push(id);
             }
-            return self.handle_request(key, then);
+            if let Some(then) = opening.then {
+                self.handle_request(key, then);
+            }
+            return;
         }
         let metrics = &self.context.options.metrics;
         match opened {

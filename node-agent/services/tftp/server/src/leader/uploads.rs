@@ -164,6 +164,7 @@ impl Leader {
         match self.context.options.files.partial_upload(id, &spec) {
             Ok(partial) => {
                 self.context.options.metrics.request("upload_opened");
+                self.context.replica.expect_commit();
                 let upload = Upload::open(terms, self.context.settings().limits, now);
                 self.enter_upload(partial, upload, false);
             }
