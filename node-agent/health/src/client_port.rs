@@ -2,11 +2,11 @@
 //! at the virtual IP, and a leader that none of them reaches hands over.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use operator_api::config::Deployment;
-use operator_api::config::ServiceSettings;
+use futures::future::join_all;
+use operator_api::config::{Deployment, MemberConfig, Protocol, ServiceSettings};
 use operator_api::verdict::MemberReport;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, sleep, timeout};
@@ -51,22 +51,38 @@ impl FailedProbes {
 impl Monitor {
     /// Never returns.
     pub(super) async fn probe_client_port(&self) {
-        let mut blocked = None;
+        let (mut blocked, mut former) = (None, Vec::new());
         loop {
-            let probed = async {
-                let (service, address) = self.leaders_port()?;
-                match timeout(PROBE_INTERVAL, probe(&service, address)).await {
+            let ports = client_ports(&self.0.observed.config.effective().config);
+            if std::mem::replace(&mut former, ports.clone()) != ports {
+                let mut recent = lock(&self.0.recent);
+                (recent.failed_probes.count, recent.has_reached_client_port) = (0, false);
+            }
+            let can_probe = self.can_probe();
+            let probes = ports.into_iter().filter(|_| can_probe).map(async |port| {
+                match timeout(PROBE_INTERVAL, probe(port)).await {
                     // This machine has no route to the clients' network.
                     Ok(Err(error)) if error.kind() == io::ErrorKind::NetworkUnreachable => None,
-                    outcome => Some(matches!(outcome, Ok(Ok(())))),
+                    outcome => Some((port, matches!(outcome, Ok(Ok(()))))),
                 }
-            };
-            let (is_reachable, ()) = tokio::join!(probed, sleep(PROBE_INTERVAL));
-            let term = self.0.observed.node.status().term;
+            });
+            let (outcomes, ()) = tokio::join!(join_all(probes), sleep(PROBE_INTERVAL));
+            let missed = outcomes
+                .iter()
+                .flatten()
+                .find(|(_, is_reached)| !is_reached)
+                .map(|(port, _)| *port);
+            let status = self.0.observed.node.status();
             {
                 let mut recent = lock(&self.0.recent);
-                recent.failed_probes.record(term, is_reachable == Some(false));
-                recent.has_reached_client_port |= is_reachable == Some(true);
+                recent.failed_probes.record(status.term, missed.is_some());
+                recent.has_reached_client_port |=
+                    !status.serving && missed.is_none() && outcomes.iter().any(Option::is_some);
+                if let Some((protocol, address)) =
+                    missed.filter(|_| recent.failed_probes.count == FAILURES_MAX)
+                {
+                    tracing::warn!(?protocol, %address, "a client port of the leader does not respond");
+                }
             }
             self.hand_over_if_blocked(&mut blocked);
         }
@@ -95,30 +111,41 @@ impl Monitor {
         }
     }
 
-    /// The address to probe; `None` if this member is in no position to.
-    fn leaders_port(&self) -> Option<(ServiceSettings, SocketAddr)> {
-        let observed = &self.0.observed;
-        let config = &observed.config.effective().config;
-        // Network policies may keep pods from the client port, and a member without a carrier reaches no address.
-        let address = config
-            .leader_addresses()
-            .next()
-            .filter(|_| config.deployment() != Deployment::Pod)?;
-        if !observed.node.is_eligible() || !self.reports().iter().any(|report| report.serves) {
-            return None;
-        }
-        let port = match &config.service {
-            ServiceSettings::Tftp(tftp) => tftp.listen.port(),
-            ServiceSettings::Kv(kv) => kv.listen.port(),
-            ServiceSettings::Adc(adc) => adc.listen.port(),
-        };
-        Some((config.service.clone(), SocketAddr::new(address, port)))
+    /// Whether this member is in a position to probe. The leader probes itself only if no follower can.
+    fn can_probe(&self) -> bool {
+        let (node, others) = (&self.0.observed.node, self.reports());
+        let is_alone = node.listening().borrow().is_some() && !others.iter().any(|report| report.is_eligible);
+        // A member without a carrier is ineligible, and reaches no address.
+        node.is_eligible() && (is_alone || others.iter().any(|report| report.serves))
     }
 }
 
-async fn probe(service: &ServiceSettings, address: SocketAddr) -> io::Result<()> {
-    match service {
-        ServiceSettings::Tftp(_) => {
+/// Each client port at each virtual IP. Pods probe none, because network policies may keep them from these ports.
+fn client_ports(config: &MemberConfig) -> Vec<(Protocol, SocketAddr)> {
+    let listeners = match &config.service {
+        _ if config.deployment() == Deployment::Pod => Vec::new(),
+        ServiceSettings::Tftp(tftp) => {
+            let http = tftp.http.iter().map(|http| (Protocol::Tcp, http.listen));
+            http.chain([(Protocol::Udp, tftp.listen)]).collect()
+        }
+        ServiceSettings::Kv(kv) => vec![(Protocol::Tcp, kv.listen)],
+        ServiceSettings::Adc(adc) => vec![(Protocol::Tcp, adc.listen)],
+    };
+    let ports = listeners.into_iter().flat_map(|(protocol, listen)| {
+        let is_served = move |ip: &IpAddr| {
+            *ip == listen.ip() || listen.ip().is_unspecified() && (listen.is_ipv6() || ip.is_ipv4())
+        };
+        config
+            .leader_addresses()
+            .filter(is_served)
+            .map(move |ip| (protocol, SocketAddr::new(ip, listen.port())))
+    });
+    ports.collect()
+}
+
+async fn probe((protocol, address): (Protocol, SocketAddr)) -> io::Result<()> {
+    match protocol {
+        Protocol::Udp => {
             let any = if address.is_ipv4() {
                 Ipv4Addr::UNSPECIFIED.into()
             } else {
@@ -132,7 +159,7 @@ async fn probe(service: &ServiceSettings, address: SocketAddr) -> io::Result<()>
                 .await?;
             socket.recv(&mut [0; 128]).await.map(drop)
         }
-        _ => TcpStream::connect(address).await.map(drop),
+        Protocol::Tcp => TcpStream::connect(address).await.map(drop),
     }
 }
 
