@@ -162,7 +162,7 @@ async fn served(service: EtcdService, request: Request<Body>) -> Response<Body> 
     let name = request.uri().path().split('/').nth(1).unwrap_or_default();
     let answered = match name {
         _ if request.uri().path() == range_stream::PATH => range_stream::serve(service, request).await,
-        "grpc.health.v1.Health" => probes::grpc_health(request).await,
+        "grpc.health.v1.Health" => probes::grpc_health(service, request).await,
         "etcdserverpb.KV" => serve!(KvServer),
         "etcdserverpb.Watch" => serve!(WatchServer),
         "etcdserverpb.Lease" => serve!(LeaseServer),

@@ -15,7 +15,6 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use kv_requests::access::{Grant, Level};
 use kv_requests::reads::{Fetched, StoreHash};
-use kv_store::KvState;
 use replication::{Leadership, MembershipError};
 use tonic::{Request, Response, Status};
 
@@ -23,10 +22,6 @@ use crate::errors::{declined, refused, status};
 use crate::service::{EtcdCaller, EtcdService, reported};
 use crate::snapshot::{self, SnapshotContents};
 use crate::{COMMON_VERSION, VERSION, messages, requests};
-
-/// The store counts as full when less than `1 / FULL_PART` of its quota is free. A margin is needed because writes that
-/// do not fit are refused, so the quota is rarely reached exactly.
-const FULL_PART: u64 = 1000;
 
 #[tonic::async_trait]
 impl Maintenance for EtcdService {
@@ -38,12 +33,13 @@ impl Maintenance for EtcdService {
                 "alarms follow the store's state, and cannot be activated",
             ));
         }
-        // The alarm clears by itself once there is free space, so deactivating it is a no-op.
         let wanted =
             request.alarm == i32::from(AlarmType::None) || request.alarm == i32::from(AlarmType::Nospace);
         let is_asked = request.action == i32::from(AlarmAction::Get) && wanted;
-        let quota = self.handles.limits.quota_bytes();
-        let is_full = self.replica().local(KvState::used) >= quota - quota / FULL_PART;
+        let is_full = self.handles.writes.is_out_of_space();
+        if request.action == i32::from(AlarmAction::Deactivate) && wanted {
+            self.handles.writes.disarm_alarm();
+        }
         let alarm = AlarmMember {
             member_id: self.replica().id(),
             alarm: AlarmType::Nospace.into(),
@@ -65,10 +61,13 @@ impl Maintenance for EtcdService {
         let (used, past) = replica.local(|state| (state.used(), state.past_bytes()));
         let members = replica.members();
         let own = members.iter().find(|member| member.id == replica.id());
-        let errors = match leader {
-            None => vec![Error::NoLeader.text().to_owned()],
-            Some(_) => Vec::new(),
-        };
+        let mut errors = Vec::from_iter(leader.is_none().then(|| Error::NoLeader.text().to_owned()));
+        errors.extend(
+            self.handles
+                .writes
+                .is_out_of_space()
+                .then(|| format!("memberID:{} alarm:NOSPACE ", replica.id())),
+        );
         Ok(Response::new(StatusResponse {
             header: Some(self.header_now()),
             version: VERSION.to_owned(),

@@ -1,19 +1,27 @@
 //! etcd's endpoints for monitoring: its version, health checks and metrics. They need no token.
 
 use std::convert::Infallible;
-use std::sync::LazyLock;
+use std::time::Duration;
 
+use futures::stream::{self, BoxStream};
 use hyper::{Request, Response, StatusCode, Uri};
+use kv_requests::deadline::Deadline;
 use kv_transport::http::{HttpResponse, JSON, complete};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::Service as _;
-use tonic::metadata::MetadataMap;
-use tonic_health::pb::health_server::HealthServer;
-use tonic_health::server::{HealthReporter, HealthService};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::service::EtcdService;
 use crate::{COMMON_VERSION, VERSION};
+
+/// Longer than a failover with any `timing`.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a health `Watch` makes a read.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -40,8 +48,10 @@ pub(crate) fn is_path(path: &str) -> bool {
 /// Serves a path that [`is_path`] accepts. A member without a leader is not healthy, but it is live, because it still serves
 /// local reads.
 pub(crate) async fn serve(service: &EtcdService, uri: &Uri) -> HttpResponse {
-    let (path, mut query) = (uri.path(), uri.query().unwrap_or_default().split('&'));
-    let is_well = match path {
+    let (path, has) = (uri.path(), |pair| {
+        uri.query().unwrap_or_default().split('&').any(|one| one == pair)
+    });
+    let fault = match path {
         "/version" => {
             let versions = format!(
                 r#"{{"etcdserver":"{VERSION}","etcdcluster":"{COMMON_VERSION}","storage":"{COMMON_VERSION}"}}"#
@@ -58,47 +68,111 @@ pub(crate) async fn serve(service: &EtcdService, uri: &Uri) -> HttpResponse {
                 Err(error) => complete(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
             };
         }
-        "/readyz/linearizable_read" => match service.anonymous(&MetadataMap::new()) {
-            Ok(caller) => service
-                .handles
-                .reads
-                .barrier()
-                .current(caller.deadline, |_| ())
-                .await
-                .is_ok(),
-            Err(_) => false,
-        },
-        // Liveness probes that were written before etcd had `/livez` use this instead.
-        "/health" if query.any(|pair| pair == "serializable=true") => true,
-        "/health" | "/readyz" => service.handles.cluster.leader().is_some(),
-        _ => true,
+        // Liveness probes that were written before etcd had `/livez` use this instead. A restart frees no space.
+        "/health" if has("serializable=true") => None,
+        "/health" if !has("exclude=NOSPACE") && service.handles.writes.is_out_of_space() => {
+            Some(("ALARM NOSPACE", ""))
+        }
+        "/health" | "/readyz" | "/readyz/linearizable_read" => read_fault(service).await,
+        _ => None,
     };
-    let body = match (path, is_well) {
-        ("/health", true) => r#"{"health":"true","reason":""}"#,
-        ("/health", false) => r#"{"health":"false","reason":"RAFT NO LEADER"}"#,
-        (_, true) => "ok\n",
-        (_, false) => "no leader\n",
+    let (status, (reason, line)) = fault.map_or((StatusCode::OK, ("", "ok")), |fault| {
+        (StatusCode::SERVICE_UNAVAILABLE, fault)
+    });
+    let body = match path {
+        "/health" => format!(r#"{{"health":"{}","reason":"{reason}"}}"#, fault.is_none()),
+        _ => format!("{line}\n"),
     };
-    complete(
-        if is_well {
-            StatusCode::OK
-        } else {
-            StatusCode::SERVICE_UNAVAILABLE
-        },
-        TEXT,
-        body,
-    )
+    complete(status, TEXT, body)
 }
 
-/// Serves `grpc.health.v1.Health`. As in etcd, a running member is `SERVING`, with or without a leader.
-pub(crate) async fn grpc_health(request: Request<Body>) -> Result<Response<Body>, Infallible> {
-    // A `Watch` call ends when its reporter is dropped.
-    static REPORTER: LazyLock<HealthReporter> = LazyLock::new(HealthReporter::new);
-    let server = HealthServer::new(HealthService::from_health_reporter(REPORTER.clone()));
-    server
+/// Makes a linearizable read. Returns why it fails, as `/health` and as `/readyz` say it.
+async fn read_fault(service: &EtcdService) -> Option<(&'static str, &'static str)> {
+    if service.handles.cluster.leader().is_none() {
+        return Some(("RAFT NO LEADER", "no leader"));
+    }
+    if service.replica().await_rules().await.is_err() {
+        return Some(("NO ACCESS RULES", "no access rules"));
+    }
+    if service.handles.cluster.is_edge_cache() {
+        return None;
+    }
+    let read = service
+        .handles
+        .reads
+        .barrier()
+        .current(Deadline::new(READ_TIMEOUT, Duration::ZERO), |_| ());
+    read.await
+        .err()
+        .map(|_| ("RANGE ERROR:context deadline exceeded", "the read timed out"))
+}
+
+/// Serves `grpc.health.v1.Health`, which agrees with `/readyz`.
+pub(crate) async fn grpc_health(
+    service: EtcdService,
+    request: Request<Body>,
+) -> Result<Response<Body>, Infallible> {
+    HealthServer::new(service)
         .accept_compressed(CompressionEncoding::Gzip)
         .call(request)
         .await
+}
+
+async fn serving_status(service: &EtcdService) -> HealthCheckResponse {
+    let is_serving = !service.until.is_requested() && read_fault(service).await.is_none();
+    let status = if is_serving {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
+    };
+    HealthCheckResponse {
+        status: status.into(),
+    }
+}
+
+/// As in etcd, only the whole server has a status.
+fn check_name(request: &tonic::Request<HealthCheckRequest>) -> Result<(), Status> {
+    request
+        .get_ref()
+        .service
+        .is_empty()
+        .then_some(())
+        .ok_or_else(|| Status::not_found("service not registered"))
+}
+
+#[tonic::async_trait]
+impl Health for EtcdService {
+    async fn check(
+        &self,
+        request: tonic::Request<HealthCheckRequest>,
+    ) -> Result<tonic::Response<HealthCheckResponse>, Status> {
+        check_name(&request)?;
+        Ok(serving_status(self).await.into())
+    }
+
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: tonic::Request<HealthCheckRequest>,
+    ) -> Result<tonic::Response<Self::WatchStream>, Status> {
+        check_name(&request)?;
+        let changes = stream::unfold((self.clone(), None), |(service, sent)| async move {
+            loop {
+                let (is_stopping, status) = (service.until.is_requested(), serving_status(&service).await);
+                if sent != Some(status) {
+                    return Some((Ok(status), (service, Some(status))));
+                }
+                if is_stopping {
+                    return None;
+                }
+                tokio::time::timeout(WATCH_INTERVAL, service.until.requested())
+                    .await
+                    .ok();
+            }
+        });
+        Ok(tonic::Response::new(Box::pin(changes)))
+    }
 }
 
 fn resident_bytes() -> u64 {

@@ -86,6 +86,7 @@ pub struct MemberTasks {
     pub peers: PeerServer,
     session: Arc<MemberSession>,
     expiry: Expiry,
+    writes: Arc<Writes>,
     history: Arc<MvccHistory>,
     etcd_metrics: EtcdMetrics,
     authenticator: Authenticator,
@@ -99,6 +100,7 @@ impl MemberTasks {
         tokio::join!(
             self.session.keep_open(),
             self.expiry.run(),
+            self.writes.report_quota(),
             self.authenticator.follow_users(),
             self.history.compact_periodically(),
             self.etcd_metrics.count_leader_changes(&self.replica)
@@ -162,6 +164,7 @@ pub fn start(
     let background = MemberTasks {
         peers: PeerServer::new(leader.clone(), bus.local(), authenticator.clone()),
         session: parts.session,
+        writes: writes.clone(),
         expiry: Expiry::new(leader, batcher),
         history: history.clone(),
         etcd_metrics: EtcdMetrics::new(replica).map_err(|error| ServeError(error.to_string()))?,

@@ -13,6 +13,7 @@ use std::time::Duration;
 use kv_api::{KEY_BYTES_MAX, STEPS_MAX, Value};
 use kv_store::{Change, Declined, KvState, NewLease, Outcome, Span, Step, Transaction};
 use replication::Replica;
+use tokio::sync::watch;
 
 use crate::access::Grant;
 use crate::budget::ResponseClaim;
@@ -41,6 +42,7 @@ pub struct Writes {
     offline: OfflineWrites,
     renewals: Renewals,
     limits: RequestLimits,
+    last_refusal: watch::Sender<quota::LastRefusal>,
 }
 
 impl Writes {
@@ -58,6 +60,7 @@ impl Writes {
             offline,
             renewals,
             limits,
+            last_refusal: watch::Sender::new(None),
         }
     }
 
@@ -274,6 +277,10 @@ impl Writes {
             .linearizable(deadline, excess)
             .await
             .unwrap_or(Some(local))
+            .inspect(|_| {
+                self.last_refusal
+                    .send_replace(Some((tokio::time::Instant::now(), self.free_bytes())));
+            })
     }
 
     /// Refuses a change that exceeds the quota. If an earlier attempt of the request was applied, returns that outcome
