@@ -126,7 +126,13 @@ pub fn start(
     let authenticator =
         Authenticator::open(replica.clone(), &settings.access, tokens, upstream.clone(), tasks)?;
 
-    let parts = SharedParts::start(&settings, replica, upstream.clone(), responses, tasks)?;
+    let parts = SharedParts::start(
+        &settings,
+        (replica, &authenticator),
+        upstream.clone(),
+        responses,
+        tasks,
+    )?;
     let (barrier, proposer, outbox) = (parts.barrier, parts.proposer, parts.outbox);
     let (leader, batcher) = (parts.leader, parts.batcher);
     settings.status.set(outbox.clone(), authenticator.clone());
@@ -209,7 +215,7 @@ struct SharedParts {
 impl SharedParts {
     fn start(
         settings: &RequestSettings,
-        replica: &Replica<KvState>,
+        (replica, authenticator): (&Replica<KvState>, &Authenticator),
         upstream: Option<Arc<dyn Upstream>>,
         responses: &Budget,
         tasks: &TaskTracker,
@@ -222,7 +228,10 @@ impl SharedParts {
             batcher.clone(),
             numbers.clone(),
         ));
-        let merger = upstream.map_or_else(|| Merger::Leader(batcher.clone()), Merger::Upstream);
+        let merger = upstream.map_or_else(
+            || Merger::Leader(batcher.clone(), leader.clone(), authenticator.clone()),
+            Merger::Upstream,
+        );
         let outbox = Outbox::open(&settings.outbox_file, replica.clone(), merger, tasks)
             .map_err(|error| ServeError(format!("opening {}: {error}", settings.outbox_file.display())))?;
         let barrier = ReadBarrier::start(

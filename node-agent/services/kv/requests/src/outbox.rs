@@ -20,7 +20,9 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use crate::Upstream;
+use crate::access::Authenticator;
 use crate::consensus::batcher::Batcher;
+use crate::consensus::leader::LeaderClient;
 use crate::consensus::sequence::SequenceNumber;
 use file::{OutboxFile, OutboxFileError};
 use log::OutboxRecord;
@@ -39,16 +41,22 @@ const WRITE_BYTES_MAX: usize = 3 << 20;
 /// Where queued writes are sent to be merged.
 pub(crate) enum Merger {
     /// To the leader of this member's group.
-    Leader(Batcher),
+    Leader(Batcher, Arc<LeaderClient>, Authenticator),
     /// From an edge cache to a member of its upstream group.
     Upstream(Arc<dyn Upstream>),
 }
 
 impl Merger {
     /// Merges writes; `None` if no outcome was reported.
-    async fn merge(&self, member: NodeId, writes: Vec<(Owner, OfflineWrite)>) -> Option<Outcome> {
+    async fn merge(&self, member: NodeId, mut writes: Vec<(Owner, OfflineWrite)>) -> Option<Outcome> {
         match self {
-            Self::Leader(batcher) => batcher.propose_internal(Change::merge(member, writes)).await.ok(),
+            Self::Leader(batcher, leader, authenticator) => {
+                // This member accepted the writes by the rights that it knew while it was cut off.
+                leader.replica.applied_to(leader.read_index().await.ok()?).await;
+                leader.replica.await_rules().await.ok()?;
+                authenticator.drop_forbidden(member, &mut writes);
+                batcher.propose_internal(Change::merge(member, writes)).await.ok()
+            }
             Self::Upstream(upstream) => upstream.merge(member, writes).await,
         }
     }

@@ -104,7 +104,7 @@ impl Users {
     }
 
     /// Waits until this member has received the group's users at least once. Call it before authenticating a write that
-    /// may be queued: the group merges such a write without checking the client's rights again.
+    /// may be queued, so that the member acknowledges no write that the group will drop.
     ///
     /// # Errors
     /// [`RequestError::NotJoined`] when the member has no node ID yet, or is still joining at the deadline.

@@ -16,8 +16,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::Refusal;
-use kv_store::auth::Auth;
-use kv_store::{KvState, OfflineWrite, Owner};
+use kv_store::auth::{Auth, Need};
+use kv_store::{KvState, OfflineWrite, Owner, Span};
 use replication::{NodeId, Replica, ServeError};
 use rustls::ServerConfig;
 use subtle::ConstantTimeEq as _;
@@ -257,18 +257,24 @@ impl Authenticator {
         self.table().map_or(GroupTokens::Open, GroupTokens::Listed)
     }
 
-    /// Turns an edge cache's offline writes into no-ops if their owners may no longer write those keys.
-    pub(crate) fn drop_forbidden(&self, cache: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
+    /// Turns the offline writes of a member or an edge cache into no-ops if their owners may no longer write those keys.
+    pub(crate) fn drop_forbidden(&self, sender: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
         let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
-        let table = self.table();
+        let (table, auth) = (self.table(), self.enabled_users().unwrap_or_default());
+        // The table has only those permissions of users that are on prefixes.
+        let users = BTreeMap::from_iter(auth.users.keys().map(|name| (Owner::of_user(name), name)));
         for (owner, write) in writes {
             let of_owner = || table.as_ref().map(|table| table.writable_by(*owner));
             match writable.entry(*owner).or_insert_with(of_owner) {
                 None => {}
-                // Older edge caches record no owner. They have already acknowledged these writes, most likely to a
+                // Older versions record no owner. They have already acknowledged these writes, most likely to a
                 // valid token.
                 Some(_) if *owner == Owner::NONE => unchecked += 1,
                 Some(prefixes) if prefixes.iter().any(|prefix| write.key.starts_with(&**prefix)) => {}
+                Some(_)
+                    if users.get(owner).is_some_and(|name| {
+                        auth.permits(name, Need::Write(&Span::one((&*write.key).into())))
+                    }) => {}
                 Some(_) => {
                     write.void();
                     forbidden += 1;
@@ -278,17 +284,17 @@ impl Authenticator {
         }
         if forbidden > 0 {
             warn!(
-                cache,
+                sender,
                 writes = forbidden,
-                "dropped offline writes of an edge cache: their tokens may no longer write those keys under \
+                "dropped offline writes: their tokens may no longer write those keys under \
                      the current access rules"
             );
         }
         if unchecked > 0 {
             warn!(
-                cache,
+                sender,
                 writes = unchecked,
-                "merging offline writes without an access check: the edge cache is too old to record their tokens"
+                "merging offline writes without an access check: an older version queued them without their tokens"
             );
         }
     }

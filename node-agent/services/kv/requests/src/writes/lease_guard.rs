@@ -9,6 +9,18 @@ use replication::{Feature, Replica};
 use crate::reads::ReadBarrier;
 use crate::{RequestError, Requester};
 
+/// Makes the state machine check a user's rights, which this member may know only in an outdated form.
+pub(super) fn as_user(change: Change, requester: Requester<'_>) -> Change {
+    match requester.grant.user() {
+        Some((user, stamp)) => Change::AsUser {
+            user: user.clone(),
+            stamp,
+            change: Box::new(change),
+        },
+        None => change,
+    }
+}
+
 /// Returns the change to propose for `change`.
 ///
 /// Once all members can read [`Change::Guarded`], the state machine checks the ownership. Until then this member checks
@@ -19,9 +31,8 @@ pub(super) async fn guard<'a>(
     change: &'a Change,
     requester: Requester<'_>,
 ) -> Result<Cow<'a, Change>, RequestError> {
-    if let Some((user, stamp)) = requester.grant.user() {
-        let (user, change) = (user.clone(), Box::new(change.clone()));
-        return Ok(Cow::Owned(Change::AsUser { user, stamp, change }));
+    if requester.grant.is_user() {
+        return Ok(Cow::Owned(as_user(change.clone(), requester)));
     }
     let (owner, revokes) = (requester.owner(), matches!(change, Change::Revoke { .. }));
     let is_exempt = owner == Owner::NONE

@@ -112,7 +112,15 @@ impl OfflineWrites {
         // which they were accepted. An edge cache queues every write at once, because a round trip over the WAN link is
         // too slow for a local response.
         let in_doubt = if !self.is_edge_cache() && self.outbox.is_empty() {
-            match self.proposer.attempt(write.change(), requester, deadline).await {
+            match self
+                .proposer
+                .attempt(
+                    super::lease_guard::as_user(write.change(), requester),
+                    requester,
+                    deadline,
+                )
+                .await
+            {
                 Ok((outcome, identity)) => {
                     if self.is_durable_here(&outcome, &write.key, deadline).await {
                         return accepted(outcome, &write.change(), identity.ticket())
@@ -131,12 +139,10 @@ impl OfflineWrites {
             key: write.key.clone(),
             value: write.value,
             request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
-            owner: match (self.is_edge_cache(), requester.owner()) {
-                (false, _) => in_doubt.as_ref().map_or(Owner::NONE, WriteIdentity::owner),
-                // Mark the write as made without a token. The member that merges an edge cache's write checks the
-                // owner's rights again.
-                (true, Owner::NONE) => Owner::anonymous(),
-                (true, owner) => owner,
+            // The owner's rights are checked again before the merge. Only older versions record no owner.
+            owner: match requester.owner() {
+                Owner::NONE => Owner::anonymous(),
+                owner => owner,
             },
             unix_ms: self.replica.unix_ms(),
         };
