@@ -167,6 +167,10 @@ impl Auth for EtcdService {
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
         let (caller, asked) = administrator(self, request)?;
+        // An unset variable in a script must not let anyone log in as this user.
+        if asked.password.is_empty() && asked.hashed_password.is_empty() {
+            return Err(Status::invalid_argument("the new password is empty"));
+        }
         let hash = password_hash(self, &caller, asked.password, &asked.hashed_password).await?;
         let header = change(
             self,

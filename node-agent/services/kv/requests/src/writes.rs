@@ -1,6 +1,7 @@
 //! Client writes. Both API servers (native and etcd) call [`Writes::submit`], so a write passes the same checks
 //! whichever protocol carried it.
 
+mod alarm;
 mod lease_guard;
 pub(crate) mod offline;
 pub(crate) mod proposer;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_api::{KEY_BYTES_MAX, STEPS_MAX, Value};
+use kv_store::auth::AuthError;
 use kv_store::{Change, Declined, KvState, NewLease, Outcome, Span, Step, Transaction};
 use replication::Replica;
 use tokio::sync::watch;
@@ -42,7 +44,7 @@ pub struct Writes {
     offline: OfflineWrites,
     renewals: Renewals,
     limits: RequestLimits,
-    last_refusal: watch::Sender<quota::LastRefusal>,
+    last_refusal: watch::Sender<alarm::LastRefusal>,
 }
 
 impl Writes {
@@ -92,6 +94,11 @@ impl Writes {
 
     /// Renews a leader-timed lease. Returns `None` if the renewal needs a log entry.
     async fn renew(&self, lease: u64, requester: Requester<'_>) -> Result<Option<Outcome>, RequestError> {
+        if let Some((user, _)) = requester.grant.user()
+            && !self.replica.local(|state| state.user_may_renew(user, lease))
+        {
+            return Err(RequestError::Declined(Declined::Auth(AuthError::Denied)));
+        }
         if !may_write_format_5(&self.replica) {
             return Ok(None);
         }

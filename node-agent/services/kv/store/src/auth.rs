@@ -356,6 +356,13 @@ impl KvState {
         }
     }
 
+    /// As in etcd 3.7, renewing a lease needs the same rights as revoking it. Members check this before a renewal, because
+    /// old log entries must keep their meaning.
+    #[must_use]
+    pub fn user_may_renew(&self, user: &str, lease: u64) -> bool {
+        self.user_may_use_leases(Owner::of_user(user), user, &Change::Revoke { lease })
+    }
+
     /// As in etcd, revoking a lease or attaching a key to it needs the right to write all of its keys.
     fn user_may_use_leases(&self, owner: Owner, user: &str, change: &Change) -> bool {
         let leases = match change {
