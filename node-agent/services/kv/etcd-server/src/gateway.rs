@@ -34,7 +34,7 @@ pub async fn serve_json(
     signals: &ConnectionSignals,
     request: Request<Incoming>,
 ) -> HttpResponse {
-    let origin = Origin::of(request.headers(), &handles.limits.etcd().cors_origins);
+    let origin = Origin::of(&request, &handles.limits.etcd().cors_origins);
     let mut response = match &origin {
         Origin::Allowed(_) if request.method() == hyper::Method::OPTIONS => {
             complete(StatusCode::OK, JSON, "")

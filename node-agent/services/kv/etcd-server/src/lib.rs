@@ -54,6 +54,7 @@ use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::Service as _;
 
+pub use cors::has_foreign_origin;
 pub use gateway::{is_json_path, serve_json};
 use metering::count;
 pub use probes::is_probe_path;

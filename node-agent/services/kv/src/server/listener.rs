@@ -7,7 +7,7 @@ use std::time::Duration;
 use front::{Serve, common_name};
 use futures::future::{BoxFuture, FutureExt as _};
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HeaderValue};
+use hyper::header::{CONNECTION, HeaderValue, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
@@ -83,6 +83,14 @@ impl ClientConnection {
         if self.is_full {
             let why = "this member has reached its connection limit (connectionsMax): use another member";
             return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+        if request.headers().contains_key(ORIGIN)
+            && kv_etcd_server::has_foreign_origin(&request, &self.handles.limits.etcd().cors_origins)
+        {
+            return Err(refuse(
+                StatusCode::FORBIDDEN,
+                "the page's origin is not in corsOrigins",
+            ));
         }
         if !kv_etcd_server::is_probe_path(request.uri().path())
             && let Err(why) = self.handles.cluster.replica().await_rules().await
