@@ -7,6 +7,7 @@ mod moves;
 mod removal;
 mod shell;
 
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -30,6 +31,10 @@ pub(crate) async fn start(
 ) -> anyhow::Result<JoinSet<()>> {
     let (mut tasks, config) = (JoinSet::new(), &live.effective().config);
     describe::begin(config);
+    let file = machine.secret().file;
+    if std::fs::metadata(&file).is_ok_and(|found| found.mode() & 0o004 != 0) {
+        tracing::warn!(file = %file.display(), "every user of this machine may read the secret: run `chmod o-r` on it");
+    }
     if let Some(cache) = Cache::of(config)? {
         let line = cache.line(node, "").await?;
         tasks.spawn(describe::follow_seeds(cache, line, config.clone()));

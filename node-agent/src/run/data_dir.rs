@@ -1,6 +1,7 @@
 //! Locks the data directory, so that only one process uses it.
 
 use std::fs;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
@@ -14,7 +15,7 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory when it is missing, and locks it.
+    /// Creates the directory when it is missing, closes it to other users, and locks it.
     pub(crate) fn take(path: &Path) -> anyhow::Result<Self> {
         Self::take_if_free(path)?.with_context(|| {
             format!(
@@ -26,8 +27,16 @@ impl DataDir {
 
     /// Does the same as [`Self::take`], but returns `None` when another process uses the directory.
     pub(crate) fn take_if_free(path: &Path) -> anyhow::Result<Option<Self>> {
-        fs::create_dir_all(path)
+        path.parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
             .with_context(|| format!("creating the data directory {}", path.display()))?;
+        // The group keeps its rights: Kubernetes grants a volume through it. Only the owner can change the mode.
+        if let Ok(found) = fs::metadata(path)
+            && found.mode() & 0o007 != 0
+        {
+            fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & !0o007)).ok();
+        }
         let file = path.join(LOCK_FILE);
         let lock = fs::OpenOptions::new()
             .create(true)
@@ -56,9 +65,17 @@ const LOCK_FILE: &str = "agent.lock";
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
+
+    #[test]
+    fn new_or_existing_data_dir_is_closed_to_other_users() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
+        for (path, mode) in [(dir.path(), 0o750), (&dir.path().join("new"), 0o700)] {
+            DataDir::take(path).unwrap();
+            assert_eq!(fs::metadata(path).unwrap().mode() & 0o777, mode);
+        }
+    }
 
     #[test]
     fn data_dir_has_one_owner() {
