@@ -4,6 +4,7 @@
 //! This crate depends on no other crate of Quorate, and knows nothing of Raft, of the services or of Kubernetes.
 
 pub mod atomic;
+pub mod audit;
 pub mod bytes;
 mod compat;
 mod error;

@@ -9,7 +9,7 @@ use etcd_api::Error;
 use etcd_api::etcdserverpb::auth_server::Auth;
 use etcd_api::etcdserverpb::permission::Type;
 use etcd_api::etcdserverpb::*;
-use kv_requests::access::{Grant, Level, Tokens};
+use kv_requests::access::{Grant, Level, Tokens, client_address};
 use kv_requests::users::{UserError, Users};
 use kv_store::auth::{self, Access, AuthChange, PasswordHash, ROOT};
 use kv_store::etcd::{End, Span};
@@ -25,8 +25,8 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthEnableRequest>,
     ) -> Result<Response<AuthEnableResponse>, Status> {
-        let (caller, _) = administrator(self, request)?;
-        let header = change(self, &caller, None, AuthChange::Enable).await?;
+        let (admin, _) = administrator(self, request)?;
+        let header = change(self, &admin, None, AuthChange::Enable).await?;
         Ok(Response::new(AuthEnableResponse { header }))
     }
 
@@ -34,12 +34,12 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthDisableRequest>,
     ) -> Result<Response<AuthDisableResponse>, Status> {
-        let (caller, _) = administrator(self, request)?;
+        let (admin, _) = administrator(self, request)?;
         if has_tokens(self)
             && !self
                 .handles
                 .users
-                .current(caller.deadline)
+                .current(admin.caller.deadline)
                 .await
                 .map_err(status)?
                 .is_enabled
@@ -48,7 +48,7 @@ impl Auth for EtcdService {
                 "the tokens file requires authentication: remove the option tokensFile to open the store",
             ));
         }
-        let header = change(self, &caller, None, AuthChange::Disable).await?;
+        let header = change(self, &admin, None, AuthChange::Disable).await?;
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
@@ -76,6 +76,7 @@ impl Auth for EtcdService {
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
         let caller = self.anonymous(request.metadata())?;
+        let from = client_address(request.metadata().as_ref()).to_owned();
         let AuthenticateRequest { name, password } = request.into_inner();
         let token = match self
             .handles
@@ -84,7 +85,13 @@ impl Auth for EtcdService {
         {
             Some(true) => password,
             in_file => match self.handles.users.login(&name, password, caller.deadline).await {
-                Err(UserError::Disabled) if in_file.is_some() => return Err(Error::AuthFailed.into()),
+                Err(UserError::Disabled) if in_file.is_none() => {
+                    return Err(user_status(UserError::Disabled));
+                }
+                Err(UserError::Disabled | UserError::WrongPassword) => {
+                    base::audit::failed_login(&name, &from);
+                    return Err(Error::AuthFailed.into());
+                }
                 token => token.map_err(user_status)?,
             },
         };
@@ -98,7 +105,7 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         if asked.name.is_empty() {
             return Err(Error::UserEmpty.into());
         }
@@ -107,11 +114,11 @@ impl Auth for EtcdService {
         }
         let password = match asked.options.is_some_and(|options| options.no_password) {
             true => None,
-            false => Some(password_hash(self, &caller, asked.password, &asked.hashed_password).await?),
+            false => Some(password_hash(self, &admin, asked.password, &asked.hashed_password).await?),
         };
         let header = change(
             self,
-            &caller,
+            &admin,
             None,
             AuthChange::AddUser(asked.name.into(), password),
         )
@@ -151,10 +158,10 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthUserDeleteRequest>,
     ) -> Result<Response<AuthUserDeleteResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         let header = change(
             self,
-            &caller,
+            &admin,
             Some(&asked.name),
             AuthChange::DeleteUser(asked.name.as_str().into()),
         )
@@ -166,15 +173,15 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         // An unset variable in a script must not let anyone log in as this user.
         if asked.password.is_empty() && asked.hashed_password.is_empty() {
             return Err(Status::invalid_argument("the new password is empty"));
         }
-        let hash = password_hash(self, &caller, asked.password, &asked.hashed_password).await?;
+        let hash = password_hash(self, &admin, asked.password, &asked.hashed_password).await?;
         let header = change(
             self,
-            &caller,
+            &admin,
             Some(&asked.name),
             AuthChange::SetPassword(asked.name.as_str().into(), hash),
         )
@@ -186,9 +193,9 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthUserGrantRoleRequest>,
     ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         let grant = AuthChange::GrantRole(asked.user.as_str().into(), asked.role.into());
-        let header = change(self, &caller, Some(&asked.user), grant).await?;
+        let header = change(self, &admin, Some(&asked.user), grant).await?;
         Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
@@ -196,9 +203,9 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthUserRevokeRoleRequest>,
     ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         let revoke = AuthChange::RevokeRole(asked.name.as_str().into(), asked.role.into());
-        let header = change(self, &caller, Some(&asked.name), revoke).await?;
+        let header = change(self, &admin, Some(&asked.name), revoke).await?;
         Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
@@ -206,11 +213,11 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthRoleAddRequest>,
     ) -> Result<Response<AuthRoleAddResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         if asked.name.is_empty() {
             return Err(Error::RoleEmpty.into());
         }
-        let header = change(self, &caller, None, AuthChange::AddRole(asked.name.into())).await?;
+        let header = change(self, &admin, None, AuthChange::AddRole(asked.name.into())).await?;
         Ok(Response::new(AuthRoleAddResponse { header }))
     }
 
@@ -259,10 +266,10 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthRoleDeleteRequest>,
     ) -> Result<Response<AuthRoleDeleteResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         let header = change(
             self,
-            &caller,
+            &admin,
             Some(&asked.role),
             AuthChange::DeleteRole(asked.role.as_str().into()),
         )
@@ -274,10 +281,10 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<AuthRoleGrantPermissionResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         let permission = permission(&asked.perm.ok_or(Error::PermissionNotGiven)?)?;
         let grant = AuthChange::GrantPermission(asked.name.as_str().into(), permission);
-        let header = change(self, &caller, Some(&asked.name), grant).await?;
+        let header = change(self, &admin, Some(&asked.name), grant).await?;
         Ok(Response::new(AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -285,31 +292,42 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {
-        let (caller, asked) = administrator(self, request)?;
+        let (admin, asked) = administrator(self, request)?;
         let span = requests::span(&asked.key, &asked.range_end).map_err(|_| Error::PermissionNotGranted)?;
         let revoke = AuthChange::RevokePermission(asked.role.as_str().into(), span);
-        let header = change(self, &caller, Some(&asked.role), revoke).await?;
+        let header = change(self, &admin, Some(&asked.role), revoke).await?;
         Ok(Response::new(AuthRoleRevokePermissionResponse { header }))
     }
 }
 
+struct Administrator {
+    caller: EtcdCaller,
+    address: String,
+}
+
 /// Authenticates the client of a change, who must be an administrator.
-fn administrator<T>(service: &EtcdService, request: Request<T>) -> Result<(EtcdCaller, T), Status> {
+fn administrator<T>(service: &EtcdService, request: Request<T>) -> Result<(Administrator, T), Status> {
     let caller = service.caller(request.metadata())?;
     caller.grant.check(Level::Admin, "").map_err(refused)?;
-    Ok((caller, request.into_inner()))
+    let address = client_address(request.metadata().as_ref()).to_owned();
+    Ok((Administrator { caller, address }, request.into_inner()))
 }
 
 /// Commits a change of the user or role `name`, and returns the response's header.
 async fn change(
     service: &EtcdService,
-    caller: &EtcdCaller,
+    Administrator { caller, address }: &Administrator,
     name: Option<&String>,
     change: AuthChange,
 ) -> Result<Option<ResponseHeader>, Status> {
+    // `Debug` hides the hashes of passwords.
+    let what = format!("{change:?}");
     let changed = service.handles.users.change(change, caller.requester()).await;
     match changed.map_err(user_status) {
-        Ok(()) => Ok(Some(service.header_now())),
+        Ok(()) => {
+            base::audit::change(&what, caller.grant.name().unwrap_or("anonymous"), address);
+            Ok(Some(service.header_now()))
+        }
         Err(status)
             if status.code() == Code::FailedPrecondition
                 && name.is_some_and(|name| names(service).contains(name)) =>
@@ -349,7 +367,7 @@ async fn read<T>(
 /// The hash of a new password. A client sends either the password, or its bcrypt hash in base64.
 async fn password_hash(
     service: &EtcdService,
-    caller: &EtcdCaller,
+    Administrator { caller, .. }: &Administrator,
     password: String,
     hashed: &str,
 ) -> Result<PasswordHash, Status> {

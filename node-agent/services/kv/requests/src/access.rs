@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, ended_by, load_tokens};
 use hyper::StatusCode;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use kv_api::{ApiResponse, Operation, Refusal, Row, Value};
 use kv_store::auth::{Auth, Need};
 use kv_store::etcd::{End, Span, Txn};
@@ -26,6 +26,18 @@ pub use tokens::Tokens;
 
 /// The authentication scheme of the `Authorization` header (RFC 6750 §2.1).
 pub const SCHEME: &str = "Bearer";
+
+/// The header in which the listener passes the client's IP address on. It overwrites what the client has sent.
+pub const CLIENT_ADDRESS: HeaderName = HeaderName::from_static("quorate-client-address");
+
+/// The IP address of a request's client; empty if it is unknown.
+#[must_use]
+pub fn client_address(headers: &HeaderMap) -> &str {
+    headers
+        .get(CLIENT_ADDRESS)
+        .and_then(|address| address.to_str().ok())
+        .unwrap_or_default()
+}
 
 /// The first byte of an [`Authorization`] that holds a digest. A header cannot contain this byte (RFC 9110 §5.5), so a
 /// client cannot present a digest as its token.

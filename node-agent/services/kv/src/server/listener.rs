@@ -16,6 +16,7 @@ use kv_api::Refusal;
 use kv_etcd_server::WebSocketSession;
 use kv_native::NativeApi;
 use kv_requests::Handles;
+use kv_requests::access::CLIENT_ADDRESS;
 use kv_requests::budget::EvictionSignal;
 use kv_transport::http::{ConnectionSignals, HttpResponse, without_body};
 use replication::Shutdown;
@@ -56,6 +57,8 @@ pub(super) struct ClientConnection {
     pub(super) is_full: bool,
     /// The common name of the client's certificate.
     name: Option<Arc<str>>,
+    /// The client's IP address, for the audit log.
+    address: HeaderValue,
 }
 
 impl ClientConnection {
@@ -70,6 +73,7 @@ impl ClientConnection {
             },
             is_full: false,
             name: None,
+            address: HeaderValue::from_static(""),
         }
     }
 
@@ -100,6 +104,7 @@ impl ClientConnection {
         self.handles
             .authenticator
             .identify(self.name.as_deref(), request.headers_mut());
+        request.headers_mut().insert(CLIENT_ADDRESS, self.address.clone());
         Ok(Admitted(request))
     }
 
@@ -132,6 +137,11 @@ impl Serve for ClientConnection {
     async fn serve(mut self, stream: TcpStream, is_full: bool) {
         let eviction = EvictionSignal::default();
         (self.is_full, self.signals.eviction) = (is_full, eviction.clone());
+        let address = stream
+            .peer_addr()
+            .ok()
+            .and_then(|peer| peer.ip().to_canonical().to_string().try_into().ok());
+        self.address = address.unwrap_or(self.address);
         let replica = self.handles.cluster.replica().clone();
         tokio::select! {
             biased;

@@ -412,6 +412,9 @@ impl ConnectionHandler {
                 let (response, file) = self.web.respond(&request, client.ip(), &[]).await;
                 (response, file, !request.has_body())
             };
+            if let (Status::Unauthorized, Some(sent)) = (response.status, &request.credentials) {
+                base::audit::failed_login(&sent.user, &client.ip().to_canonical().to_string());
+            }
             request.keeps_alive &= is_read && !self.until.is_requested();
             self.send(&mut connection, client, Some(&request), &response, file)
                 .await?;

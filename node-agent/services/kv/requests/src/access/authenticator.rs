@@ -116,7 +116,11 @@ impl Authenticator {
     /// Authenticates a request by its headers, and returns the client's rights.
     pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
         let credential = self.certified(headers).or_else(|| Credential::bearer(headers));
-        self.grant_to(credential.as_ref())
+        self.grant_to(credential.as_ref()).inspect_err(|_| {
+            if credential.is_some() {
+                base::audit::failed_login("a token", super::client_address(headers));
+            }
+        })
     }
 
     /// The rights of a credential. At an edge cache, the intersection of what the group's tokens and its own tokens
