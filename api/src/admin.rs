@@ -3,6 +3,7 @@
 pub mod config;
 pub mod devices;
 pub mod hub;
+pub mod tokens;
 pub mod trash;
 
 use serde::{Deserialize, Serialize};

@@ -5,6 +5,7 @@ use operator_api::admin::RecordBackup;
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, KeysStatus, Origins,
 };
+use operator_api::admin::tokens::AdminToken;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -51,6 +52,21 @@ impl AdminClient {
         )?;
         self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
             .await
+    }
+
+    /// `GET /v1/tokens`, to any member.
+    pub async fn tokens(&self) -> Result<Vec<AdminToken>, ClientError> {
+        self.get(&["v1", "tokens"], MESSAGE_BYTES_MAX).await
+    }
+
+    /// `POST /v1/tokens`, to the leader. Safe to retry.
+    pub async fn create_token(&self, token: &AdminToken) -> Result<(), ClientError> {
+        self.change(&["v1", "tokens"], token).await
+    }
+
+    /// `POST /v1/tokens/revoke`, to the leader. Returns whether a token had this name.
+    pub async fn revoke_token(&self, name: &str) -> Result<bool, ClientError> {
+        self.change(&["v1", "tokens", "revoke"], &name).await
     }
 
     async fn change<T: DeserializeOwned>(

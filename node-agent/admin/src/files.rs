@@ -6,7 +6,6 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -16,20 +15,19 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryStreamExt};
+use futures::stream::{self};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery};
 use operator_api::config::LOCAL_ROOT;
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use super::body::ByteStream;
+use super::body::{drain, timed};
 pub use super::file_error::FileError;
 use super::trash::Trash;
-use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale, authorize};
-
-/// The content of a file, in chunks. An error ends the stream.
-pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
+use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
 
 /// Files that a group holds.
 pub trait FileStore: Send + Sync + 'static {
@@ -103,9 +101,9 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
 async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Result<Response, ErrorResponse> {
     let is_stale = accepts_stale(&headers);
-    // This member's access rules may be stale too, and a witness has none.
+    // This member's access rules may be stale too.
     if is_stale {
-        ensure_token(&admin, &headers, "a listing without a leader")?;
+        ensure_token(reader, &headers, "a listing without a leader")?;
     }
     let first = admin.files()?.list(is_stale.then(String::new)).await;
     let first = first.map_err(|error| admin.file_refusal(error))?;
@@ -167,9 +165,10 @@ async fn explain(
 }
 
 /// Fails without the token, and says whether it is wrong or `what` lacks it.
-pub(super) fn ensure_token(admin: &Admin, headers: &HeaderMap, what: &str) -> Result<(), ErrorResponse> {
+pub(super) fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> Result<(), ErrorResponse> {
     match headers.contains_key(header::AUTHORIZATION) {
-        true => authorize(&(admin.tokens)(), headers).map(drop),
+        _ if matches!(reader, Reader::Authorized) => Ok(()),
+        true => Err(super::access::wrong_token()),
         false => Err(needs_token(what)),
     }
 }
@@ -235,7 +234,6 @@ async fn put(
     let lent = Arc::clone(&body);
     let lent = stream::poll_fn(move |context| lock(&lent).poll_next_unpin(context)).boxed();
     let stored = async {
-        authorize(&(admin.tokens)(), &headers)?;
         admin
             .files()?
             .put(path, source(terms)?, length, lent)
@@ -244,33 +242,13 @@ async fn put(
     };
     let outcome = stored.await;
     if outcome.is_err() {
-        // Drain the body, or a client that is still sending would see a connection reset instead of the response (RFC
-        // 9112 §9.6).
-        let rest = stream::poll_fn(move |context| lock(&body).poll_next_unpin(context));
-        let drain = rest
-            .take_while(|chunk| std::future::ready(chunk.is_ok()))
-            .for_each(|_| std::future::ready(()));
-        tokio::time::timeout(DRAIN_TIMEOUT, drain).await.ok();
+        drain(stream::poll_fn(move |context| lock(&body).poll_next_unpin(context)).boxed()).await;
     }
     outcome.map(axum::Json)
 }
 
 fn lock(body: &Mutex<ByteStream>) -> MutexGuard<'_, ByteStream> {
     body.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Streams a request body. It ends with an error if the client sends nothing for [`BODY_IDLE_MAX`].
-pub(super) fn timed(body: Body) -> ByteStream {
-    let chunks = body.into_data_stream().map_err(io::Error::other);
-    let chunks = tokio_stream::StreamExt::timeout(chunks, BODY_IDLE_MAX);
-    let chunks = chunks.map(|chunk| match chunk {
-        Ok(chunk) => chunk,
-        Err(_) => {
-            let silence = format!("the client sent nothing for {} s", BODY_IDLE_MAX.as_secs());
-            Err(io::Error::new(io::ErrorKind::TimedOut, silence))
-        }
-    });
-    chunks.boxed()
 }
 
 impl Admin {
@@ -344,9 +322,3 @@ fn content(sha256: &str, size: u64, bytes: ByteStream) -> Response {
     ];
     (headers, Body::from_stream(bytes)).into_response()
 }
-
-/// Idle timeout of an upload.
-const BODY_IDLE_MAX: Duration = Duration::from_secs(30);
-
-/// How long the rest of a refused body is read and thrown away.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

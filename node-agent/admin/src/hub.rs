@@ -137,9 +137,13 @@ async fn audit(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubAudit>
 
 async fn order(
     State(admin): Shared,
-    _: Authorized,
+    Authorized(scoped): Authorized,
     Body(order): Body<HubOrder>,
 ) -> Result<Json<HubDone>, ErrorResponse> {
+    // A bot could otherwise make itself an owner.
+    if let (Some(token), HubOrder::PutAccount { .. } | HubOrder::RemoveAccount { .. }) = (&scoped, &order) {
+        return Err(super::access::out_of_scope(token));
+    }
     admin.respond(admin.hub()?.order(order).await.map(|done| HubDone { done }))
 }
 

@@ -1,9 +1,10 @@
 //! The admin port: health, readiness, metrics, status, and the membership and file APIs for administrators and the
 //! operator.
 //!
-//! Reads need no authentication, except for files that access rules deny to the caller's address. Every change needs
-//! the group's token. A request that only the leader can serve gets status 421 with the leader's admin address.
+//! `access.rs` says who may use each route. A request that only the leader can serve gets status 421 with the leader's
+//! admin address.
 
+mod access;
 mod archived;
 mod backup;
 mod changes;
@@ -18,6 +19,7 @@ mod page;
 mod recovery;
 mod relay;
 pub mod server;
+mod tokens;
 pub mod trash;
 
 use std::convert::Infallible;
@@ -51,6 +53,7 @@ use telemetry::Metrics;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use access::{Authorized, Reader};
 pub use archived::Archived;
 use changes::Changes;
 use files::FileStore;
@@ -218,20 +221,12 @@ pub fn router(admin: Admin) -> Router {
         .merge(recovery::routes())
         .merge(config::routes())
         .merge(keys::routes())
+        .merge(tokens::routes())
         .merge(relay::routes())
-        .fallback(async || {
-            ErrorResponse::new(
-                StatusCode::NOT_FOUND,
-                "there is no such page; GET / shows this member's status page",
-            )
-        })
-        .method_not_allowed_fallback(async || {
-            ErrorResponse::new(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "this path does not support the request's HTTP method",
-            )
-        })
+        .fallback(async || access::not_found())
+        .method_not_allowed_fallback(async || access::wrong_method())
         .layer(from_fn_with_state(Changes::default(), changes::carry_out))
+        .layer(from_fn_with_state(admin.clone(), access::decide))
         .with_state(admin)
 }
 
@@ -530,78 +525,11 @@ impl IntoResponse for ErrorResponse {
     }
 }
 
-/// Proof that a request carried the group's token. Handlers that change something take it as an argument.
-struct Authorized;
-
-impl FromRequestParts<Arc<Admin>> for Authorized {
-    type Rejection = ErrorResponse;
-
-    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, ErrorResponse> {
-        authorize(&(admin.tokens)(), &parts.headers)
-    }
-}
-
-/// The caller of a request for which the token is optional.
-#[derive(Debug, Clone, Copy)]
-enum Reader {
-    /// The caller sent the group's token.
-    Authorized,
-    /// The caller is identified only by its IP address.
-    Anonymous(IpAddr),
-}
-
-impl FromRequestParts<Arc<Admin>> for Reader {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, Infallible> {
-        if authorize(&(admin.tokens)(), &parts.headers).is_ok() {
-            return Ok(Self::Authorized);
-        }
-        let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
-        let address = peer.map_or(Ipv6Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical());
-        Ok(Self::Anonymous(address))
-    }
-}
-
 /// Whether a listing may come from this member's own copy of the state.
 fn accepts_stale(headers: &HeaderMap) -> bool {
     headers
         .get(operator_api::admin::STALE_HEADER)
         .is_some_and(|value| value == "true")
-}
-
-fn authorize(tokens: &[String], headers: &HeaderMap) -> Result<Authorized, ErrorResponse> {
-    if tokens.is_empty() {
-        return Err(ErrorResponse::new(
-            StatusCode::FORBIDDEN,
-            "this member accepts no changes: its configuration names no tokenFile",
-        ));
-    }
-    let carried = headers
-        .get(header::AUTHORIZATION)
-        .map(HeaderValue::as_bytes)
-        .and_then(|value| value.split_at_checked(AUTHORIZATION_SCHEME.len()))
-        // RFC 9110 §11.1: the scheme's name is case-insensitive.
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case(AUTHORIZATION_SCHEME.as_bytes()))
-        .and_then(|(_, rest)| rest.strip_prefix(b" "));
-    let Some(carried) = carried else {
-        return Err(ErrorResponse::new(
-            StatusCode::UNAUTHORIZED,
-            "changes need the group's token: send `Authorization: Bearer <token>`",
-        ));
-    };
-    // Compare in constant time, so that timing does not reveal a correct prefix.
-    if tokens
-        .iter()
-        .any(|token| bool::from(carried.ct_eq(token.as_bytes())))
-    {
-        Ok(Authorized)
-    } else {
-        Err(ErrorResponse::new(
-            StatusCode::UNAUTHORIZED,
-            "the token is not this group's token",
-        ))
-    }
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ async fn relay(
         }
         _ => {
             ensure_token(
-                &admin,
+                reader,
                 request.headers(),
                 "a request that this member relays to another",
             )?;

@@ -42,6 +42,8 @@ pub enum Command {
     Backup(crate::backup::Args),
     /// Confirm a changed secret or admin token that the group does not put into force by itself, when an alarm asks for it.
     AcceptSecret(crate::accept_secret::Args),
+    /// Create, list or revoke admin tokens that permit only reading, backups, files or a hub's bot.
+    Tokens(crate::tokens::Args),
     /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
     Recover(crate::recover::Args),
 }
@@ -70,6 +72,7 @@ impl Command {
                     .await
                     .map(|()| ExitCode::SUCCESS),
                 Self::AcceptSecret(args) => crate::accept_secret::run(args).await.map(|()| ExitCode::SUCCESS),
+                Self::Tokens(args) => crate::tokens::run(args).await.map(|()| ExitCode::SUCCESS),
                 Self::Recover(args) => crate::recover::run(args).await.map(|()| ExitCode::SUCCESS),
             }
         })

@@ -29,5 +29,6 @@ pub mod services;
 pub mod status;
 pub mod table;
 pub mod target;
+pub mod tokens;
 
 pub use command::Command;

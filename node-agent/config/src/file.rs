@@ -205,7 +205,7 @@ pub(crate) fn check_cache(
 }
 
 /// Checks that a member's name is usable as a metric label, a file name and a DNS label.
-fn validate_name(name: &str) -> anyhow::Result<()> {
+pub(crate) fn validate_name(name: &str) -> anyhow::Result<()> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(allowed) || name.starts_with('.') {
         bail!(

@@ -11,6 +11,7 @@
 //! | `change.rs`, `rollback.rs` | on the leader: validate and commit a change, and take it back |
 //! | `own_files.rs`, `baseline.rs` | find the edits in the member's files |
 //! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
+//! | `tokens.rs` | the admin tokens with a scope |
 //! | `startup.rs` | what a member must know before it can read its log |
 //! | `document.rs`, `lines.rs` | validate a file for `quorate-agent config`, and find the line of a mistake |
 
@@ -31,6 +32,7 @@ mod rollback;
 pub mod service;
 mod startup;
 pub mod syntax;
+mod tokens;
 mod version;
 mod writers;
 

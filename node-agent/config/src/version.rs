@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::effects::restricts_access;
 use crate::rollback::Rollback;
+use crate::tokens::Tokens;
 use crate::writers::Writers;
 
 /// The content of one version.
@@ -22,6 +23,8 @@ pub(super) struct Version {
     pub(super) writers: Writers,
     #[serde(default)]
     pub(super) rollback: Rollback,
+    #[serde(default)]
+    pub(super) tokens: Tokens,
 }
 
 impl Version {
