@@ -68,6 +68,10 @@ settings! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
         pub token_file: Option<PathBuf>,
+        /// Whether the admin port refuses tokens that arrive over plain HTTP from another machine.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        [machine]
+        pub admin_tokens_need_tls: bool,
         /// Format of log lines.
         #[serde(default)]
         [machine]
@@ -154,6 +158,7 @@ impl MemberConfig {
             durability: Durability::default(),
             peer_tls: None,
             token_file: None,
+            admin_tokens_need_tls: false,
             log_format: LogFormat::default(),
             log_level: default_log_level(),
             drain_seconds: default_drain_seconds(),

@@ -185,11 +185,12 @@ impl Member {
         tracing::info!(member = config.name, service = %kind, admin = %address(&listener), "the member runs");
         Ok(Self {
             node: started.node,
-            config: started.config,
+            config: started.config.clone(),
             service: JoinSet::from_iter([started.serving]),
             admin: JoinSet::from_iter([admin_server::server::serve(
                 listener,
                 admin_server::router(admin),
+                Some(started.config),
                 stop_admin.clone(),
             )]),
             phase,

@@ -9,6 +9,8 @@ mod devices;
 pub mod leader;
 mod membership;
 mod relay;
+mod tls;
+mod token_key;
 mod transport;
 mod trash;
 
@@ -33,6 +35,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use body::Body;
 pub use body::Response;
+pub use token_key::TokenKey;
 pub use transport::{RequestBody, Tcp, Transport, TransportError};
 
 /// A client of one member's admin API. Cheap to clone; clones share their transport.

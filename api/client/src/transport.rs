@@ -6,10 +6,15 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use operator_api::AUTHORIZATION_SCHEME;
+
+use crate::tls::{Connections, Handshake};
+use crate::token_key::TokenKey;
 
 /// A transport failure: no response arrived, or the response could not be decoded.
 pub type TransportError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,9 +32,10 @@ pub trait Transport: Send + Sync {
     ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>>;
 }
 
-/// HTTP/1.1 over direct TCP connections. Proxy settings are ignored, because a proxy would see the group's token.
+/// HTTP/1.1 over direct TCP connections; proxy settings are ignored. A request with a token uses TLS, unless the member
+/// has none.
 #[derive(Debug)]
-pub struct Tcp(Client<HttpConnector, RequestBody>);
+pub struct Tcp(Client<HttpConnector, RequestBody>, Connections);
 
 impl Tcp {
     /// A transport that keeps connections open between requests.
@@ -38,7 +44,10 @@ impl Tcp {
         builder
             .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .pool_timer(TokioTimer::new());
-        Self(builder.build(connector(connect_timeout)))
+        Self(
+            builder.build(connector(connect_timeout)),
+            Connections::new(connector(connect_timeout), POOL_IDLE_TIMEOUT),
+        )
     }
 
     /// A transport that opens a new connection for each request.
@@ -46,7 +55,10 @@ impl Tcp {
     pub fn unpooled(connect_timeout: Duration) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_max_idle_per_host(0);
-        Self(builder.build(connector(connect_timeout)))
+        Self(
+            builder.build(connector(connect_timeout)),
+            Connections::new(connector(connect_timeout), Duration::ZERO),
+        )
     }
 }
 
@@ -55,8 +67,28 @@ impl Transport for Tcp {
         &self,
         request: Request<RequestBody>,
     ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>> {
-        let response = self.0.request(request);
-        Box::pin(async move { Ok(response.await?) })
+        Box::pin(async move {
+            let mut request = request;
+            let header = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
+            if let Some(key) = header
+                .and_then(|header| header.get(AUTHORIZATION_SCHEME.len() + 1..))
+                .map(TokenKey::of_token)
+            {
+                match self.1.open(request.uri().clone(), &key).await? {
+                    Handshake::Done(connection) => return self.1.send(connection, request).await,
+                    Handshake::NoTls => {}
+                    // The member gets neither the token nor the body, and responds as to any wrong token.
+                    Handshake::OtherKey => {
+                        request
+                            .headers_mut()
+                            .insert(AUTHORIZATION, HeaderValue::from_static("Bearer withheld"));
+                        request.headers_mut().remove(CONTENT_LENGTH);
+                        *request.body_mut() = RequestBody::default();
+                    }
+                }
+            }
+            Ok(self.0.request(request).await?)
+        })
     }
 }
 

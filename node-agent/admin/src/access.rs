@@ -14,6 +14,7 @@ use operator_api::admin::tokens::TokenScope::{self, Backup, Bot, Files, Read};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
+use super::tls::Encrypted;
 use super::{Admin, ErrorResponse, Shared};
 
 /// The group's token permits everything. The lists name the scopes that are permitted too.
@@ -129,7 +130,7 @@ pub(super) async fn decide(State(admin): Shared, request: Request, next: Next) -
         }
         Ok(None) => {}
         Err(refusal) => {
-            super::files::drain(super::files::timed(body)).await;
+            super::body::drain(super::body::timed(body)).await;
             return refusal.into_response();
         }
     }
@@ -166,6 +167,16 @@ async fn authenticate(admin: &Admin, parts: &Parts) -> Result<Authorized, ErrorR
             "changes need the group's token: send `Authorization: Bearer <token>`",
         )
     })?;
+    let needs_tls = admin
+        .config
+        .as_ref()
+        .is_some_and(|live| live.effective().config.admin_tokens_need_tls);
+    if needs_tls && parts.extensions.get::<Encrypted>().is_none() && !client(parts).is_loopback() {
+        base::audit::failed_login("an admin token", &client(parts).to_string());
+        return Err(forbidden(
+            "the token is wrong, or was sent without TLS (adminTokensNeedTls)",
+        ));
+    }
     // Compare in constant time, so that timing does not reveal a correct prefix.
     if tokens.iter().any(|token| carried.ct_eq(token.as_bytes()).into()) {
         return Ok(Authorized(None));

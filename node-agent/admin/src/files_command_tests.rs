@@ -38,6 +38,7 @@ impl Group {
             tasks.spawn(crate::server::serve(
                 listener,
                 crate::router(admin),
+                None,
                 until.clone(),
             ));
         }

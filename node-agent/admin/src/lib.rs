@@ -7,6 +7,7 @@
 mod access;
 mod archived;
 mod backup;
+mod body;
 mod changes;
 mod config;
 pub mod devices;
@@ -19,18 +20,16 @@ mod page;
 mod recovery;
 mod relay;
 pub mod server;
+mod tls;
 mod tokens;
 pub mod trash;
 
-use std::convert::Infallible;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{ConnectInfo, FromRequestParts, State};
-use axum::http::request::Parts;
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
@@ -48,7 +47,6 @@ use replication::edge::EdgeCacheReport;
 use replication::{
     Health, Identity, LogEnd, MembershipError, Node, NodeId, NodeStatus, RecentEntry, TakenBackup,
 };
-use subtle::ConstantTimeEq;
 use telemetry::Metrics;
 use tokio::sync::watch;
 use uuid::Uuid;

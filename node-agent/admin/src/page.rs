@@ -104,7 +104,12 @@ mod tests {
         other.status.alarm = Some("its disk is full".to_owned());
         let until = Shutdown::new();
         let mut tasks = JoinSet::new();
-        tasks.spawn(server::serve(listener, router(other.admin().0), until.clone()));
+        tasks.spawn(server::serve(
+            listener,
+            router(other.admin().0),
+            None,
+            until.clone(),
+        ));
         let asked = TestPage::new(Setup::new(true, "127.0.0.1:9401", &address));
         let page = asked.get().await.1;
         assert!(page.contains("the group has two voters"), "{page}");

@@ -100,7 +100,7 @@ mod tests {
         let listener = server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let leader = listener.local_addr().unwrap().to_string();
         let routes = |leads| router(Setup::new(leads, "127.0.0.1:1", &leader).admin().0);
-        let _server = JoinSet::from_iter([server::serve(listener, routes(true), Shutdown::new())]);
+        let _server = JoinSet::from_iter([server::serve(listener, routes(true), None, Shutdown::new())]);
         for (path, token, expected) in [
             (format!("{leader}/v1/files"), TOKEN, 200),
             (format!("{leader}/v1/status"), "wrong", 200),

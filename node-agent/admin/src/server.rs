@@ -17,10 +17,14 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use member_config::LiveConfig;
 use replication::Shutdown;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio_util::either::Either;
+
+use crate::tls;
 
 /// Binds the admin port.
 pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
@@ -28,8 +32,14 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     opened.map_err(|error| anyhow!("admin.listen {address}: {}", port_refused("TCP", address, &error)))
 }
 
-/// Serves until shutdown is requested, then gives running requests `DRAIN_TIMEOUT` to finish.
-pub fn serve(listener: TcpListener, routes: Router, until: Shutdown) -> BoxFuture<'static, ()> {
+/// Serves until shutdown is requested, then gives running requests `DRAIN_TIMEOUT` to finish. With `live`, the port
+/// speaks TLS as well as plain HTTP.
+pub fn serve(
+    listener: TcpListener,
+    routes: Router,
+    live: Option<LiveConfig>,
+    until: Shutdown,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let mut connections = JoinSet::new();
@@ -46,9 +56,9 @@ pub fn serve(listener: TcpListener, routes: Router, until: Shutdown) -> BoxFutur
             };
             match accepted {
                 Ok((stream, peer)) => {
-                    let (routes, until) = (routes.clone(), until.clone());
+                    let (routes, live, until) = (routes.clone(), live.clone(), until.clone());
                     connections.spawn(async move {
-                        connection(stream, peer, routes, until).await;
+                        connection(stream, peer, routes, live, until).await;
                         drop(slot);
                     });
                 }
@@ -67,16 +77,39 @@ pub fn serve(listener: TcpListener, routes: Router, until: Shutdown) -> BoxFutur
     })
 }
 
-async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: Shutdown) {
+async fn connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    routes: Router,
+    live: Option<LiveConfig>,
+    until: Shutdown,
+) {
     stream.set_nodelay(true).ok();
     // Close a connection whose client does not read its response. `TCP_USER_TIMEOUT` covers both unacknowledged bytes
     // and a zero window (tcp(7)).
     socket2::SockRef::from(&stream)
         .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
         .ok();
+    let negotiated = tokio::time::timeout(HEADER_TIMEOUT, async {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        anyhow::Ok(match live.filter(|_| first == [TLS_HANDSHAKE]) {
+            Some(live) => Either::Left(Box::pin(tls::accept(stream, live)).await?),
+            None => Either::Right(stream),
+        })
+    });
+    let stream = match negotiated.await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => return tracing::debug!(%error, "a TLS handshake on the admin port failed"),
+        Err(_) => return,
+    };
+    let is_encrypted = matches!(stream, Either::Left(_));
     let routes = TowerToHyperService::new(routes);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(ConnectInfo(peer));
+        if is_encrypted {
+            request.extensions_mut().insert(tls::Encrypted);
+        }
         routes.call(request)
     });
     let connection = http1::Builder::new()
@@ -97,6 +130,9 @@ async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: 
         tracing::debug!(%error, "a connection to the admin port ended with an error");
     }
 }
+
+/// The first byte of a TLS connection (RFC 8446 §5.1).
+const TLS_HANDSHAKE: u8 = 22;
 
 /// Maximum number of connections: ample for probes, scrapes, the operator and administrators.
 const CONNECTIONS_MAX: usize = 256;
@@ -136,6 +172,7 @@ mod tests {
         tasks.spawn(serve(
             listener,
             Router::new().route("/", get(async || "hello")),
+            None,
             until.clone(),
         ));
 
