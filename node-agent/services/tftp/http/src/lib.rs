@@ -242,7 +242,8 @@ impl HttpServer {
             Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
                 warn!(
-                    %path, error = error_chain(&error),
+                    path = path.as_str(),
+                    error = error_chain(&error),
                     "a file's content cannot be read; the HTTP client is told to try again later"
                 );
                 let text = "the file cannot be read now: try again later";

@@ -174,7 +174,7 @@ impl HttpServer {
             .await;
         let (end, response) = match stored {
             Ok(version) => {
-                info!(%client, file = %path, bytes = version.size, "file uploaded over HTTP");
+                info!(%client, file = path.as_str(), bytes = version.size, "file uploaded over HTTP");
                 ("complete", HttpResponse::stored(&version, is_new))
             }
             Err(_) if incoming.is_too_large() => ("too_large", self.too_large()),
@@ -183,7 +183,7 @@ impl HttpServer {
             }
             Err(declined) => {
                 warn!(
-                    %client, file = %path, reason = declined.reason,
+                    %client, file = path.as_str(), reason = declined.reason,
                     "upload over HTTP not stored: the client must send the file again"
                 );
                 let end = match declined.kind {

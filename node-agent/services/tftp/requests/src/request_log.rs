@@ -118,7 +118,7 @@ impl RequestLog {
         info!(
             peer = %fixed.key.peer(),
             name = record.name,
-            file = %fixed.path,
+            file = fixed.path.as_str(),
             bytes = fixed.size,
             sent = record.bytes,
             blocks_sent = ended.blocks_sent,

@@ -100,12 +100,12 @@ impl Naming {
                 if result.is_ok() {
                     reason.push_str(" (this member serves the version that worked before)");
                 }
-                warn!(client = %request.client, %path, reason, "could not render a template");
+                warn!(client = %request.client, path = path.as_str(), reason, "could not render a template");
                 self.templates.faults.report(path, reason, opened.versions());
             }
             (None, Ok(file)) => {
                 if file.escapes_twice {
-                    warn!(client = %request.client, %path, "a template escaped a value twice");
+                    warn!(client = %request.client, path = path.as_str(), "a template escaped a value twice");
                     let reason = Role::Template.blame(path, ESCAPES_TWICE);
                     self.templates
                         .faults
@@ -121,7 +121,7 @@ impl Naming {
                 working.insert(key, opened);
             }
             (None, Err(reason)) => {
-                debug!(client = %request.client, %path, %reason, "a template gives no file")
+                debug!(client = %request.client, path = path.as_str(), %reason, "a template gives no file")
             }
         }
         result.map(|file| file.bytes)

@@ -316,7 +316,10 @@ pub(super) fn new_session(
 
 /// Logs why a file's content cannot be read, and returns the ERROR for the client.
 pub(super) fn unreadable(path: &FilePath, error: &str) -> Refusal {
-    warn!(%path, error, "a file's content cannot be read; the TFTP client is told to try again later");
+    warn!(
+        path = path.as_str(),
+        error, "a file's content cannot be read; the TFTP client is told to try again later"
+    );
     Refusal::new(
         ErrorCode::NotDefined,
         "the file cannot be read now: try again later",
@@ -361,7 +364,7 @@ async fn store_rendered(
         .await
         .map_err(|error| {
             let reason = error_chain(&error);
-            warn!(peer = %key.peer(), %path, reason, "could not store a rendered template");
+            warn!(peer = %key.peer(), path = path.as_str(), reason, "could not store a rendered template");
             Refusal::new(ErrorCode::NotDefined, reason, "not_made")
         })
 }

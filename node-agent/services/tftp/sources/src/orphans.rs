@@ -212,7 +212,11 @@ impl Orphans {
         });
         for path in paths {
             files.remove_orphan(source, path.clone()).await?;
-            tracing::info!(source, %path, "file removed: its source is no longer configured in `sources`");
+            tracing::info!(
+                source,
+                path = path.as_str(),
+                "file removed: its source is no longer configured in `sources`"
+            );
         }
         if self.control.record(source).is_some() {
             replica

@@ -283,10 +283,19 @@ impl SourceSync {
     fn note_committed(&mut self, change: &Change<'_>, removed: &[FilePath]) {
         for NewFile { path, size, .. } in change.files() {
             self.failures.remove(path);
-            tracing::info!(source = self.name, %path, size, "file imported from its source");
+            tracing::info!(
+                source = self.name,
+                path = path.as_str(),
+                size,
+                "file imported from its source"
+            );
         }
         for path in removed {
-            tracing::info!(source = self.name, %path, "file removed: its source no longer has it");
+            tracing::info!(
+                source = self.name,
+                path = path.as_str(),
+                "file removed: its source no longer has it"
+            );
         }
     }
 
@@ -359,7 +368,7 @@ impl SourceSync {
     fn fail(&mut self, path: FilePath, content: ContentHash, reason: &str) {
         let before = self.failures.get(&path).map_or(0, |failure| failure.count);
         let pause = RETRY_MIN.saturating_mul(1 << before.min(16)).min(RETRY_MAX);
-        tracing::info!(source = self.name, %path, reason, again_in = ?pause, "could not import a file; retrying");
+        tracing::info!(source = self.name, path = path.as_str(), reason, again_in = ?pause, "could not import a file; retrying");
         let failure = Failure {
             content,
             reason: reason.to_owned(),

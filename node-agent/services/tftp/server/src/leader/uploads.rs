@@ -113,7 +113,7 @@ impl Leader {
         if let Some(key) = slow.map(|(key, _)| *key)
             && let Some(running) = self.give_up(key)
         {
-            info!(peer = %key.peer(), file = %running.partial.spec.path, end = "too_slow", "upload aborted");
+            info!(peer = %key.peer(), file = running.partial.spec.path.as_str(), end = "too_slow", "upload aborted");
             self.context.options.metrics.tftp_uploaded(
                 &running.partial.spec,
                 running.upload.bytes(),
@@ -219,7 +219,7 @@ impl Leader {
             if self.incoming.running.contains_key(&spec.key) {
                 continue;
             }
-            info!(peer = %spec.key.peer(), file = %spec.path, bytes = extent.bytes, "resuming an upload");
+            info!(peer = %spec.key.peer(), file = spec.path.as_str(), bytes = extent.bytes, "resuming an upload");
             let terms = UploadParams {
                 block_size: spec.block_size,
                 window_size: spec.window_size,
@@ -312,7 +312,7 @@ impl Leader {
             UploadEvent::Put(Ok(version)) => {
                 info!(
                     peer = %key.peer(),
-                    file = %running.partial.spec.path,
+                    file = running.partial.spec.path.as_str(),
                     bytes = version.size,
                     seconds = (now - running.since).as_secs_f64(),
                     "file uploaded"
@@ -333,7 +333,7 @@ impl Leader {
                 let path = running.partial.spec.path.clone();
                 self.give_up(key);
                 warn!(
-                    peer = %key.peer(), file = %path, error = %error_chain(&error),
+                    peer = %key.peer(), file = path.as_str(), error = %error_chain(&error),
                     "upload not stored: the client must send the file again"
                 );
                 self.context.options.metrics.uploaded("not_stored");
@@ -453,7 +453,7 @@ impl Leader {
                 )),
             ),
         };
-        info!(peer = %key.peer(), file = %running.partial.spec.path, bytes = running.upload.bytes(), end = name, "upload aborted");
+        info!(peer = %key.peer(), file = running.partial.spec.path.as_str(), bytes = running.upload.bytes(), end = name, "upload aborted");
         self.context
             .options
             .metrics

@@ -220,7 +220,7 @@ impl Download {
 
     /// Tells the client to start again.
     async fn abort(&self, reason: &str) {
-        warn!(peer = %self.fixed.key.peer(), file = %self.fixed.path, reason, "a download is aborted");
+        warn!(peer = %self.fixed.key.peer(), file = self.fixed.path.as_str(), reason, "a download is aborted");
         let error = packet::encode_error(
             ErrorCode::NotDefined,
             "the download was interrupted: start it again",

@@ -126,7 +126,12 @@ impl<G: Group> FilesOf<G> {
                 Err(PeerFailure::Refused(reason)) => {
                     refusals += 1;
                     if refusals == REFUSALS_MAX {
-                        tracing::warn!(peer, file = %partial.spec.path, reason, "a member refuses to store a copy of this upload");
+                        tracing::warn!(
+                            peer,
+                            file = partial.spec.path.as_str(),
+                            reason,
+                            "a member refuses to store a copy of this upload"
+                        );
                         partial.copied(peer, PeerCopy::Refuses);
                     }
                 }
@@ -231,7 +236,12 @@ impl<G: Group> FilesOf<G> {
             if let Some(peer) = peer
                 && let Err(reason) = self.fetch_upload(&partial, extent, peer).await
             {
-                tracing::warn!(peer, file = %spec.path, reason, "could not recover an upload from a peer; the client must upload the file again");
+                tracing::warn!(
+                    peer,
+                    file = spec.path.as_str(),
+                    reason,
+                    "could not recover an upload from a peer; the client must upload the file again"
+                );
                 partial.over.request();
                 return None;
             }
