@@ -1,5 +1,11 @@
 //! A group's configuration changes on all machines while clients are served, and no process restarts.
 
+mod admin_access;
+mod closed;
+mod effects;
+mod stalls;
+mod store;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -37,6 +43,7 @@ fn on_three(test: &str, service: &Value, run: impl FnOnce(&mut Machines) -> anyh
             machines.start_configured(number)?;
         }
         machines.leader(&ALL, 3)?;
+        await_history(&machines, "the members' files")?;
         run(&mut machines)
     })
     .expect("the test passes");
@@ -82,6 +89,32 @@ fn await_status(machines: &Machines, code: i32, part: &str) -> anyhow::Result<()
         ensure!(said.0 == code && said.1.contains(part), "{said:?}");
         Ok(())
     })
+}
+
+fn await_history(machines: &Machines, part: &str) -> anyhow::Result<()> {
+    eventually(&format!("the history says `{part}`"), DEADLINE, || {
+        let history = machines.run(1, &["config", "history"])?;
+        ensure!(history.contains(part), "{history}");
+        Ok(())
+    })
+}
+
+/// Runs a command on the first machine, with `input` in the file that `@` stands for.
+fn command(machines: &Machines, line: &str, input: impl std::fmt::Display) -> anyhow::Result<(i32, String)> {
+    fs::write(machines.disk(1).join("input"), input.to_string())?;
+    machines.outcome(
+        1,
+        &Vec::from_iter(line.replace('@', "/var/lib/quorate/input").split(' ')),
+    )
+}
+
+/// What curl prints, followed by the HTTP status.
+fn curl(arguments: &[&str]) -> anyhow::Result<String> {
+    let output = std::process::Command::new("curl")
+        .args(["-s", "-m", "20", "-w", "%{http_code}"])
+        .args(arguments)
+        .output()?;
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 fn lead(machines: &Machines, number: usize) -> anyhow::Result<()> {
@@ -164,7 +197,7 @@ fn rule_changes_during_a_download_and_reaches_the_cache_and_a_member_that_was_do
         })?;
         let history = machines.run(3, &["config", "history"])?;
         ensure!(
-            history.contains("next.json") && history.contains("rollback to version 0"),
+            history.contains("next.json") && history.contains("rollback to version 1"),
             "{history}"
         );
         Ok(())
@@ -172,22 +205,34 @@ fn rule_changes_during_a_download_and_reaches_the_cache_and_a_member_that_was_do
 }
 
 #[test]
-fn files_that_differ_raise_an_alarm_and_sighup_reads_them_again() {
+fn edited_file_raises_an_alarm_until_most_members_have_the_edit() {
     on_three(
-        "files_that_differ_raise_an_alarm_and_sighup_reads_them_again",
+        "edited_file_raises_an_alarm_until_most_members_have_the_edit",
         &rule("old"),
         |machines| {
             machines.put(1, "new", b"new")?;
-            let edit = |number, fields: &Value| {
+            let edit = |machines: &Machines, number, fields: &Value| {
                 machines.configure(number, fields)?;
                 machines.agent(number)?.signal(Signal::HUP)
             };
-            edit(2, &file(&rule("new")))?;
-            await_status(machines, 4, "service.names (10.0.0.1, 10.0.0.3 versus 10.0.0.2)")?;
-            edit(1, &file(&rule("new")))?;
-            edit(3, &file(&json!({"kind": "tftp", "nmes": []})))?;
+            edit(machines, 2, &file(&rule("new")))?;
+            await_status(
+                machines,
+                4,
+                "10.0.0.2 needs help: this machine's edit of service.names",
+            )?;
+            ensure!(machines.run(1, &["config", "show"])?.contains("old"));
+            lead(machines, 3)?;
+            edit(machines, 1, &file(&rule("new")))?;
+            await_file(machines, &ALL, "default", b"new")?;
+            // The stale file of a returning machine rolls nothing back.
+            machines.start_configured(3)?;
+            lead(machines, 3)?;
+            await_status(machines, 0, "tftp is healthy")?;
+            await_file(machines, &ALL, "default", b"new")?;
+            edit(machines, 3, &file(&json!({"kind": "tftp", "nmes": []})))?;
             await_status(machines, 4, "the configuration cannot be reloaded")?;
-            edit(3, &file(&rule("new")))?;
+            edit(machines, 3, &file(&rule("new")))?;
             await_status(machines, 0, "tftp is healthy")?;
             await_file(machines, &ALL, "default", b"new")?;
 

@@ -3,6 +3,7 @@
 mod architecture;
 mod images;
 mod layers;
+mod listeners;
 mod manual;
 mod tidy;
 mod words;

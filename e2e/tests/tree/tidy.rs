@@ -169,7 +169,7 @@ fn kv_arrows() -> [(&'static str, BTreeSet<&'static str>); 6] {
 }
 
 /// Every Rust file of the tree with its text, by its path from the top.
-fn sources() -> anyhow::Result<BTreeMap<PathBuf, String>> {
+pub(crate) fn sources() -> anyhow::Result<BTreeMap<PathBuf, String>> {
     fn walk(dir: &Path, found: &mut BTreeMap<PathBuf, String>) -> anyhow::Result<()> {
         for entry in fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))? {
             let path = entry?.path();
@@ -203,12 +203,12 @@ fn sources() -> anyhow::Result<BTreeMap<PathBuf, String>> {
 }
 
 /// The part of a file before its tests.
-fn without_tests(text: &str) -> &str {
+pub(crate) fn without_tests(text: &str) -> &str {
     text.find("\n#[cfg(test)]\nmod tests {")
         .map_or(text, |end| &text[..end])
 }
 
-fn is_test(path: &Path) -> bool {
+pub(crate) fn is_test(path: &Path) -> bool {
     path.components().any(|part| {
         matches!(
             part.as_os_str().to_str(),
@@ -218,7 +218,7 @@ fn is_test(path: &Path) -> bool {
 }
 
 /// The lines that are no comments, with their numbers: comments may mention what code must not.
-fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub(crate) fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let numbered = text.lines().enumerate().map(|(index, line)| (index + 1, line));
     numbered.filter(|(_, line)| !line.trim_start().starts_with("//"))
 }

@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
-use super::files::{ByteStream, timed};
+use super::body::{ByteStream, timed};
 use operator_api::admin::RecordBackup;
 
 use super::membership::Body as JsonBody;

@@ -1,0 +1,105 @@
+//! A member starts from its data, and serves no client without its group's rules.
+
+use super::*;
+
+#[test]
+fn oracles_hold_through_drawn_pairs_of_mishaps() {
+    for service in ServiceKind::ALL {
+        let mut run = std::process::Command::new(env!("CARGO_BIN_EXE_campaign"));
+        let output = run
+            .args(["crossed", service.name(), "--rounds", "2", "--seed", "1"])
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+}
+
+#[test]
+fn members_that_cannot_decrypt_the_rules_serve_nothing_until_these_are_replaced() {
+    let name = "closed::members_that_cannot_decrypt_the_rules_serve_nothing_until_these_are_replaced";
+    on_three(
+        name,
+        &json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}),
+        |machines| {
+            machines.put(1, "public", b"public")?;
+            command(
+                machines,
+                "config apply @",
+                json!({"service": {"names": [{"pattern": "^keys/", "refuse": true}]}}),
+            )?;
+            ALL.into_iter().for_each(|number| machines.kill(number));
+            fs::write(machines.secret_file()?, "other".repeat(8))?;
+            for number in ALL {
+                fs::remove_dir_all(machines.disk(number).join("tftp/keys"))?;
+                machines.start_configured(number)?;
+            }
+            await_status(machines, 3, "10.0.0.1, 10.0.0.2, 10.0.0.3 need help: version 2")?;
+            for url in ["http://10.0.0.1/public", "http://10.0.0.1:9401/v1/files/public"] {
+                let response = curl(&[url])?;
+                ensure!(response.ends_with("503"), "{url}: {response}");
+            }
+            let (code, said) = machines.outcome(1, &["config", "apply", CONFIG_FILE])?;
+            ensure!(
+                code == 0 && said.contains("replaces a configuration that cannot be decrypted"),
+                "{said}"
+            );
+            await_file(machines, &ALL, "public", b"public")
+        },
+    );
+}
+
+#[test]
+fn members_start_without_dns_and_report_readiness() -> anyhow::Result<()> {
+    isolated(
+        "group_config::closed::members_start_without_dns_and_report_readiness",
+        || {
+            let place = tempfile::tempdir()?;
+            let (mut machines, hosts) = (Machines::connect(3, place.path())?, place.path().join("hosts"));
+            fs::write(&hosts, "10.0.0.1 a.test\n10.0.0.2 b.test\n10.0.0.3 c.test\n")?;
+            for file in ["/etc/hosts", "/etc/resolv.conf"] {
+                e2e::namespace::run("mount", &["--bind", &hosts.to_string_lossy(), file])?;
+            }
+            let mut fields = json!({"seeds": ["a.test", "b.test", "c.test"], "service": {"kind": "tftp"}});
+            for number in ALL {
+                machines.configure(number, &fields)?;
+                machines.start_configured(number)?;
+            }
+            machines.leader(&ALL, 3)?;
+            await_history(&machines, "the members' files")?;
+            eventually("the members know each other's addresses", DEADLINE, || {
+                for number in ALL {
+                    ensure!(
+                        fs::read_to_string(machines.disk(number).join("tftp/known-hosts.json"))?
+                            .matches(".test")
+                            .count()
+                            == 3
+                    );
+                }
+                Ok(())
+            })?;
+
+            ALL.into_iter().for_each(|number| machines.kill(number));
+            fs::write(&hosts, "")?;
+            // No interface is in this network.
+            fields["addresses"] = json!(["10.7.0.100/24"]);
+            machines.configure(1, &fields)?;
+            [1, 2]
+                .into_iter()
+                .try_for_each(|number| machines.start_configured(number))?;
+            machines.leader(&[1, 2], 3)?;
+            let (socket, mut message) = (place.path().join("notify"), [0; 256]);
+            let systemd = std::os::unix::net::UnixDatagram::bind(&socket)?;
+            let mut run = machines.command(3, &["run", "--config", CONFIG_FILE])?;
+            run.env("NOTIFY_SOCKET", socket);
+            let _third = e2e::process::Process::start("the third member", run, place.path().join("output"))?;
+            systemd.set_read_timeout(Some(DEADLINE))?;
+            systemd.recv(&mut message)?;
+            ensure!(message.starts_with(b"READY=1\nSTATUS=started, and caught up"));
+            Ok(())
+        },
+    )
+}

@@ -1,0 +1,103 @@
+//! Every socket that the product opens has a stated access decision. `node-agent/admin/src/access.rs` has those of the
+//! admin port's routes.
+
+use std::collections::BTreeSet;
+
+use crate::tidy::{code, is_test, sources, without_tests};
+
+/// Each file that opens a socket, then the file and the call that decide who is served there.
+const GUARDED: [(&str, &str, &str); 10] = [
+    (
+        "services/tftp/proxy-dhcp/src/lib.rs",
+        "services/tftp/proxy-dhcp/src/lib.rs",
+        ".rules()",
+    ),
+    ("admin/src/server.rs", "admin/src/lib.rs", "access::decide"),
+    (
+        "services/tftp/server/src/socket.rs",
+        "services/tftp/server/src/leader/requests.rs",
+        ".rules()",
+    ),
+    (
+        "services/tftp/server/src/read_only/download.rs",
+        "services/tftp/server/src/read_only.rs",
+        ".rules()",
+    ),
+    (
+        "services/tftp/http/src/lib.rs",
+        "services/tftp/http/src/lib.rs",
+        ".await_rules()",
+    ),
+    (
+        "services/tftp/proxy-dhcp/src/socket.rs",
+        "services/tftp/proxy-dhcp/src/lib.rs",
+        ".rules()",
+    ),
+    (
+        "services/adc/src/server/accept.rs",
+        "services/adc/src/server/accept.rs",
+        ".await_rules()",
+    ),
+    (
+        "services/kv/src/server.rs",
+        "services/kv/src/server/listener.rs",
+        ".await_rules()",
+    ),
+    (
+        "replication/src/node/lifecycle.rs",
+        "replication/src/node/bootstrap_server.rs",
+        ".await_rules()",
+    ),
+    (
+        "front/src/connections.rs",
+        "services/kv/src/server/listener.rs",
+        ".await_rules()",
+    ),
+];
+
+/// The other files that open a socket, each with the reason why it serves none of a group's data.
+const WITHOUT_DATA: [(&str, &str); 10] = [
+    ("config/src/machine/advertise.rs", "looks up a route"),
+    ("services/tftp/server/src/mtu.rs", "looks up a route"),
+    ("health/src/client_port.rs", "sends probes"),
+    ("gossip/src/driver.rs", "exchanges signed membership facts"),
+    ("front/src/listener.rs", "opens the sockets of the guarded files"),
+    ("local/src/listener.rs", "passes its sockets to the members"),
+    ("local/src/trial.rs", "finds free ports"),
+    ("admin/src/files_command_tests.rs", "is a test"),
+    ("outbound/src/scripted.rs", "is a server for tests"),
+    ("operator/src/metrics.rs", "serves the operator's metrics"),
+];
+
+#[test]
+fn every_listener_in_the_code_has_an_access_decision() {
+    let (mut opening, sources) = (BTreeSet::new(), sources().unwrap());
+    for (path, text) in &sources {
+        let opens = |line: &str| {
+            [
+                "Listener::bind(",
+                "Listener::open(",
+                "Socket::bind(",
+                " Socket::new(",
+            ]
+            .iter()
+            .any(|call| line.contains(call))
+        };
+        let is_product = (path.starts_with("node-agent") || path.starts_with("operator")) && !is_test(path);
+        if is_product && code(without_tests(text)).any(|(_, line)| opens(line)) {
+            opening.insert(path.strip_prefix("node-agent").unwrap_or(path).to_str().unwrap());
+        }
+    }
+    let decided = GUARDED
+        .map(|row| row.0)
+        .into_iter()
+        .chain(WITHOUT_DATA.map(|row| row.0))
+        .collect();
+    assert_eq!(Vec::from_iter(opening.symmetric_difference(&decided)), [&""; 0]);
+    for (_, file, call) in GUARDED {
+        assert!(
+            sources[&std::path::Path::new("node-agent").join(file)].contains(call),
+            "{file} lacks {call}"
+        );
+    }
+}
