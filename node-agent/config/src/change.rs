@@ -53,7 +53,7 @@ impl LiveConfig {
                     (is_stored.then_some(config), writers, Rollback::No);
                 return Ok(());
             };
-            let config = live.validated(config, &current)?;
+            let config = live.validated(config, &current, false)?;
             live.check_addresses(&config, &current)?;
             // The operator stores nothing while the pods' own files say the same, so that older versions can still run.
             let is_needless = is_managed
@@ -206,7 +206,8 @@ impl LiveConfig {
         let (current, before) = self.or_own_files(next)?;
         let (mut config, mut writers) = (current.clone(), before.clone());
         writers.merge(&mut config, edit);
-        let config = self.validated(config, &current)?;
+        // Members have always started with a flaw in their files, and raise an alarm for it.
+        let config = self.validated(config, &current, edit.writer == Writer::File)?;
         let changed = config.changes(&current);
         edited.effects = effects(&current, &config, &|source| {
             self.0.files_of.get().map(|count| count(source))
@@ -280,7 +281,12 @@ impl LiveConfig {
     }
 
     /// Completes `config` with the files that it keeps from `current`, and checks that this member could run it.
-    fn validated(&self, mut config: GroupConfig, current: &GroupConfig) -> anyhow::Result<GroupConfig> {
+    fn validated(
+        &self,
+        mut config: GroupConfig,
+        current: &GroupConfig,
+        admits_flaw: bool,
+    ) -> anyhow::Result<GroupConfig> {
         let named = Vec::from_iter(
             config
                 .file_options()
@@ -312,7 +318,7 @@ impl LiveConfig {
         let is_running = |flaw: &String| {
             (self.0.check)(&self.effective(), true).is_ok_and(|running| running.flaw.as_ref() == Some(flaw))
         };
-        if !(config.is_managed && checked.flaw.as_ref().is_some_and(is_running)) {
+        if !(admits_flaw || config.is_managed && checked.flaw.as_ref().is_some_and(is_running)) {
             checked.refuse_flaw()?;
         }
         // Drop machine options and defaults, so that equal configurations compare equal.
