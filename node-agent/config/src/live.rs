@@ -76,13 +76,15 @@ pub(super) struct Shared {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct State {
     status: ConfigStatus,
-    no_rules: Option<NoRules>,
+    pub(super) no_rules: Option<NoRules>,
     /// The version in force.
     version: Arc<Version>,
     pub(super) own_files: OwnFiles,
     pub(super) has_outage: bool,
-    /// Whether the member serves no client until the edits in its file at the start are committed.
+    /// Whether the member serves no client until its files, as they were at its start, are committed.
     awaits_edits: bool,
+    /// Whether it has started without data.
+    is_new: bool,
     is_reloaded: bool,
     /// Whether the file's settings for finding the group and for leading have changed since the start.
     has_new_machine_settings: bool,
@@ -110,6 +112,10 @@ impl LiveConfig {
         let newest = node.config().borrow().newest().cloned();
         let wanted = live.wanted(newest.as_ref()).and_then(|(wanted, version)| {
             // The service checks the member's own file itself, and then refuses to start.
+            let own = Effective::own(setup.own.clone());
+            if live.names_new_file(&version) && (setup.check)(&own, true).is_err() {
+                return Ok(own);
+            }
             version
                 .config
                 .map_or(Ok(()), |_| (setup.check)(&wanted, false).map(drop))?;
@@ -119,11 +125,12 @@ impl LiveConfig {
         live.set_rules(Err(NoRules::Pending));
         first.config.timing = timing;
         live.0.effective.send_replace(Arc::new(first));
-        // A member that needs no majority for its edits would otherwise serve under the former rules for a moment.
-        let decides_alone = setup.own.deployment() == Deployment::Local || node.status().members.len() <= 1;
+        let is_new = node.status().node_id.is_none()
+            && setup.part == Part::Member
+            && setup.own.deployment() != Deployment::Pod;
         live.0
             .state
-            .send_modify(|state| state.awaits_edits = decides_alone);
+            .send_modify(|state| (state.awaits_edits, state.is_new) = (true, is_new));
         let keys = setup.keys.clone();
         node.export_config_with(Arc::new(move |bytes| {
             match Version::open(&keys.of_config()?, bytes) {
@@ -234,7 +241,7 @@ impl LiveConfig {
         let Err(error) = self.apply(newest, reconfigure) else {
             if self.0.state.borrow().awaits_edits {
                 self.compare_own_files();
-                if !self.edits().is_empty() {
+                if self.has_urgent_edits() || self.0.state.borrow().is_new && !self.is_of_group() {
                     return false;
                 }
                 self.stop_awaiting_edits();

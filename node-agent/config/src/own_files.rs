@@ -8,9 +8,11 @@ use operator_api::MemberConfig;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use operator_api::config::group::{GroupConfig, Scope};
+use replication::NoRules;
 
 use crate::baseline::{self, Digests};
 use crate::effective::{Part, SOURCES, stored_text};
+use crate::effects::restricts_access;
 use crate::live::LiveConfig;
 use crate::version::Version;
 use crate::writers::Writers;
@@ -43,6 +45,28 @@ impl LiveConfig {
     /// A digest of each option that was edited in this member's files, and that the group lacks.
     pub fn edits(&self) -> Digests {
         self.0.state.borrow().own_files.edits.clone()
+    }
+
+    /// Whether a starting member should wait for its edits: they restrict access, or need no other member's consent.
+    pub(super) fn has_urgent_edits(&self) -> bool {
+        let decides_alone =
+            self.own().deployment() == Deployment::Local || self.node().status().members.len() <= 1;
+        let files = &self.0.state.borrow().own_files;
+        restricts_access(&files.edited) || decides_alone && !files.edits.is_empty()
+    }
+
+    /// Whether an option such as `tokensFile` has just been added. If that file is unusable, a start from the stored
+    /// options would leave open what the administrator means to close.
+    pub(super) fn names_new_file(&self, version: &Version) -> bool {
+        let (own, stored) = (self.own(), version.config.as_ref());
+        let known = baseline::read(&own.data_dir).unwrap_or_default();
+        GroupConfig::of_member(&own, false)
+            .file_options()
+            .any(|(option, _)| {
+                version.writers.admit_files(option)
+                    && !known.contains_key(option)
+                    && stored.is_some_and(|stored| !stored.options.contains_key(option))
+            })
     }
 
     /// The request that commits those [edits](Self::edits) for whose option and digest `has_majority` holds.
@@ -150,7 +174,7 @@ impl LiveConfig {
         if self.0.part != Part::Member
             || self.own().deployment() != Deployment::Machine
             || self.keys().of_config().is_none()
-            || self.node().rules().is_err()
+            || self.0.state.borrow().no_rules == Some(NoRules::Unusable)
         {
             return None;
         }

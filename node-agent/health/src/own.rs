@@ -84,7 +84,11 @@ impl Monitor {
                 .leader
                 .filter(|leader| status.serving || Some(*leader) != status.node_id),
             leads: status.serving,
-            serves: status.serving && is_listening && !health.is_down() && !health.is_ineligible(),
+            serves: status.serving
+                && is_listening
+                && observed.config.lacks().is_none()
+                && !health.is_down()
+                && !health.is_ineligible(),
             serves_read_only: *observed.read_only.borrow(),
             is_witness: observed.is_witness,
             is_eligible: node.is_eligible(),

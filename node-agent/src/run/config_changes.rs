@@ -16,6 +16,9 @@ const GRACE: Duration = Duration::from_secs(3);
 /// The pause after the leader has refused an edit.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
+/// How long a starting member that has a leader waits for its files to be committed, before it serves clients anyway.
+const START_WAIT: Duration = Duration::from_secs(5);
+
 const HEALTH_PART: &str = "edited files";
 
 /// Returns at once in a pod, where the operator is the only writer.
@@ -29,8 +32,14 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
     let (health, mut settled_at) = (live.node().health(), Instant::now());
     // All members of `local` have the same files.
     let is_local = live.effective().config.deployment() == Deployment::Local;
+    let mut unready_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
+        if !live.node().status().ready {
+            unready_at = Instant::now();
+        } else if unready_at.elapsed() >= START_WAIT {
+            live.stop_awaiting_edits();
+        }
         let problem = match live.is_of_group() {
             true => submit_edits(live, monitor, is_local).await,
             false => store_first(live, monitor, is_local).await,
@@ -50,7 +59,7 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
 async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
     let (node, own) = (live.node(), live.digests());
     let is_agreed = is_local || own.is_some() && monitor.has_majority(|other, _| other.options == own);
-    if !(is_agreed && node.rules().is_ok() && node.supports(Feature::ConfigWriters)) {
+    if !(is_agreed && node.supports(Feature::ConfigWriters)) {
         return None;
     }
     let error = live
@@ -78,7 +87,6 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> O
         is_local || monitor.has_majority(|_, edits| edits.get(option) == Some(digest))
     });
     let Some(edit) = agreed else {
-        live.stop_awaiting_edits();
         return problem(
             &"make the same edit on most members and reload them, or run `quorate-agent config apply` with the file",
         );
