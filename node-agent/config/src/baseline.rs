@@ -39,13 +39,6 @@ pub(super) fn digests(config: &GroupConfig) -> Digests {
     digests_with(config, |text| hex::encode(Sha256::digest(text)))
 }
 
-/// The baseline of a member that sees a stored configuration for the first time. Its file removes nothing, and conflicts
-/// with no command.
-pub(super) fn first(mut own: Digests, writers: &Writers) -> Digests {
-    own.retain(|option, _| !writers.leave_to_files(option));
-    own
-}
-
 /// Returns the edited options that the group lacks, and moves all other edits into the baseline.
 pub(super) fn edited(
     baseline: &mut Digests,

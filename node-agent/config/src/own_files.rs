@@ -7,7 +7,7 @@ use std::path::Path;
 use operator_api::MemberConfig;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
-use operator_api::config::group::{GroupConfig, Scope};
+use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
 use replication::NoRules;
 
 use crate::baseline::{self, Digests};
@@ -32,6 +32,8 @@ pub(super) struct OwnFiles {
     edits: Digests,
     /// The edited options that differ only in what each machine decides for itself. They need no majority.
     local: BTreeSet<String>,
+    /// The digests of unedited options whose value in the group should come from the files, and differs from this one's.
+    stale: Digests,
     running: Option<Digests>,
 }
 
@@ -45,6 +47,12 @@ impl LiveConfig {
     /// A digest of each option that was edited in this member's files, and that the group lacks.
     pub fn edits(&self) -> Digests {
         self.0.state.borrow().own_files.edits.clone()
+    }
+
+    /// A digest of each option in which this member's unedited file differs from the group. If most members have the same,
+    /// a rollback has overruled the files.
+    pub fn stale_options(&self) -> Digests {
+        self.0.state.borrow().own_files.stale.clone()
     }
 
     /// Whether a starting member should wait for its edits: they restrict access, or need no other member's consent.
@@ -97,7 +105,15 @@ impl LiveConfig {
         };
         let mut problems = Vec::new();
         if let Some(group) = version.config.as_ref().filter(|group| !group.is_managed) {
+            let known = self.0.state.borrow().own_files.baseline.clone();
+            let before = known.or_else(|| baseline::read(&own.data_dir));
+            files.baseline.clone_from(&before);
             problems = self.find_edits(&mut files, group, &version.writers);
+            if let Some(base) = files.baseline.as_ref().filter(|_| files.baseline != before)
+                && let Err(error) = baseline::write(&own.data_dir, base)
+            {
+                tracing::warn!(%error, "cannot record the state of the configuration file");
+            }
         }
         match problems.is_empty() {
             true => self.node().health().well(HEALTH_PART),
@@ -120,17 +136,13 @@ impl LiveConfig {
                 && group.options.contains_key(option)
                 && shared.get(option) == shared_of_group.get(option)
         };
-        let before = self
-            .0
-            .state
-            .borrow()
-            .own_files
-            .baseline
-            .clone()
-            .or_else(|| baseline::read(&own.data_dir));
-        let mut base = before.clone().unwrap_or_else(|| {
-            let local = digests.clone().into_iter().filter(|(option, _)| is_local(option));
-            local.chain(baseline::first(digests.clone(), writers)).collect()
+        // Files that are new to the group remove nothing. At the upgrade of an applied configuration, they are no edit.
+        let mut base = files.baseline.take().unwrap_or_else(|| {
+            digests
+                .clone()
+                .into_iter()
+                .filter(|(option, _)| is_local(option) || !writers.began_with_files)
+                .collect()
         });
         for (option, error) in unreadable {
             digests.remove(option);
@@ -142,7 +154,10 @@ impl LiveConfig {
             );
         }
         for option in baseline::edited(&mut base, &digests, &of_group, writers) {
-            if self.0.part == Part::Member && writers.admit_files(&option) {
+            // A file that the group has never seen, as after a restore, overrules no command.
+            let may_write =
+                writers.leave_to_files(&option) || writers.admit_files(&option) && base.contains_key(&option);
+            if self.0.part == Part::Member && may_write {
                 files.edited.copy(&option, &named);
                 files
                     .edits
@@ -154,17 +169,20 @@ impl LiveConfig {
                 && !writers.leave_to_files(&option)
             {
                 problems.push(format!(
-                        "this machine's {option} is ignored, because {} has set another value: run `quorate-agent config \
+                        "this machine's {option} is ignored, because the group has another value from {}: run `quorate-agent config \
                          apply` with the file, or remove the option from it",
                         Writer::list(&writers.of(&option))
                     ));
             }
         }
-        if before.as_ref() != Some(&base)
-            && let Err(error) = baseline::write(&own.data_dir, &base)
-        {
-            tracing::warn!(%error, "cannot record the state of the configuration file");
-        }
+        files.stale = shared;
+        files.stale.retain(|option, digest| {
+            let is_read = named.files.contains_key(option) || !FILE_OPTIONS.contains(&option.as_str());
+            is_read
+                && shared_of_group.get(option) != Some(digest)
+                && writers.leave_to_files(option)
+                && !files.edits.contains_key(option)
+        });
         files.baseline = Some(base);
         problems
     }

@@ -14,7 +14,7 @@ pub(super) const KIND: &str = "service.kind";
 pub(super) struct Writers {
     origins: Origins,
     /// Whether the first version came from the members' files. They may then set any option that has no writer.
-    began_with_files: bool,
+    pub(super) began_with_files: bool,
 }
 
 impl Writers {

@@ -69,6 +69,8 @@ struct Report {
     keys: Option<KeyReport>,
     #[serde(default)]
     edits: Digests,
+    #[serde(default)]
+    stale: Digests,
 }
 
 /// What this member knows of another.
@@ -117,11 +119,22 @@ impl Monitor {
     /// Whether this member and those that `agree` are most of the members. Witnesses do not count. `agree` gets a
     /// member's report and the edits in its files.
     pub fn has_majority(&self, agree: impl Fn(&MemberReport, &Digests) -> bool) -> bool {
+        self.are_most(|report| agree(&report.member, &report.edits))
+    }
+
+    /// The options in which most members' files agree with this one's, and differ from the group's configuration.
+    pub fn overruled_options(&self) -> Vec<String> {
+        let mut stale = self.0.observed.config.stale_options();
+        stale.retain(|option, digest| self.are_most(|report| report.stale.get(option) == Some(digest)));
+        stale.into_keys().collect()
+    }
+
+    fn are_most(&self, agree: impl Fn(&Report) -> bool) -> bool {
         let (mut members, mut agreeing) = (self.0.observed.node.status().members.len(), 1);
         for peer in lock(&self.0.peers).values() {
             match peer {
                 Peer::Reported(report, _) if report.member.is_witness => members = members.saturating_sub(1),
-                Peer::Reported(report, _) => agreeing += usize::from(agree(&report.member, &report.edits)),
+                Peer::Reported(report, _) => agreeing += usize::from(agree(report)),
                 Peer::Older | Peer::Unreachable(_) => {}
             }
         }
@@ -183,6 +196,7 @@ impl Monitor {
                 member: own,
                 keys: observed.config.keys().report(),
                 edits: observed.config.edits(),
+                stale: observed.config.stale_options(),
             };
             observed
                 .node

@@ -75,7 +75,8 @@ async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Op
 async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
     let options = Vec::from_iter(live.edits().into_keys());
     if options.is_empty() {
-        return None;
+        let overruled = monitor.overruled_options().join(", ");
+        return (!overruled.is_empty()).then(|| format!("most members' files have another {overruled} than the group: correct them, or run `quorate-agent config apply` with one"));
     }
     let problem = |why: &dyn std::fmt::Display| {
         Some(format!(

@@ -103,3 +103,40 @@ fn members_start_without_dns_and_report_readiness() -> anyhow::Result<()> {
         },
     )
 }
+
+#[test]
+fn store_that_restarts_with_a_new_tokens_file_is_never_open() {
+    let name = "closed::store_that_restarts_with_a_new_tokens_file_is_never_open";
+    on_three(name, &json!({"kind": "kv"}), |machines| {
+        for number in ALL {
+            machines.kill(number);
+            machines.configure(
+                number,
+                &file(&json!({"kind": "kv", "tokensFile": "/var/lib/quorate/tokens"})),
+            )?;
+        }
+        let (code, said) = machines.outcome(1, &["run", "--config", CONFIG_FILE])?;
+        ensure!(
+            code == 1 && said.contains("cannot read /var/lib/quorate/tokens"),
+            "{said}"
+        );
+        for number in ALL {
+            fs::write(machines.disk(number).join("tokens"), r#"{"tokens": []}"#)?;
+            machines.start_configured(number)?;
+        }
+        let first = eventually("the store decides a request", DEADLINE, || {
+            let status = curl(&[
+                "-o",
+                "/dev/null",
+                "http://10.0.0.1:2391/v1/kv/key?consistent=false",
+            ])?;
+            ensure!(status != "000" && status != "503");
+            Ok(status)
+        })?;
+        ensure!(first == "401", "{first}");
+
+        machines.leader(&ALL, 3)?;
+        machines.run(1, &["config", "rollback"])?;
+        await_status(machines, 4, "most members' files have another service.tokensFile")
+    });
+}

@@ -42,7 +42,7 @@ fn apply_keeps_other_writers_options_and_warns_before_it_removes_one() {
             await_status(
                 machines,
                 4,
-                "service.filesMax is ignored, because config edit has set",
+                "service.filesMax is ignored, because the group has another value from config edit",
             )
         },
     );

@@ -178,16 +178,25 @@ pub(super) async fn rollback(
         .context("the group has no configuration to roll back: its members run from their own files")?
         .version;
     let last_change = history.iter().rfind(|revision| !revision.changed.is_empty());
-    let version = version.or(last_change.map(|revision| revision.version - 1));
     let version =
-        version.context("no version in the history has changed an option: name the version to return to")?;
+        version.unwrap_or_else(|| last_change.map_or(1.max(current - 1), |revision| revision.version - 1));
     let (wanted, _) = newest(group, Some(version)).await?;
     let kind = wanted.config.kind().context("the version names no service")?;
     // The leader decides whether the version is valid: this binary may be older, or lack the service.
     warn(&document::warnings(&wanted.config, kind, check).unwrap_or_default())?;
     // The current version may be unreadable, which is a reason to roll back.
     if let Ok((current, _)) = newest(group, None).await {
-        confirm(&replacement(&current, &wanted.config), yes)?;
+        let mut preview = replacement(&current, &wanted.config);
+        for option in ["service.tokensFile", "service.usersFile"] {
+            if wanted.config.files.contains_key(option)
+                && wanted.config.files.get(option) != current.config.files.get(option)
+            {
+                preview.effects.push(format!(
+                    "restores an earlier {option}, which may hold revoked credentials"
+                ));
+            }
+        }
+        confirm(&preview, yes)?;
     }
     let config = (!wanted.is_from_files).then_some(wanted.config);
     replace(
