@@ -231,9 +231,8 @@ impl LiveConfig {
             }
         }
         if !edit.dry_run && !changed.is_empty() {
-            next.rollback.ensure_settled()?;
             self.check_addresses(&config, &current)?;
-            next.rollback = self.rollback_for(&changed, edit.try_seconds, false)?;
+            next.rollback = self.rollback_after(next.rollback, &changed, edit)?;
         }
         (edited.changes, edited.kept) = (OptionChange::between(&current, &config), writers.origins(&config));
         edited

@@ -2,6 +2,7 @@
 //! version, so that any leader carries it out.
 
 use anyhow::ensure;
+use operator_api::admin::config::{ApplyConfig, EditConfig, Writer};
 use replication::Feature;
 use serde::{Deserialize, Serialize};
 
@@ -33,24 +34,37 @@ pub(super) enum Rollback {
         to: u64,
         at_ms: u64,
     },
+    Confirmed,
     /// This version is such a rollback, and its comment says why.
     Done {
         at_ms: u64,
     },
 }
 
-impl Rollback {
-    /// Refuses another change during a trial, whose rollback would undo both.
-    pub(super) fn ensure_settled(self) -> anyhow::Result<()> {
+impl LiveConfig {
+    /// The condition of the version that an edit makes. During a trial, only the members' files may change other options,
+    /// so that the revocation of a token need not wait.
+    pub(super) fn rollback_after(
+        &self,
+        current: Rollback,
+        changed: &[String],
+        edit: &EditConfig,
+    ) -> anyhow::Result<Rollback> {
+        let Rollback::UnlessConfirmed { to, .. } = current else {
+            return self.rollback_for(changed, edit.try_seconds, false);
+        };
         ensure!(
-            !matches!(self, Self::UnlessConfirmed { .. }),
+            edit.writer == Writer::File
+                && !self
+                    .version(to + 1)?
+                    .changed
+                    .iter()
+                    .any(|option| changed.contains(option)),
             "an earlier change is being tried: run `quorate-agent config confirm` or `config rollback` first"
         );
-        Ok(())
+        Ok(current)
     }
-}
 
-impl LiveConfig {
     pub(super) fn rollback_for(
         &self,
         changed: &[String],
@@ -94,7 +108,11 @@ impl LiveConfig {
                 "it is too late: {}",
                 next.comment
             );
-            next.rollback = Rollback::No;
+            ensure!(
+                next.rollback != Rollback::No,
+                "no change is being tried: see `quorate-agent config history`"
+            );
+            next.rollback = Rollback::Confirmed;
             Ok(())
         });
         Ok(confirmed.await?.0.version)
@@ -124,19 +142,18 @@ impl LiveConfig {
             _ => return Ok(()),
         };
         let mut comment = format!("version {} of the configuration was rolled back: {why}", to + 1);
-        comment.truncate(
-            comment.floor_char_boundary(operator_api::admin::config::ApplyConfig::COMMENT_BYTES_MAX),
-        );
+        comment.truncate(comment.floor_char_boundary(ApplyConfig::COMMENT_BYTES_MAX));
         let prepare = move |live: &Self, next: &mut Version| {
             let (config, writers) = live.or_own_files(&live.version(to)?)?;
-            match next.config.as_mut().filter(|_| !is_whole) {
-                Some(kept) => {
-                    for option in PROBED_OPTIONS {
-                        kept.copy(option, &config);
-                        next.writers.copy(option, &writers);
-                    }
+            for option in &live.version(to + 1)?.changed {
+                if let Some(kept) = next
+                    .config
+                    .as_mut()
+                    .filter(|_| is_whole || PROBED_OPTIONS.contains(&option.as_str()))
+                {
+                    kept.copy(option, &config);
+                    next.writers.copy(option, &writers);
                 }
-                None => (next.config, next.writers) = (Some(config), writers),
             }
             next.rollback = Rollback::Done { at_ms: unix_ms() };
             Ok(())

@@ -100,6 +100,10 @@ impl Writers {
                 own.clone()
             };
             if value == config.options.get(option) && (keeps_file || file == config.files.get(option)) {
+                // Each machine keeps its own directories for as long as no command has set the sources.
+                if edit.is_member_file && option == "service.sources" && self.leave_to_files(option) {
+                    writers.clear();
+                }
                 writers.extend(self.of(option));
             } else {
                 config.copy(option, &edit.config);
