@@ -1,5 +1,5 @@
-//! Log lines about logins and changes of rights, under the target `audit`. Failures and changes have separate rate limits,
-//! so that a flood of failed logins hides no change.
+//! Log lines about logins and changes of rights, under the target `audit`. Each kind has its own rate limit,
+//! so that a flood of one hides no other.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -26,6 +26,14 @@ pub fn change(what: &str, who: &str, from: &str) {
     static LIMIT: Limit = Limit(Mutex::new(None));
     if let Some(omitted) = LIMIT.admit(CHANGES_MAX, Instant::now()) {
         tracing::info!(target: "audit", what = cut(what), who = cut(who), from, omitted, "administrative request");
+    }
+}
+
+/// Logs a request that stores or removes a file.
+pub fn file_change(what: &str, who: &str, from: &str) {
+    static LIMIT: Limit = Limit(Mutex::new(None));
+    if let Some(omitted) = LIMIT.admit(CHANGES_MAX, Instant::now()) {
+        tracing::info!(target: "audit", what = cut(what), who = cut(who), from, omitted, "file request");
     }
 }
 

@@ -110,17 +110,22 @@ fn client(parts: &Parts) -> IpAddr {
     peer.map_or(Ipv6Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }
 
-/// Admits or refuses every request, and logs those that change more than a file.
+/// Admits or refuses every request, and logs those that change something.
 pub(super) async fn decide(State(admin): Shared, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
     match admit(&admin, &parts).await {
         Ok(Some(authorized)) => {
-            if !parts.method.is_safe() && !parts.uri.path().contains("/v1/files/") {
+            if !parts.method.is_safe() {
                 let who = authorized
                     .0
                     .as_ref()
                     .map_or("the group's token", |token| &token.name);
-                base::audit::change(
+                let log = if parts.uri.path().contains("/v1/files/") {
+                    base::audit::file_change
+                } else {
+                    base::audit::change
+                };
+                log(
                     &format!("{} {}", parts.method, parts.uri.path()),
                     who,
                     &client(&parts).to_string(),

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 
+use admin_client::ClientError;
 use operator_api::admin::tokens::{AdminToken, TokenScope};
 use sha2::{Digest as _, Sha256};
 
@@ -41,6 +42,15 @@ enum Command {
 
 /// Runs the command.
 pub async fn run(args: Args) -> anyhow::Result<()> {
+    request(args).await.map_err(
+        |error| match error.downcast_ref().is_some_and(ClientError::is_not_found) {
+            true => anyhow::anyhow!("tokens need all members upgraded"),
+            false => error,
+        },
+    )
+}
+
+async fn request(args: Args) -> anyhow::Result<()> {
     let service = args.target.service(None).await?;
     let group = args.target.leader(service)?;
     let text = match &args.command {

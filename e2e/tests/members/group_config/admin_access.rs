@@ -61,6 +61,7 @@ fn scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked() {
         ensure!(
             logs.contains("POST /v1/tokens/revoke")
                 && logs.contains("failed login")
+                && logs.contains(r#"files/menu" who="deploy""#)
                 && !logs.contains(files.trim())
         );
         Ok(())
