@@ -15,6 +15,23 @@ const FILE: &str = "config-baseline.json";
 /// Digests by option.
 pub type Digests = BTreeMap<String, String>;
 
+/// The result of the last comparison of the member's files with the group's configuration.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OwnFiles {
+    pub(super) baseline: Option<Digests>,
+    /// The version that was compared.
+    pub(super) version: u64,
+    /// The values of the edited options.
+    pub(super) edited: GroupConfig,
+    /// Their digests, which are empty for removed ones.
+    pub(super) edits: Digests,
+    /// The edited options that differ only in what each machine decides for itself. They need no majority.
+    pub(super) local: BTreeSet<String>,
+    /// The digests of unedited options whose value in the group should come from the files, and differs from this one's.
+    pub(super) stale: Digests,
+    pub(super) running: Option<Digests>,
+}
+
 pub(super) fn read(data_dir: &Path) -> Option<Digests> {
     serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
 }

@@ -14,8 +14,7 @@ use replication::{ConfigError, Feature};
 use crate::effective::{Effective, Part, SOURCES};
 use crate::effects::effects;
 use crate::live::LiveConfig;
-use crate::rollback::Rollback;
-use crate::version::Version;
+use crate::version::{Rollback, Version};
 use crate::writers::{self, Writers};
 
 /// How long a probe of a new virtual IP waits for a response.

@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
-use super::own_files::OwnFiles;
 use super::restore::keeps_config;
 use super::startup::Hints;
 use super::version::Version;
@@ -138,7 +138,9 @@ impl LiveConfig {
                 _ => keys.export(bytes).map(Into::into),
             }
         }));
-        node.restore_config_if(Arc::new(move |newest| keeps_config(newest, &setup)));
+        node.restore_config_if(Arc::new(move |newest| {
+            keeps_config(newest, &setup.keys, &setup.own, setup.restores_config)
+        }));
         live
     }
 

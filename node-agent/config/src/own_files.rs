@@ -1,7 +1,6 @@
 //! The member's own files as a writer. An edit is committed once most members have it, so that a slip on one machine
 //! changes nothing.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use operator_api::MemberConfig;
@@ -10,7 +9,7 @@ use operator_api::config::Deployment;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
 use replication::NoRules;
 
-use crate::baseline::{self, Digests};
+use crate::baseline::{self, Digests, OwnFiles};
 use crate::effective::{Part, SOURCES, stored_text};
 use crate::effects::restricts_access;
 use crate::live::LiveConfig;
@@ -19,23 +18,6 @@ use crate::writers::Writers;
 
 const HTTP_LISTEN: &str = "service.http.listen";
 const HEALTH_PART: &str = "own configuration file";
-
-/// The result of the last comparison of the member's files with the group's configuration.
-#[derive(Debug, Clone, Default)]
-pub(super) struct OwnFiles {
-    baseline: Option<Digests>,
-    /// The version that was compared.
-    version: u64,
-    /// The values of the edited options.
-    edited: GroupConfig,
-    /// Their digests, which are empty for removed ones.
-    edits: Digests,
-    /// The edited options that differ only in what each machine decides for itself. They need no majority.
-    local: BTreeSet<String>,
-    /// The digests of unedited options whose value in the group should come from the files, and differs from this one's.
-    stale: Digests,
-    running: Option<Digests>,
-}
 
 impl LiveConfig {
     /// A digest of each of the group's options that this member takes from its own file; `None` if it need not be

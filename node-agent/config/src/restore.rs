@@ -1,23 +1,28 @@
 //! What a restored group does with the configuration in its backup.
 
-use keys::Unreadable;
+use keys::{Keys, Unreadable};
+use operator_api::MemberConfig;
 use operator_api::config::group::GroupConfig;
 use replication::ConfigVersion;
 use tracing::warn;
 
 use crate::effects::restricts_access;
-use crate::live::Setup;
 use crate::version::Version;
 
 /// Whether the group keeps the configuration. An error stops the restore.
-pub(super) fn keeps_config(newest: &ConfigVersion, setup: &Setup) -> Result<bool, String> {
-    let opened = setup.keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
+pub(super) fn keeps_config(
+    newest: &ConfigVersion,
+    keys: &Keys,
+    own: &MemberConfig,
+    restores_config: bool,
+) -> Result<bool, String> {
+    let opened = keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
         Version::open(&keys, &newest.bytes)
     });
-    let is_open = !restricts_access(&GroupConfig::of_member(&setup.own, false));
+    let is_open = !restricts_access(&GroupConfig::of_member(own, false));
     match opened {
-        Ok(_) if setup.restores_config => Ok(true),
-        Err(why) if setup.restores_config => Err(format!(
+        Ok(_) if restores_config => Ok(true),
+        Err(why) if restores_config => Err(format!(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
              --restore-without-config"
         )),

@@ -4,11 +4,10 @@
 use anyhow::ensure;
 use operator_api::admin::config::{ApplyConfig, EditConfig, Writer};
 use replication::Feature;
-use serde::{Deserialize, Serialize};
 
 use crate::change::ChangeError;
 use crate::live::{LiveConfig, unix_ms};
-use crate::version::Version;
+use crate::version::{Rollback, Version};
 
 /// The options that can make the probes fail. Failed probes roll back only these, because an unrelated outage must not
 /// remove an access rule or a source.
@@ -19,27 +18,6 @@ const WATCH_MS: u64 = 20_000;
 const REPORT_MS: u64 = 600_000;
 
 const HEALTH_PART: &str = "rollback";
-
-/// When the group returns to the version `to`. Times are milliseconds since the Unix epoch.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub(super) enum Rollback {
-    #[default]
-    No,
-    IfProbesFail {
-        to: u64,
-        until_ms: u64,
-    },
-    UnlessConfirmed {
-        to: u64,
-        at_ms: u64,
-    },
-    Confirmed,
-    /// This version is such a rollback, and its comment says why.
-    Done {
-        at_ms: u64,
-    },
-}
 
 impl LiveConfig {
     /// The condition of the version that an edit makes. During a trial, only the members' files may change other options,

@@ -3,20 +3,13 @@
 use anyhow::ensure;
 use operator_api::admin::tokens::AdminToken;
 use replication::Feature;
-use serde::{Deserialize, Serialize};
 
 use crate::change::ChangeError;
 use crate::live::LiveConfig;
+use crate::version::Tokens;
 
 /// Each TLS handshake at the admin port tries all tokens.
 const TOKENS_MAX: usize = 100;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Tokens {
-    /// They are valid only in this group, because a restore or a recovery may have lost a revocation.
-    group: Option<String>,
-    listed: Vec<AdminToken>,
-}
 
 impl LiveConfig {
     /// The tokens of the version in force, with their digests. Accept one only while the member has its group's rules.

@@ -1,12 +1,11 @@
 //! One version of the group's configuration. It holds tokens, passwords and private keys, so its JSON is encrypted.
 
 use keys::{DataKeys, Unreadable};
+use operator_api::admin::tokens::AdminToken;
 use operator_api::config::group::GroupConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::effects::restricts_access;
-use crate::rollback::Rollback;
-use crate::tokens::Tokens;
 use crate::writers::Writers;
 
 /// The content of one version.
@@ -25,6 +24,35 @@ pub(super) struct Version {
     pub(super) rollback: Rollback,
     #[serde(default)]
     pub(super) tokens: Tokens,
+}
+
+/// When the group returns to the version `to`. Times are milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum Rollback {
+    #[default]
+    No,
+    IfProbesFail {
+        to: u64,
+        until_ms: u64,
+    },
+    UnlessConfirmed {
+        to: u64,
+        at_ms: u64,
+    },
+    Confirmed,
+    /// This version is such a rollback, and its comment says why.
+    Done {
+        at_ms: u64,
+    },
+}
+
+/// The admin tokens with a scope.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Tokens {
+    /// They are valid only in this group, because a restore or a recovery may have lost a revocation.
+    pub(super) group: Option<String>,
+    pub(super) listed: Vec<AdminToken>,
 }
 
 impl Version {
