@@ -271,6 +271,7 @@ impl Authenticator {
             let of_owner = || table.as_ref().map(|table| table.writable_by(*owner));
             match writable.entry(*owner).or_insert_with(of_owner) {
                 None => {}
+                Some(_) if *owner == Grant::of_member().owner() => {}
                 // Older versions record no owner. They have already acknowledged these writes, most likely to a
                 // valid token.
                 Some(_) if *owner == Owner::NONE => unchecked += 1,
