@@ -124,11 +124,12 @@ fn machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key() {
             says(&machines, 1, &apply, (1, repeated))?;
             std::fs::write(&file, yaml)?;
             machines.agent(1)?.signal(Signal::HUP)?;
-            eventually("the alarm ends", DEADLINE, || {
+            eventually("the edit is committed, and the alarm ends", DEADLINE, || {
+                says(&machines, 1, "config show", (0, "First"))?;
                 says(&machines, 1, "status --check", (0, ""))
             })?;
             for (line, expected) in [
-                (apply.as_str(), (0, "version 1")),
+                (apply.as_str(), (0, "version 3")),
                 ("config history --json", (0, r#""version":1"#)),
                 ("members ls", (0, "leader")),
                 ("adc ban 192.0.2.1", (0, "banned")),
