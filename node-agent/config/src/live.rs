@@ -154,7 +154,8 @@ impl LiveConfig {
         self.0.state.send_modify(|state| state.awaits_edits = false);
     }
 
-    pub(super) fn own(&self) -> Arc<MemberConfig> {
+    /// The member's own configuration, as it was last read.
+    pub fn own(&self) -> Arc<MemberConfig> {
         self.0.own.borrow().clone()
     }
 

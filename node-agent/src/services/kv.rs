@@ -3,6 +3,7 @@
 mod cache;
 mod gauges;
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use anyhow::{Context, anyhow};
 use kv::server::{LiveSettings, StatusHandle, load_tokens};
 use kv::state::Policy;
 use kv::{AccessFiles, Kv, Metrics, Options};
-use member_config::Effective;
+use member_config::{Effective, LiveConfig};
 use operator_api::Bytes;
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
 use tokio::sync::watch;
@@ -19,6 +20,8 @@ use tracing::warn;
 
 use super::{Inputs, Member, Started, serve, start_node};
 use gauges::Gauges;
+
+const TOKENS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the node and prepares the service.
 pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
@@ -51,7 +54,8 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         .register(Box::new(gauges))
         .context("registering metrics")?;
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
-    let running = shown.clone();
+    let served = serve(Kv::serve_with(options, live, replica.clone(), member.until));
+    let (running, checked) = (shown.clone(), check_tokens_file(config.clone(), shown.clone()));
     let started = Started {
         node,
         config,
@@ -62,7 +66,12 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             Ok(())
         }),
         upstream: None,
-        serving: serve(Kv::serve_with(options, live, replica.clone(), member.until)),
+        serving: Box::pin(async {
+            tokio::select! {
+                ended = served => ended,
+                never = checked => match never {},
+            }
+        }),
         client_address: client_address.to_string(),
         ports: vec![kv::server::MEMBER_PORT],
         detail: Arc::new(move || {
@@ -77,6 +86,19 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     match cache {
         Some(cache) => cache::shown(cache, replica, started, registry),
         None => Ok(started),
+    }
+}
+
+/// Keeps the access alarm raised while the member's own tokens file is invalid. The group refuses to store such a file, so
+/// the service never sees it.
+async fn check_tokens_file(config: LiveConfig, shown: StatusHandle) -> Infallible {
+    loop {
+        tokio::time::sleep(TOKENS_CHECK_INTERVAL).await;
+        if let ServiceSettings::Kv(own) = &config.own().service {
+            let file = own.tokens_file.clone();
+            let check = move || load_tokens(file.as_deref().filter(|file| file.exists())?.into()).err();
+            shown.report_tokens_file(base::blocking(check).await.unwrap_or_default());
+        }
     }
 }
 

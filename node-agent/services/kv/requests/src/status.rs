@@ -47,6 +47,19 @@ impl StatusHandle {
         }
     }
 
+    /// Raises or clears the access alarm for a tokens file that the service does not read itself.
+    pub fn report_tokens_file(&self, alarm: Option<String>) {
+        if let Some(authenticator) = self.authenticator()
+            && authenticator.file_alarm.send_replace(alarm.clone()) != alarm
+            && let Some(alarm) = alarm
+        {
+            tracing::warn!(
+                alarm,
+                "the tokens file is invalid; the group's stored tokens stay in effect"
+            );
+        }
+    }
+
     pub(crate) fn authenticator(&self) -> Option<&Authenticator> {
         self.0.get().map(|(_, authenticator)| authenticator)
     }

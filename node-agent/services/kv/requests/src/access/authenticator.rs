@@ -54,6 +54,8 @@ pub struct AccessFiles {
 pub struct Authenticator {
     replica: Replica<KvState>,
     tokens: watch::Sender<Option<Reloadable<Tokens>>>,
+    /// Why the member's own tokens file is invalid, while the tokens in force come from the group's configuration.
+    pub(crate) file_alarm: watch::Sender<Option<String>>,
     certificate: Option<Certificate>,
     /// On an edge cache, the upstream group, whose tokens apply too; `None` on a member.
     upstream: Option<Arc<dyn Upstream>>,
@@ -89,6 +91,7 @@ impl Authenticator {
             upstream,
             proof: files.client_ca.as_ref().map(|_| random_proof()).transpose()?,
             tokens: watch::Sender::new(None),
+            file_alarm: watch::Sender::new(None),
             certificate,
             changed,
         };
@@ -365,6 +368,7 @@ impl Authenticator {
     /// Why a changed file was rejected, or why an edge cache lacks its group's tokens; `None` if there is no problem.
     pub(crate) fn alarm(&self) -> Option<String> {
         let tokens = self.tokens.borrow().as_ref().and_then(Reloadable::alarm);
+        let tokens = tokens.or_else(|| self.file_alarm.borrow().clone());
         let own = tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm));
         own.or_else(|| self.upstream.as_ref()?.tokens_alarm())
     }
