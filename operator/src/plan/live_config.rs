@@ -33,15 +33,19 @@ pub(crate) fn keep_config_maps(
 
 /// Whether to send the configuration to the leader now. The leader ignores one that changes nothing.
 pub(crate) fn must_send(group: &Validated, observed: &Observed, plan: &Plan) -> bool {
-    let Some(status) = observed
+    let Some((leader, status)) = observed
         .leader()
-        .and_then(|leader| leader.detail.as_ref()?.config.as_ref())
+        .and_then(|leader| leader.detail.as_ref())
+        .and_then(|leader| Some((leader, leader.config.as_ref()?)))
     else {
         return false;
     };
     let is_kept = group.config_hash != hash(&group.config_text);
+    // A leader that cannot decrypt the stored version has none in force, and is not ready until it gets a new one.
+    let may_lack_rules = !leader.ready && leader.alarm.is_some();
     // New pods get the configuration from their file, unless the log has one that overrides it.
-    is_supported(observed) && (status.version > 0 || is_kept || plan.progress == Progress::Complete)
+    is_supported(observed)
+        && (status.version > 0 || is_kept || may_lack_rules || plan.progress == Progress::Complete)
 }
 
 /// Whether some member responds, and all that do can read a configuration in the log.
