@@ -110,7 +110,12 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() {
     let name = "closed::store_that_restarts_with_a_new_tokens_file_is_never_open";
     on_three(name, &json!({"kind": "kv"}), |machines| {
         for number in ALL {
-            machines.kill(number);
+            // After a kill, a member may not know that the first version, of a moment ago, is committed.
+            machines.agent(number)?.signal(Signal::TERM)?;
+            eventually("the member stops", DEADLINE, || {
+                ensure!(!machines.agent(number)?.is_alive());
+                Ok(())
+            })?;
             machines.configure(
                 number,
                 &file(&json!({"kind": "kv", "tokensFile": "/var/lib/quorate/tokens"})),
@@ -137,6 +142,7 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() {
         ensure!(first == "401", "{first}");
 
         machines.leader(&ALL, 3)?;
+        await_history(machines, "the files of")?;
         machines.run(1, &["config", "rollback"])?;
         await_status(machines, 4, "most members' files have another service.tokensFile")
     });
