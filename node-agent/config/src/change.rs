@@ -66,7 +66,8 @@ impl LiveConfig {
                 } else {
                     live.writers_of(&config).unwrap_or(writers)
                 };
-                next.rollback = live.rollback_for(&config.changes(&current), None, is_managed)?;
+                next.rollback =
+                    live.rollback_for(next.rollback, &config.changes(&current), None, is_managed)?;
                 next.config = Some(config);
             }
             Ok(())
@@ -157,6 +158,12 @@ impl LiveConfig {
             let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
             let is_new = stored.as_ref() != Some(&next);
+            // A rollback's alarm shows its version's comment, so a later version must not inherit the mark.
+            if stored.is_some_and(|stored| stored.rollback == next.rollback)
+                && matches!(next.rollback, Rollback::Done { .. })
+            {
+                next.rollback = Rollback::No;
+            }
             (next.comment, next.changed) = (base::printable(&comment), options(&next).changes(&before));
             let (kind, is_managed) = (live.own().service.kind(), options(&next).is_managed);
             next.changed

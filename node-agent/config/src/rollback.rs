@@ -28,27 +28,32 @@ impl LiveConfig {
         changed: &[String],
         edit: &EditConfig,
     ) -> anyhow::Result<Rollback> {
-        let Rollback::UnlessConfirmed { to, .. } = current else {
-            return self.rollback_for(changed, edit.try_seconds, false);
-        };
-        ensure!(
-            edit.writer == Writer::File
-                && !self
-                    .version(to + 1)?
-                    .changed
-                    .iter()
-                    .any(|option| changed.contains(option)),
-            "an earlier change is being tried: run `quorate-agent config confirm` or `config rollback` first"
-        );
-        Ok(current)
+        if let Rollback::UnlessConfirmed { to, .. } = current {
+            ensure!(
+                edit.writer == Writer::File && self.leaves_alone(changed, to + 1),
+                "an earlier change is being tried: run `quorate-agent config confirm` or `config rollback` first"
+            );
+        }
+        self.rollback_for(current, changed, edit.try_seconds, false)
     }
 
+    /// Whether `changed` has none of the options that version `tried` changed. False if that version cannot be read.
+    fn leaves_alone(&self, changed: &[String], tried: u64) -> bool {
+        self.version(tried)
+            .is_ok_and(|tried| !tried.changed.iter().any(|option| changed.contains(option)))
+    }
+
+    /// The condition of a version that changes `changed`. A pending rollback of other options stays pending.
     pub(super) fn rollback_for(
         &self,
+        current: Rollback,
         changed: &[String],
         try_seconds: Option<u32>,
         is_managed: bool,
     ) -> anyhow::Result<Rollback> {
+        if matches!(current, Rollback::UnlessConfirmed { to, .. } if self.leaves_alone(changed, to + 1)) {
+            return Ok(current);
+        }
         let to = self.node().config().borrow().version();
         if let Some(seconds) = try_seconds {
             ensure!(
@@ -63,15 +68,14 @@ impl LiveConfig {
         let is_probed = changed
             .iter()
             .any(|option| PROBED_OPTIONS.contains(&option.as_str()));
-        Ok(
-            match is_probed && !is_managed && !self.0.state.borrow().has_outage {
-                true => Rollback::IfProbesFail {
-                    to,
-                    until_ms: unix_ms() + WATCH_MS,
-                },
-                false => Rollback::No,
+        Ok(match current {
+            Rollback::IfProbesFail { until_ms, .. } if !is_probed && unix_ms() < until_ms => current,
+            _ if is_probed && !is_managed && !self.0.state.borrow().has_outage => Rollback::IfProbesFail {
+                to,
+                until_ms: unix_ms() + WATCH_MS,
             },
-        )
+            _ => Rollback::No,
+        })
     }
 
     /// On the leader: keeps the change that is being tried. Returns the group's version.

@@ -91,3 +91,58 @@ fn taken_address_is_refused_and_blocked_or_unconfirmed_change_is_rolled_back() {
         Ok(())
     });
 }
+
+#[test]
+fn unrelated_change_keeps_a_pending_rollback() {
+    let name = "effects::unrelated_change_keeps_a_pending_rollback";
+    on_three(name, &rule("old"), |machines| {
+        await_status(machines, 0, "tftp is healthy")?;
+        ALL.into_iter()
+            .try_for_each(|number| machines.block(number, "ip daddr 10.0.0.101"))?;
+        command(
+            machines,
+            "config apply @",
+            json!({"addresses": ["10.0.0.101/24"]}),
+        )?;
+        command(machines, "config apply @", json!({"service": {"filesMax": 77}}))?;
+        await_history(machines, "version 2 of the configuration was rolled back")
+    });
+}
+
+#[test]
+fn rollback_of_a_file_edit_keeps_another_change_on_trial() {
+    let name = "effects::rollback_of_a_file_edit_keeps_another_change_on_trial";
+    on_three(name, &rule("old"), |machines| {
+        command(
+            machines,
+            "config apply @ --try 1h",
+            json!({"service": {"filesMax": 77}}),
+        )?;
+        for number in ALL {
+            machines.configure(number, &file(&rule("new")))?;
+            machines.agent(number)?.signal(Signal::HUP)?;
+        }
+        await_history(machines, "the files of")?;
+        let next = || command(machines, "config apply @", json!({"service": {"filesMax": 88}}));
+        machines.run(1, &["config", "rollback"])?;
+        ensure!(next()?.1.contains("is being tried"));
+        machines.run(1, &["config", "rollback", "1"])?;
+        ensure!(next()?.0 == 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn new_token_ends_the_alarm_of_a_rollback() {
+    let name = "effects::new_token_ends_the_alarm_of_a_rollback";
+    on_three(name, &rule("old"), |machines| {
+        command(
+            machines,
+            "config apply @ --try 1s",
+            json!({"service": rule("tried")}),
+        )?;
+        await_status(machines, 4, "not confirmed in time")?;
+        machines.run(1, &["tokens", "create", "deploy", "--scope", "files"])?;
+        await_status(machines, 0, "tftp is healthy")
+    });
+}
