@@ -6,7 +6,6 @@ use std::sync::Arc;
 use admin_client::TokenKey;
 use member_config::LiveConfig;
 use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::Acceptor;
 use tokio::net::TcpStream;
@@ -54,11 +53,11 @@ fn identity(
             rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&key.private_key().into(), &rcgen::PKCS_ED25519)?
         }
         (None, Some(peer)) => {
-            let chain = CertificateDer::pem_slice_iter(&base::read_text(&peer.cert_file)?)
-                .collect::<Result<_, _>>()?;
+            let chain = base::pem::certificates(&base::read_text(&peer.cert_file)?, "certificate");
+            let key = base::pem::private_key(&base::read_text(&peer.key_file)?);
             return Ok((
-                chain,
-                PrivateKeyDer::from_pem_slice(&base::read_text(&peer.key_file)?)?,
+                chain.map_err(anyhow::Error::msg)?,
+                key.map_err(anyhow::Error::msg)?,
             ));
         }
         (None, None) => rcgen::KeyPair::generate()?,

@@ -12,7 +12,7 @@ use operator_api::config::{Declaration, Deployment, ServiceKind};
 use serde_json::Value;
 
 use crate::effects::READ_RULES;
-use crate::writers::Writers;
+use crate::writers::{KIND, Writers};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -97,7 +97,7 @@ impl Effective {
     /// The configuration with which a service starts that may serve no client. It has no virtual IP, no source and no file.
     pub(super) fn closed(own: &MemberConfig) -> Self {
         let mut nothing = GroupConfig::of_member(own, own.deployment() == Deployment::Pod);
-        nothing.options.retain(|option, _| option == "service.kind");
+        nothing.options.retain(|option, _| option == KIND);
         let config = nothing.overlay_on(own, |_, scope| scope == Scope::Live);
         Self::own(config.unwrap_or_else(|_| own.clone()))
     }

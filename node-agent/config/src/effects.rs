@@ -3,6 +3,8 @@
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
+use crate::effective::SOURCES;
+
 /// The options of a boot server that decide who may read a file.
 pub(super) const READ_RULES: [&str; 4] = [NAMES, MAP_FILE, USERS, "service.ignoreCase"];
 
@@ -63,7 +65,7 @@ pub fn effects(
             text(prefix)
         ));
     }
-    let sources = |config| items(config, "service.sources").map(|source| &source["name"]);
+    let sources = |config| items(config, SOURCES).map(|source| &source["name"]);
     for name in gone(sources(current), sources(next)).map(text) {
         effects.push(match files_of(&name) {
             Some(1) => format!("removes 1 file of the source {name}"),

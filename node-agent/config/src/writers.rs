@@ -6,6 +6,8 @@ use operator_api::admin::config::{EditConfig, Origins, Writer};
 use operator_api::config::group::{GroupConfig, STORED, Scope};
 use serde::{Deserialize, Serialize};
 
+use crate::effective::SOURCES;
+
 pub(super) const KIND: &str = "service.kind";
 
 /// The default is that of a version of commit 693aa96, in which `config apply` decided all options.
@@ -101,7 +103,7 @@ impl Writers {
             };
             if value == config.options.get(option) && (keeps_file || file == config.files.get(option)) {
                 // Each machine keeps its own directories for as long as no command has set the sources.
-                if edit.is_member_file && option == "service.sources" && self.leave_to_files(option) {
+                if edit.is_member_file && option == SOURCES && self.leave_to_files(option) {
                     writers.clear();
                 }
                 writers.extend(self.of(option));
