@@ -31,7 +31,8 @@ impl DataDir {
             .map_or(Ok(()), fs::create_dir_all)
             .and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
             .with_context(|| format!("creating the data directory {}", path.display()))?;
-        // The group keeps its rights: Kubernetes grants a volume through it. Only the owner can change the mode.
+        // The Unix group keeps its rights, because Kubernetes grants a volume through `fsGroup`. A failure is ignored,
+        // because only the directory's owner can change its mode.
         if let Ok(found) = fs::metadata(path)
             && found.mode() & 0o007 != 0
         {

@@ -60,7 +60,8 @@ impl Leader {
         if request.kind == RequestKind::Write {
             return self.handle_write(key, &request, rules);
         }
-        // NAT would drop the packets from a download's own port.
+        // While commits stall, serve a new download without the log. Such a download uses its own port, so this
+        // cannot work behind NAT.
         if self.context.replica.are_commits_slow()
             && tftp_boot::confirmed_device(&request.path).is_none()
             && self.context.options.address_moves.is_none()
