@@ -11,11 +11,11 @@ use operator_api::config::group::{GroupConfig, STORED, Scope};
 use operator_api::config::{Declaration, Deployment};
 use replication::{ConfigError, Feature};
 
-use crate::effective::{Effective, Part, SOURCES};
+use crate::effective::{Effective, Part};
 use crate::effects::effects;
 use crate::live::LiveConfig;
 use crate::version::{Rollback, Version};
-use crate::writers::{self, Writers};
+use crate::writers::{self, SOURCES, Writers};
 
 /// How long a probe of a new virtual IP waits for a response.
 const PROBE_TIME: Duration = Duration::from_millis(500);

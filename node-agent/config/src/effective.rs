@@ -12,7 +12,7 @@ use operator_api::config::{Declaration, Deployment, ServiceKind};
 use serde_json::Value;
 
 use crate::effects::READ_RULES;
-use crate::writers::{KIND, Writers};
+use crate::writers::{KIND, SOURCES, Writers};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -146,8 +146,6 @@ pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<Str
     }
     String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))
 }
-
-pub(super) const SOURCES: &str = "service.sources";
 
 /// Each machine's file may keep a source's files in another place.
 pub(super) fn use_own_directories(group: &mut GroupConfig, own: &GroupConfig) {

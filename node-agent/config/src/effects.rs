@@ -3,7 +3,7 @@
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
-use crate::effective::SOURCES;
+use crate::writers::SOURCES;
 
 /// The options of a boot server that decide who may read a file.
 pub(super) const READ_RULES: [&str; 4] = [NAMES, MAP_FILE, USERS, "service.ignoreCase"];

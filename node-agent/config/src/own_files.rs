@@ -10,11 +10,11 @@ use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
 use replication::NoRules;
 
 use crate::baseline::{self, Digests, OwnFiles};
-use crate::effective::{Part, SOURCES, stored_text};
+use crate::effective::{Part, stored_text};
 use crate::effects::restricts_access;
 use crate::live::LiveConfig;
 use crate::version::Version;
-use crate::writers::Writers;
+use crate::writers::{SOURCES, Writers};
 
 const HTTP_LISTEN: &str = "service.http.listen";
 const HEALTH_PART: &str = "own configuration file";

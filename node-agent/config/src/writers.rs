@@ -6,9 +6,8 @@ use operator_api::admin::config::{EditConfig, Origins, Writer};
 use operator_api::config::group::{GroupConfig, STORED, Scope};
 use serde::{Deserialize, Serialize};
 
-use crate::effective::SOURCES;
-
 pub(super) const KIND: &str = "service.kind";
+pub(super) const SOURCES: &str = "service.sources";
 
 /// The default is that of a version of commit 693aa96, in which `config apply` decided all options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
