@@ -104,7 +104,9 @@ fn unrelated_change_keeps_a_pending_rollback() {
             "config apply @",
             json!({"addresses": ["10.0.0.101/24"]}),
         )?;
-        command(machines, "config apply @", json!({"service": {"filesMax": 77}}))?;
+        // `apply` removes an option that it has set if its next file omits it.
+        let next = json!({"addresses": ["10.0.0.101/24"], "service": {"filesMax": 77}});
+        command(machines, "config apply @", next)?;
         await_history(machines, "version 2 of the configuration was rolled back")
     });
 }
