@@ -247,7 +247,10 @@ impl LiveConfig {
                 if self.has_urgent_edits() || self.0.state.borrow().is_new && !self.is_of_group() {
                     return false;
                 }
-                self.stop_awaiting_edits();
+                // A member that was killed may not know yet that the first version is committed.
+                if self.is_of_group() {
+                    self.stop_awaiting_edits();
+                }
             }
             // A witness has no rules in its own file.
             let is_known = self.0.part != Part::Witness || self.is_of_group();

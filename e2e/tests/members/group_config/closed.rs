@@ -110,12 +110,7 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() {
     let name = "closed::store_that_restarts_with_a_new_tokens_file_is_never_open";
     on_three(name, &json!({"kind": "kv"}), |machines| {
         for number in ALL {
-            // After a kill, a member may not know that the first version, of a moment ago, is committed.
-            machines.agent(number)?.signal(Signal::TERM)?;
-            eventually("the member stops", DEADLINE, || {
-                ensure!(!machines.agent(number)?.is_alive());
-                Ok(())
-            })?;
+            machines.kill(number);
             machines.configure(
                 number,
                 &file(&json!({"kind": "kv", "tokensFile": "/var/lib/quorate/tokens"})),
