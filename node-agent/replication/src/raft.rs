@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod elections;
 pub(crate) mod freshness;
 pub(crate) mod leadership;
+pub(crate) mod log_floor;
 pub(crate) mod network;
 pub(crate) mod pipeline;
 pub(crate) mod promise;

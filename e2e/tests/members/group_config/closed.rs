@@ -2,13 +2,12 @@
 
 use super::*;
 
-/// This seed draws no `OldDisk`, which can still lose a write: see "Rolled-back and cloned disks" in the manual.
 #[test]
 fn oracles_hold_through_drawn_pairs_of_mishaps() {
     for service in ServiceKind::ALL {
         let mut run = std::process::Command::new(env!("CARGO_BIN_EXE_campaign"));
         let output = run
-            .args(["crossed", service.name(), "--rounds", "2", "--seed", "2"])
+            .args(["crossed", service.name(), "--rounds", "2", "--seed", "1"])
             .output()
             .unwrap();
         assert!(

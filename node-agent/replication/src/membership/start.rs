@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt as _;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
@@ -23,6 +24,7 @@ use crate::membership::joint::finish_changes;
 use crate::raft::capabilities::Capabilities;
 use crate::raft::elections::{self, FailureDetector};
 use crate::raft::leadership;
+use crate::raft::log_floor::LogFloor;
 use crate::raft::network::Network;
 use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
@@ -104,6 +106,7 @@ pub(crate) async fn start_raft(
         catch_up: member.catch_up.clone(),
         freshness: Arc::default(),
         is_log_confirmed: watch::Sender::new(false),
+        floor: LogFloor::default(),
         heard_leader: Arc::new(Mutex::new(Instant::now())),
         detector: FailureDetector::new(&timers),
         promise,
@@ -159,9 +162,18 @@ async fn refuse_copy(
 
 fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
     let (raft, detector) = (running.raft.clone(), running.detector.clone());
+    let (peers, is_confirmed) = (running.peers.clone(), running.is_log_confirmed.subscribe());
+    keep(
+        member,
+        running
+            .floor
+            .clone()
+            .follow(raft.clone(), peers, is_confirmed)
+            .map(Ok),
+    );
     let campaign = elections::campaign(
         raft.clone(),
-        running.promise,
+        (running.promise, running.floor.clone()),
         detector.clone(),
         timers,
         member.eligibility.clone(),

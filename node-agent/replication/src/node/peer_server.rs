@@ -200,12 +200,13 @@ impl peer_server::Peer for PeerServer {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
         let own = own_vote(running);
-        let request = request.into_inner().for_voter(own)?;
+        let mut request = request.into_inner().for_voter(own)?;
         // A voter normally refuses to vote while its leader's lease may be valid. In a leadership transfer it may vote,
         // if that leader itself has requested the election.
         if request.leadership_transfer_from != Some(own) {
             running.promise.is_over().await;
             caught_up().await;
+            running.floor.enforce(&mut request);
         }
         let response = running.raft.vote(request).await.map_err(stopped)?;
         #[cfg(simulation)]
@@ -215,9 +216,10 @@ impl peer_server::Peer for PeerServer {
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
-        let request = request.into_inner().for_voter(own_vote(running))?;
+        let mut request = request.into_inner().for_voter(own_vote(running))?;
         running.promise.is_over().await;
         caught_up().await;
+        running.floor.enforce(&mut request);
         let response = running.raft.pre_vote(request).await.map_err(stopped)?;
         #[cfg(simulation)]
         crate::platform::simulated::count_voting();

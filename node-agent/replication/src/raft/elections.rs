@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::contract::eligibility::{Eligibility, Rank};
 use crate::raft::capabilities::Capabilities;
+use crate::raft::log_floor::LogFloor;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::timers::Timers;
@@ -129,7 +130,7 @@ impl FailureDetector {
 /// otherwise campaign at the same moment and split the vote.
 pub(crate) async fn campaign(
     raft: Core,
-    promise: Promise,
+    (promise, floor): (Promise, LogFloor),
     detector: FailureDetector,
     timers: Timers,
     eligibility: Eligibility,
@@ -160,7 +161,12 @@ pub(crate) async fn campaign(
                 .await?;
         }
         if left.is_zero() {
-            raft.trigger().elect(true).await?;
+            if floor.admits(
+                raft.with_raft_state(|state| state.log_ids.last().copied())
+                    .await?,
+            ) {
+                raft.trigger().elect(true).await?;
+            }
             attempt = CampaignTimer {
                 pause: timers.pause(),
                 last: Some(Instant::now()),

@@ -16,6 +16,7 @@ use crate::raft::capabilities::Capabilities;
 use crate::raft::catch_up::CatchUp;
 use crate::raft::elections::FailureDetector;
 use crate::raft::freshness::Freshness;
+use crate::raft::log_floor::LogFloor;
 use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
@@ -45,6 +46,7 @@ pub(crate) struct Running {
     /// Whether this member's disk is known not to have been rolled back. It becomes true when the member becomes the
     /// leader, or when a heartbeat shows that its log still has all entries that it acknowledged.
     pub(crate) is_log_confirmed: watch::Sender<bool>,
+    pub(crate) floor: LogFloor,
     /// When the last RPC from a leader arrived.
     pub(crate) heard_leader: Arc<Mutex<Instant>>,
     /// Adapts the election timeout to the regularity of heartbeats.

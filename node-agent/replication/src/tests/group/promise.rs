@@ -88,6 +88,8 @@ async fn a_restarted_voter_does_not_vote_before_its_promise_expires() {
     let address = options.peer_advertise.clone();
     let started = Instant::now();
     group.start_with(voter, options).await;
+    // Otherwise it would also wait for the logs of the stopped voters.
+    group.members[&voter].node.member.running().unwrap().confirm_log();
     let identity = Identity {
         group_id: group.group_id,
         node_id: candidate,

@@ -132,3 +132,37 @@ async fn member_that_reaches_itself_at_its_recorded_address_is_no_copy() {
     let member = &group.members[&0].node.member;
     assert_eq!(member.yield_to_original(identity, &recorded).await, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
+async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() {
+    let mut group = Group::new().of_three().await;
+    group.settle().await;
+    let (rolled_back, _) = follower(&group).await;
+    let image = group.directory.path().join("image");
+    let options = group.close(rolled_back).await;
+    copy(&options.data_dir, &image);
+    let (lagging, _) = follower(&group).await;
+    group.start_with(rolled_back, options).await;
+    group.propose("everywhere").await;
+    group.everyone_has("everywhere").await;
+    let mut stopped = vec![(lagging, group.stop(lagging).await)];
+    group.propose("acknowledged").await;
+    let options = group.stop(rolled_back).await;
+    std::fs::remove_dir_all(&options.data_dir).unwrap();
+    copy(&image, &options.data_dir);
+    stopped.push((rolled_back, options));
+    let complete = *group.members.keys().next().unwrap();
+    // With this timing, the member with the write campaigns after the others.
+    let slow = NodeOptions {
+        timing: Timing::Edge,
+        ..group.stop(complete).await
+    };
+    stopped.push((complete, slow));
+
+    for (number, options) in stopped {
+        group.start_with(number, options).await;
+    }
+
+    group.everyone_has("acknowledged").await;
+}
