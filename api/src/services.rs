@@ -70,6 +70,14 @@ macro_rules! services {
                 }
             }
 
+            /// The address that the leader serves.
+            #[must_use]
+            pub const fn listen(&self) -> std::net::SocketAddr {
+                match self {
+                    $(Self::$kind(options) => options.listen,)+
+                }
+            }
+
             /// The server certificate of the client port; `None` without TLS.
             #[must_use]
             pub fn client_tls(&self) -> Option<&$crate::config::ServerTls> {

@@ -20,7 +20,7 @@ use tracing::{info, warn};
 use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
-use super::restore::keeps_config;
+use super::restore::{export, keeps_config};
 use super::startup::Hints;
 use super::version::Version;
 
@@ -132,11 +132,8 @@ impl LiveConfig {
             .state
             .send_modify(|state| (state.awaits_edits, state.is_new) = (true, is_new));
         let keys = setup.keys.clone();
-        node.export_config_with(Arc::new(move |bytes| {
-            match Version::open(&keys.of_config()?, bytes) {
-                Ok(version) if !version.is_exported() => Some(Vec::new().into()),
-                _ => keys.export(bytes).map(Into::into),
-            }
+        node.export_config_with(Arc::new(move |bytes, to| {
+            export(&keys, bytes, to).map(Into::into)
         }));
         node.restore_config_if(Arc::new(move |newest| {
             keeps_config(newest, &setup.keys, &setup.own, setup.restores_config)

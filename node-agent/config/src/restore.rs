@@ -1,13 +1,27 @@
-//! What a restored group does with the configuration in its backup.
+//! How the configuration leaves a group, and what a restored group does with it.
 
 use keys::{Keys, Unreadable};
 use operator_api::MemberConfig;
+use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
-use replication::ConfigVersion;
+use replication::{ConfigVersion, ExportTo};
 use tracing::warn;
 
 use crate::effects::restricts_access;
 use crate::version::Version;
+
+/// Implements [`replication::ExportConfig`].
+pub(super) fn export(keys: &Keys, bytes: &[u8], to: ExportTo) -> Option<Vec<u8>> {
+    let mut exported = keys.export(bytes)?;
+    match Version::open(&keys.of_config()?, bytes) {
+        Ok(version) if !version.is_exported() => exported.clear(),
+        Ok(version) if to == ExportTo::Backup && version.restricts_access() => {
+            keys::mark_restricted(&mut exported)
+        }
+        _ => {}
+    }
+    Some(exported)
+}
 
 /// Whether the group keeps the configuration. An error stops the restore.
 pub(super) fn keeps_config(
@@ -20,13 +34,19 @@ pub(super) fn keeps_config(
         Version::open(&keys, &newest.bytes)
     });
     let is_open = !restricts_access(&GroupConfig::of_member(own, false));
+    // A restore trial has neither the secret nor the rules, and only its own machine can reach it.
+    let is_private = own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback();
+    let was_closed = opened.as_ref().map_or(
+        keys::is_restricted(&newest.bytes) && !is_private,
+        Version::restricts_access,
+    );
     match opened {
         Ok(_) if restores_config => Ok(true),
         Err(why) if restores_config => Err(format!(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
              --restore-without-config"
         )),
-        Ok(version) if is_open && version.config.as_ref().is_some_and(restricts_access) => Err(
+        _ if is_open && was_closed => Err(
             "the backup's group had access rules, and the new group would have none: add them to its options"
                 .to_owned(),
         ),

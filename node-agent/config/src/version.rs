@@ -59,7 +59,11 @@ impl Version {
     /// Whether backups and edge caches get this version. They do without one that only repeats the members' files and
     /// protects nothing, so that they need neither the group's secret nor its options.
     pub(super) fn is_exported(&self) -> bool {
-        !self.writers.are_all_files() || self.config.as_ref().is_some_and(restricts_access)
+        !self.writers.are_all_files() || self.restricts_access()
+    }
+
+    pub(super) fn restricts_access(&self) -> bool {
+        self.config.as_ref().is_some_and(restricts_access)
     }
 
     pub(super) fn seal(&self, keys: &DataKeys) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Encrypts the group's configuration, and wraps its data keys.
 //!
 //! ```text
-//! | format = 1 | nonce, 12 bytes | plaintext, encrypted with ChaCha20-Poly1305 | tag, 16 bytes |
+//! | format, 1 byte | nonce, 12 bytes | plaintext, encrypted with ChaCha20-Poly1305 | tag, 16 bytes |
 //! ```
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -11,6 +11,8 @@ use ring::hmac;
 pub(crate) type Key = [u8; 32];
 
 const FORMAT: u8 = 1;
+/// The same layout, for a backup's configuration that has access rules. A restore without the key can tell that much.
+const FORMAT_RESTRICTED: u8 = 2;
 /// HKDF salt, which separates these keys from other uses of the token. Stored configurations depend on it.
 const SALT: &[u8] = b"quorate group configuration 1";
 /// Length of a digest. It only has to tell a few values apart.
@@ -60,9 +62,23 @@ pub(super) fn seal(key: &Key, mut bytes: Vec<u8>) -> Vec<u8> {
     [&[FORMAT], &nonce[..], &bytes].concat()
 }
 
+/// Marks an encrypted configuration as one with access rules. Commit 693aa96 cannot read the result.
+pub fn mark_restricted(sealed: &mut [u8]) {
+    if let [format @ FORMAT, ..] = sealed {
+        *format = FORMAT_RESTRICTED;
+    }
+}
+
+/// Whether [`mark_restricted`] has marked these bytes.
+pub fn is_restricted(sealed: &[u8]) -> bool {
+    sealed.starts_with(&[FORMAT_RESTRICTED])
+}
+
 /// Decrypts with the first of `keys` that fits.
 pub(super) fn open(keys: &[Key], bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
-    let sealed = bytes.strip_prefix(&[FORMAT]).ok_or(Unreadable::Newer)?;
+    let [FORMAT | FORMAT_RESTRICTED, sealed @ ..] = bytes else {
+        return Err(Unreadable::Newer);
+    };
     let (nonce, sealed) = sealed.split_first_chunk().ok_or(Unreadable::OtherKey)?;
     let open = |key| {
         let mut opened = sealed.to_vec();

@@ -30,7 +30,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::contract::config::{ConfigVersion, ExportConfig, KeepsConfig};
+use crate::contract::config::{ConfigVersion, ExportConfig, ExportTo, KeepsConfig};
 use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
@@ -152,10 +152,10 @@ pub(crate) struct Messages {
 
 impl Member {
     /// A version of the configuration as an edge cache or a backup gets it; `None` if this member cannot decrypt it.
-    pub(crate) fn exported(&self, version: &ConfigVersion) -> Option<ConfigVersion> {
+    pub(crate) fn exported(&self, version: &ConfigVersion, to: ExportTo) -> Option<ConfigVersion> {
         let bytes = match self.hooks.export_config.get() {
             _ if version.version == 0 => version.bytes.clone(),
-            Some(export) => export(&version.bytes)?,
+            Some(export) => export(&version.bytes, to)?,
             None => self
                 .applied
                 .config()

@@ -141,3 +141,48 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() {
         await_status(machines, 4, "most members' files have another service.tokensFile")
     });
 }
+
+#[test]
+fn restore_without_the_former_secret_needs_access_rules() {
+    let name = "closed::restore_without_the_former_secret_needs_access_rules";
+    let closed = json!({"kind": "tftp", "names": [{"pattern": "^keys/", "refuse": true}]});
+    on_three(name, &closed, |machines| {
+        const ARCHIVE: &str = "/var/lib/quorate/archive";
+        machines.put(1, "public", b"public")?;
+        machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
+        machines.run(1, &["restore", "--archive", ARCHIVE, "--trial"])?;
+        ALL.into_iter().for_each(|number| machines.kill(number));
+        fs::write(machines.secret_file()?, "other".repeat(8))?;
+        fs::remove_dir_all(machines.disk(1).join("tftp"))?;
+        let restore = |service: &Value| {
+            machines.configure(1, &json!({"seeds": ["10.0.0.1"], "service": service}))?;
+            let words = [
+                "run",
+                "--config",
+                CONFIG_FILE,
+                "--restore-archive",
+                ARCHIVE,
+                "--restore-without-config",
+            ];
+            e2e::process::Process::start(
+                "the member",
+                machines.command(1, &words)?,
+                machines.disk(1).join("restoring"),
+            )
+        };
+        let open = restore(&json!({"kind": "tftp"}))?;
+        eventually("the restore stops", DEADLINE, || {
+            ensure!(
+                open.output().contains("the new group would have none"),
+                "{}",
+                open.output()
+            );
+            Ok(())
+        })?;
+        drop(open);
+        let _restored = restore(&closed)?;
+        eventually("the file is restored", DEADLINE, || {
+            machines.serves(1, "public", b"public")
+        })
+    });
+}

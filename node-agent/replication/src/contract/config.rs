@@ -53,7 +53,16 @@ pub enum KeyChange {
 
 /// Encrypts a version for a reader that lacks the group's data keys: an edge cache, or a restore. It returns `None` if
 /// this member cannot decrypt the version, and no bytes if such a reader should get no configuration.
-pub type ExportConfig = Arc<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
+pub type ExportConfig = Arc<dyn Fn(&[u8], ExportTo) -> Option<Bytes> + Send + Sync>;
+
+/// Where an exported configuration goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExportTo {
+    /// An edge cache, which may run an older version.
+    EdgeCache,
+    /// A backup.
+    Backup,
+}
 
 /// Why a new version was not stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::blocking;
 use tokio::time::timeout;
 
-use crate::contract::config::ConfigHistory;
+use crate::contract::config::{ConfigHistory, ExportTo};
 use crate::contract::errors::MembershipError;
 use crate::member::Member;
 use crate::storage::backup::{BackupHeader, TakenBackup};
@@ -82,16 +82,17 @@ fn exported(member: &Member, config: &ConfigHistory) -> Result<ConfigHistory, &'
     if !config.keys().is_empty()
         && config
             .newest()
-            .is_some_and(|newest| member.exported(newest).is_none())
+            .is_some_and(|newest| member.exported(newest, ExportTo::Backup).is_none())
     {
         return Err(
             "this member cannot decrypt the group's configuration: see its alarm, or try another member",
         );
     }
-    let versions = config
-        .versions()
-        .iter()
-        .map(|version| member.exported(version).unwrap_or_else(|| version.clone()));
+    let versions = config.versions().iter().map(|version| {
+        member
+            .exported(version, ExportTo::Backup)
+            .unwrap_or_else(|| version.clone())
+    });
     let mut versions = Vec::from_iter(versions);
     let has_config = versions.last().is_some_and(|newest| newest.version > 0);
     versions.retain(|version| has_config && version.version > 0);

@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 use tracing::info;
 use uuid::Uuid;
 
+use crate::contract::config::ExportTo;
 use crate::contract::errors::MembershipError;
 use crate::contract::group::NodeId;
 use crate::member::Member;
@@ -217,7 +218,7 @@ async fn other_config(member: &Member, known: (u64, u64)) -> Result<proto::Confi
             || history.borrow().keys() != keys && known.0 > 0
         {
             let stamp = (newest.version, newest.unix_ms);
-            let Some(newest) = member.exported(&newest) else {
+            let Some(newest) = member.exported(&newest, ExportTo::EdgeCache) else {
                 break;
             };
             if newest.version == 0 && known.0 == 0 {

@@ -11,7 +11,8 @@ use tracing::debug;
 
 use super::Node;
 use crate::contract::config::{
-    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, KeepsConfig, KeyChange,
+    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeepsConfig,
+    KeyChange,
 };
 use crate::contract::errors::ProposeError;
 use crate::contract::features::Feature;
@@ -149,7 +150,7 @@ impl Node {
         let known = self.config().borrow().newest().cloned();
         // A version that was stored under a former token must be fetched again.
         let known = known
-            .and_then(|known| self.member.exported(&known))
+            .and_then(|known| self.member.exported(&known, ExportTo::EdgeCache))
             .unwrap_or_default();
         let mut versions = upstream.watch_config(&known, attempt).await?;
         loop {
