@@ -1,6 +1,7 @@
 //! A group's configuration changes on all machines while clients are served, and no process restarts.
 
 mod admin_access;
+mod caches;
 mod closed;
 mod effects;
 mod stalls;

@@ -11,7 +11,7 @@ use operator_api::config::group::{GroupConfig, STORED, Scope};
 use operator_api::config::{Declaration, Deployment, ServiceKind};
 use serde_json::Value;
 
-use crate::effects::READ_RULES;
+use crate::effects::{NAMES, READ_RULES, guarded_names};
 use crate::writers::{KIND, SOURCES, Writers};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
@@ -70,7 +70,13 @@ impl Effective {
         let Some(mut group) = group.cloned() else {
             return Ok(Self::own(own.clone()));
         };
-        let named = GroupConfig::of_member(own, false);
+        let mut named = GroupConfig::of_member(own, false);
+        if part == Part::Cache && writers.leave_to_files(NAMES) && named.options.contains_key(NAMES) {
+            group
+                .options
+                .insert(NAMES.to_owned(), guarded_names(&named, &group));
+            named.options.remove(NAMES);
+        }
         if writers.leave_to_files(SOURCES) {
             use_own_directories(&mut group, &named);
         }

@@ -8,7 +8,7 @@ use crate::writers::SOURCES;
 /// The options of a boot server that decide who may read a file.
 pub(super) const READ_RULES: [&str; 4] = [NAMES, MAP_FILE, USERS, "service.ignoreCase"];
 
-const NAMES: &str = "service.names";
+pub(super) const NAMES: &str = "service.names";
 const TOKENS: &str = "service.tokensFile";
 const USERS: &str = "service.usersFile";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
@@ -74,6 +74,14 @@ pub fn effects(
         });
     }
     effects
+}
+
+/// An edge cache's own `names`, between two copies of the group's access rules that they lack. The second copy judges the
+/// names that the cache's rules have rewritten.
+pub(super) fn guarded_names(own: &GroupConfig, group: &GroupConfig) -> Value {
+    let lacking = || gone(access_rules(group), access_rules(own));
+    let after = lacking().filter(|rule| rule["to"].as_array().is_none_or(Vec::is_empty));
+    lacking().chain(items(own, NAMES)).chain(after).cloned().collect()
 }
 
 fn items<'a>(config: &'a GroupConfig, option: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
