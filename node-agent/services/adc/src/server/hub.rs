@@ -207,7 +207,13 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             // Sending fails if the peer has stopped waiting.
             Some((proof, done)) = results.proofs.recv() => drop(done.send(hub.prove(&proof))),
             Some(news) = results.news.recv() => hub.learn(news),
-            _ = tick.tick() => hub.tick(),
+            _ = tick.tick() => {
+                // Its users must move to a member that has the rules.
+                if replica.rules().err() == Some(replication::NoRules::Unusable) && !hub.clients.is_empty() {
+                    hub.drain();
+                }
+                hub.tick();
+            }
             () = until.requested(), if drained.is_none() => {
                 info!(users = hub.users(), "the hub on this member is stopping; asking the users to reconnect");
                 hub.drain();
