@@ -119,3 +119,26 @@ fn foreign_page_is_refused_and_a_write_over_the_quota_raises_the_alarm() {
         },
     );
 }
+
+#[test]
+fn read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens() {
+    let name = "store::read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens";
+    on_three(name, &json!({"kind": "kv"}), |machines| {
+        lead(machines, 1)?;
+        await_status(machines, 0, "kv is healthy")?;
+        machines.block(3, "ip saddr 10.0.0.1-10.0.0.2")?;
+        let mut reader = TcpStream::connect("10.0.0.3:2391")?;
+        reader.set_read_timeout(Some(DEADLINE))?;
+        reader.write_all(b"GET /v1/kv/key?timeoutMs=60000 HTTP/1.1\r\nHost: store\r\n\r\n")?;
+        fs::write(machines.disk(1).join("tokens"), r#"{"tokens": []}"#)?;
+        command(
+            machines,
+            "config apply @",
+            json!({"service": {"tokensFile": "/var/lib/quorate/tokens"}}),
+        )?;
+        machines.unblock(3)?;
+        let status = BufReader::new(reader).lines().next().context("no response")??;
+        ensure!(status.contains("401"), "{status}");
+        Ok(())
+    });
+}

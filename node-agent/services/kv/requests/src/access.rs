@@ -118,6 +118,8 @@ pub struct Grant {
     is_unverified: bool,
     /// The credential that an edge cache forwards to a member; `None` on members.
     authorization: Option<Authorization>,
+    /// The generation of the tokens that granted these rights; `None` if no client was authenticated.
+    generation: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -163,6 +165,7 @@ impl Grant {
         credential: None,
         is_unverified: false,
         authorization: None,
+        generation: None,
     };
 
     /// All rights, for what a member does on its own. Unlike [`Grant::EVERYTHING`], it stays valid when authentication is

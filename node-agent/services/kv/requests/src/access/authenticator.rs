@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -64,6 +65,8 @@ pub struct Authenticator {
     proof: Option<Arc<str>>,
     /// Notified when the tokens may have changed.
     changed: watch::Sender<()>,
+    /// Counts the replacements of `tokens`.
+    generation: Arc<AtomicU64>,
 }
 
 impl Authenticator {
@@ -94,6 +97,7 @@ impl Authenticator {
             file_alarm: watch::Sender::new(None),
             certificate,
             changed,
+            generation: Arc::default(),
         };
         authenticator.set_tokens(tokens, tasks);
         Ok(authenticator)
@@ -113,6 +117,7 @@ impl Authenticator {
 
     pub(crate) fn replace_tokens(&self, tokens: Option<Reloadable<Tokens>>) {
         self.tokens.send_replace(tokens);
+        self.generation.fetch_add(1, Ordering::SeqCst);
         self.changed.send_replace(());
     }
 
@@ -129,6 +134,12 @@ impl Authenticator {
     /// The rights of a credential. At an edge cache, the intersection of what the group's tokens and its own tokens
     /// file allow.
     pub fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
+        let generation = Some(self.generation.load(Ordering::SeqCst));
+        self.look_up(credential)
+            .map(|grant| Grant { generation, ..grant })
+    }
+
+    fn look_up(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
         let own = self.tokens(|tokens| tokens.table().grant(credential));
         let Some(upstream) = &self.upstream else {
             return match (own, self.enabled_users()) {
@@ -169,12 +180,15 @@ impl Authenticator {
             .local(|state| state.auth().is_enabled.then(|| state.auth().clone()))
     }
 
-    /// Whether this member has applied a change of users or roles that `grant` may not reflect.
+    /// Whether this member has applied a change of tokens, users or roles that `grant` may not reflect.
     pub fn is_outdated(&self, grant: &Grant) -> bool {
-        self.replica.local(|state| grant.is_outdated(state.auth()))
+        grant
+            .generation
+            .is_some_and(|of_grant| of_grant != self.generation.load(Ordering::SeqCst))
+            || self.replica.local(|state| grant.is_outdated(state.auth()))
     }
 
-    /// Repeats `check` if users or roles have changed since the client was authenticated. Call it after a read: the member
+    /// Repeats `check` if tokens, users or roles have changed since the client was authenticated. Call it after a read: the member
     /// may have applied a revocation while it caught up for that read.
     ///
     /// # Errors

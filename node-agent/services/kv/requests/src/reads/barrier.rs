@@ -106,7 +106,11 @@ impl ReadBarrier {
                 match self.read_index().await {
                     Ok(index) => {
                         self.replica.applied_to(index).await;
-                        return self.replica.local(&read);
+                        // The entries up to `index` may have revoked the reader's token.
+                        if self.replica.await_rules().await.is_ok() {
+                            return self.replica.local(&read);
+                        }
+                        wait_before_retry(&self.replica, deadline.at).await;
                     }
                     Err(_) => wait_before_retry(&self.replica, deadline.at).await,
                 }
