@@ -85,6 +85,13 @@ options! {
         #[cfg_attr(feature = "resources", schemars(length(max = 32), inner(length(min = 1, max = 256)), extend("x-kubernetes-list-type" = "set")))]
         [live]
         cors_origins: Vec<String> = Vec::new();
+
+        /// Seconds for which a user's token is valid after the login; at least 1. Without it, a token is valid until the
+        /// password changes. Like the `ttl` of etcd's `--auth-token jwt`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "resources", schemars(range(min = 1, max = i32::MAX)))]
+        [live]
+        user_token_seconds: Option<std::num::NonZeroU32> = None;
     }
 }
 

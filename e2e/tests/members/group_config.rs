@@ -413,3 +413,11 @@ fn message_of_the_day_changes_while_users_chat() {
         },
     );
 }
+
+fn start_cache(machines: &mut Machines, service: &Value) -> anyhow::Result<()> {
+    machines.configure(
+        CACHE,
+        &json!({"seeds": ["10.0.0.1", "10.0.0.2"], "role": "cache", "service": service}),
+    )?;
+    machines.start_configured(CACHE)
+}

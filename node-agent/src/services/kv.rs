@@ -142,6 +142,9 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
             progress_interval: Duration::from_secs(limits.progress_notify_seconds.into()),
             client_url: limits.advertised_client_url.clone(),
             cors_origins: limits.cors_origins.clone(),
+            user_token_ttl: limits
+                .user_token_seconds
+                .map(|seconds| Duration::from_secs(seconds.get().into())),
         }),
     })
 }

@@ -2,14 +2,6 @@
 
 use super::*;
 
-fn start_cache(machines: &mut Machines, service: &Value) -> anyhow::Result<()> {
-    machines.configure(
-        CACHE,
-        &json!({"seeds": ["10.0.0.1", "10.0.0.2"], "role": "cache", "service": service}),
-    )?;
-    machines.start_configured(CACHE)
-}
-
 #[test]
 fn rewrite_rule_of_a_cache_opens_no_refused_file() {
     let name = "caches::rewrite_rule_of_a_cache_opens_no_refused_file";

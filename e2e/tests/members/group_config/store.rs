@@ -142,3 +142,39 @@ fn read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens() {
         Ok(())
     });
 }
+
+#[test]
+fn expiry_revokes_lasting_tokens_and_ends_new_ones() {
+    let name = "store::expiry_revokes_lasting_tokens_and_ends_new_ones";
+    on_three(name, &json!({"kind": "kv"}), |machines| {
+        gateway("", "auth/user/add", &json!({"name": "root", "password": "pw"}))?;
+        gateway("", "auth/user/grant", &json!({"user": "root", "role": "root"}))?;
+        gateway("", "auth/enable", &json!({}))?;
+        start_cache(machines, &json!({"kind": "kv"}))?;
+        let await_response = |token: &str, part: &str| {
+            eventually(&format!("a member and the cache say `{part}`"), DEADLINE, || {
+                for host in [2, CACHE] {
+                    let url = format!("http://10.0.0.{host}:2391/v1/kv/key?consistent=false");
+                    let response = curl(&["-H", &format!("Authorization: Bearer {token}"), &url])?;
+                    ensure!(response.contains(part), "{url}: {response}");
+                }
+                Ok(())
+            })
+        };
+        let limit = |seconds: u32| {
+            command(
+                machines,
+                "config apply @",
+                json!({"service": {"userTokenSeconds": seconds}}),
+            )
+        };
+        let lasting = log_in("root")?;
+        await_response(&lasting, "}200")?;
+        limit(3600)?;
+        await_response(&lasting, "not valid")?;
+        let long = log_in("root")?;
+        limit(1)?;
+        await_response(&log_in("root")?, "has expired")?;
+        await_response(&long, "}200")
+    });
+}

@@ -78,13 +78,19 @@ impl Auth for EtcdService {
         let caller = self.anonymous(request.metadata())?;
         let from = client_address(request.metadata().as_ref()).to_owned();
         let AuthenticateRequest { name, password } = request.into_inner();
+        let ttl = self.handles.authenticator.token_ttl();
         let token = match self
             .handles
             .authenticator
             .tokens(|tokens| tokens.has(&name, &password))
         {
             Some(true) => password,
-            in_file => match self.handles.users.login(&name, password, caller.deadline).await {
+            in_file => match self
+                .handles
+                .users
+                .login(&name, password, ttl, caller.deadline)
+                .await
+            {
                 Err(UserError::Disabled) if in_file.is_none() => {
                     return Err(user_status(UserError::Disabled));
                 }

@@ -6,6 +6,7 @@
 //! with authentication disabled, every client has all rights.
 
 mod authenticator;
+pub(crate) mod expiring;
 mod table;
 mod tokens;
 mod users;

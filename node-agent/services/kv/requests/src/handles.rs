@@ -76,7 +76,7 @@ impl Handles {
     /// Puts changed options into force. Streams whose tokens have lost their rights end.
     pub fn reconfigure(&self, live: &LiveSettings, tasks: &TaskTracker) {
         self.limits.set(live);
-        self.authenticator.set_tokens(live.tokens.clone(), tasks);
+        self.authenticator.set_tokens(live, tasks);
     }
 }
 
@@ -122,9 +122,13 @@ pub fn start(
     let is_edge_cache = upstream.is_some();
     let limits = RequestLimits::new(&settings.live, is_edge_cache, &settings.metrics);
     let responses = &limits.responses;
-    let tokens = settings.live.tokens.clone();
-    let authenticator =
-        Authenticator::open(replica.clone(), &settings.access, tokens, upstream.clone(), tasks)?;
+    let authenticator = Authenticator::open(
+        replica.clone(),
+        &settings.access,
+        &settings.live,
+        upstream.clone(),
+        tasks,
+    )?;
 
     let parts = SharedParts::start(
         &settings,

@@ -45,6 +45,8 @@ pub struct EtcdSettings {
     pub client_url: Option<String>,
     /// The origins that browsers may call the JSON gateway from; `*` stands for all.
     pub cors_origins: Vec<String>,
+    /// How long a user's token is valid after the login; `None` until the password changes.
+    pub user_token_ttl: Option<Duration>,
 }
 
 impl Default for EtcdSettings {
@@ -56,6 +58,7 @@ impl Default for EtcdSettings {
             progress_interval: Duration::from_secs(1),
             client_url: None,
             cors_origins: Vec::new(),
+            user_token_ttl: None,
         }
     }
 }

@@ -43,7 +43,7 @@ impl StatusHandle {
     /// thread, a moment later.
     pub fn enforce_tokens(&self, live: &crate::LiveSettings) {
         if let Some(authenticator) = self.authenticator() {
-            authenticator.replace_tokens(live.tokens.clone());
+            authenticator.replace_tokens(live);
         }
     }
 

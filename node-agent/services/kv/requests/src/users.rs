@@ -2,7 +2,7 @@
 //!
 //! A user's token is a second bcrypt hash of the password, and the store holds only the token's digest. So a token is valid
 //! on every member and edge cache until the password changes, only the first login writes to the log, and a backup
-//! contains no credential.
+//! contains no credential. Tokens with an expiry are signed with that hash instead: see `access/expiring.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::access::TokenDigest;
+use crate::access::expiring::Signer;
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, wait_before_retry};
 use crate::consensus::may_write_format_5;
@@ -176,11 +177,18 @@ impl Users {
         }
     }
 
-    /// Checks a password, and returns the user's token. Only the first login with a password needs a quorum.
+    /// Checks a password, and returns a token that is valid for `ttl`, or without an expiry. Only the first login with a
+    /// password needs a quorum.
     ///
     /// # Errors
     /// When the password is wrong, authentication is disabled, or the deadline passes.
-    pub async fn login(&self, name: &str, password: String, deadline: Deadline) -> Result<String, UserError> {
+    pub async fn login(
+        &self,
+        name: &str,
+        password: String,
+        ttl: Option<Duration>,
+        deadline: Deadline,
+    ) -> Result<String, UserError> {
         if !self.barrier.recovered(deadline).await {
             return Err(RequestError::Recovering.into());
         }
@@ -189,13 +197,18 @@ impl Users {
             return Err(UserError::Disabled);
         }
         let user = auth.users.get(name).cloned().ok_or(UserError::WrongPassword)?;
-        let (stamp, is_known, salt_name) = (user.stamp, user.token.is_some(), name.to_owned());
-        let token = self
-            .slowly(deadline, move || token_of(&salt_name, &user, &password))
-            .await?;
-        let token = token.ok_or(UserError::WrongPassword)?;
-        if !is_known {
-            let change = AuthChange::SetToken(name.into(), stamp, TokenDigest::of(token.as_bytes()).0);
+        let (stamp, known, salt_name) = (user.stamp, user.token, name.to_owned());
+        let checked = self.slowly(deadline, move || check_password(&salt_name, &user, &password));
+        let (lasting, signer) = checked.await?.ok_or(UserError::WrongPassword)?;
+        let (digest, token) = match ttl {
+            Some(ttl) => (
+                signer.digest(),
+                signer.token(self.leader.replica.unix_ms() + ttl.as_secs() * 1000),
+            ),
+            None => (TokenDigest::of(lasting.as_bytes()).0, lasting),
+        };
+        if known != Some(digest) {
+            let change = AuthChange::SetToken(name.into(), stamp, digest);
             tokio::select! {
                 recorded = self.record(Change::Auth(Box::new(change))) => recorded?,
                 () = reached(deadline.at) => return Err(RequestError::Timeout.into()),
@@ -240,8 +253,8 @@ fn cost(hash: &PasswordHash) -> Option<u32> {
     Some(parts.get_cost())
 }
 
-/// The token for a password; `None` if the password is wrong.
-fn token_of(name: &str, user: &User, password: &str) -> Option<String> {
+/// The token without an expiry, and the signer of the others; `None` if the password is wrong.
+fn check_password(name: &str, user: &User, password: &str) -> Option<(String, Signer)> {
     let hash = user.password.as_ref()?;
     // A client may supply the same hash for two users, who must not share a token.
     let salt = Sha256::new()
@@ -250,10 +263,14 @@ fn token_of(name: &str, user: &User, password: &str) -> Option<String> {
         .chain_update(name)
         .finalize();
     let second = bcrypt::hash_with_salt(password, cost(hash)?, *salt.first_chunk()?).ok()?;
-    let token = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(second.format_for_version(Version::TwoA)));
+    let second = second.format_for_version(Version::TwoA);
+    let (token, signer) = (
+        BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&second)),
+        Signer::new(&second),
+    );
     let is_right = match user.token {
-        Some(known) => known == TokenDigest::of(token.as_bytes()).0,
+        Some(known) => known == TokenDigest::of(token.as_bytes()).0 || known == signer.digest(),
         None => bcrypt::verify(password, str::from_utf8(hash.0.as_ref()).ok()?).ok()?,
     };
-    is_right.then_some(token)
+    is_right.then_some((token, signer))
 }

@@ -27,8 +27,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::{Authorization, Credential, Grant, SCHEME, TokenTable, Tokens, users};
-use crate::Upstream;
 use crate::peer::GroupTokens;
+use crate::{LiveSettings, Upstream};
 
 /// The ALPN protocols offered to clients.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
@@ -67,14 +67,15 @@ pub struct Authenticator {
     changed: watch::Sender<()>,
     /// Counts the replacements of `tokens`.
     generation: Arc<AtomicU64>,
+    token_ttl: watch::Sender<Option<Duration>>,
 }
 
 impl Authenticator {
-    /// Loads the certificate in `files`, and starts the tasks that reload it and the `tokens`.
+    /// Loads the certificate in `files`, and starts the tasks that reload it and the tokens in `live`.
     pub(crate) fn open(
         replica: Replica<KvState>,
         files: &AccessFiles,
-        tokens: Option<Reloadable<Tokens>>,
+        live: &LiveSettings,
         upstream: Option<Arc<dyn Upstream>>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
@@ -98,27 +99,44 @@ impl Authenticator {
             certificate,
             changed,
             generation: Arc::default(),
+            token_ttl: watch::Sender::default(),
         };
-        authenticator.set_tokens(tokens, tasks);
+        authenticator.set_tokens(live, tasks);
         Ok(authenticator)
     }
 
     /// Replaces the tokens, and starts the task that reloads them. The task of the former ones ends by itself.
-    pub(crate) fn set_tokens(&self, tokens: Option<Reloadable<Tokens>>, tasks: &TaskTracker) {
-        if let Some(tokens) = &tokens {
+    pub(crate) fn set_tokens(&self, live: &LiveSettings, tasks: &TaskTracker) {
+        if let Some(tokens) = &live.tokens {
             let changed = self.changed.clone();
             tasks.spawn(tokens.watch(move |alarm| {
                 changed.send_replace(());
                 log_change(alarm);
             }));
         }
-        self.replace_tokens(tokens);
+        self.replace_tokens(live);
     }
 
-    pub(crate) fn replace_tokens(&self, tokens: Option<Reloadable<Tokens>>) {
-        self.tokens.send_replace(tokens);
+    pub(crate) fn replace_tokens(&self, live: &LiveSettings) {
+        self.tokens.send_replace(live.tokens.clone());
+        self.token_ttl.send_replace(live.etcd.user_token_ttl);
         self.generation.fetch_add(1, Ordering::SeqCst);
         self.changed.send_replace(());
+    }
+
+    /// How long a user's new token is valid; `None` if it does not expire.
+    pub fn token_ttl(&self) -> Option<Duration> {
+        *self.token_ttl.borrow()
+    }
+
+    /// The time until a credential expires, by this machine's clock; `None` if it never does.
+    fn time_left(&self, credential: Option<&Credential>) -> Option<Duration> {
+        let Credential::Expiring(_, expires_ms) = credential? else {
+            return None;
+        };
+        Some(Duration::from_millis(
+            expires_ms.saturating_sub(self.replica.unix_ms()),
+        ))
     }
 
     /// Authenticates a request by its headers, and returns the client's rights.
@@ -134,6 +152,12 @@ impl Authenticator {
     /// The rights of a credential. At an edge cache, the intersection of what the group's tokens and its own tokens
     /// file allow.
     pub fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
+        if self.time_left(credential) == Some(Duration::ZERO) {
+            return Err(Refusal::new(
+                StatusCode::UNAUTHORIZED,
+                "the token has expired: log in again",
+            ));
+        }
         let generation = Some(self.generation.load(Ordering::SeqCst));
         self.look_up(credential)
             .map(|grant| Grant { generation, ..grant })
@@ -145,7 +169,9 @@ impl Authenticator {
             return match (own, self.enabled_users()) {
                 (None, None) => Ok(Grant::unrestricted(credential)),
                 (Some(own @ Ok(_)), _) | (Some(own), None) => own,
-                (_, Some(auth)) => match credential.and_then(|credential| users::grant(&auth, credential)) {
+                (_, Some(auth)) => match credential
+                    .and_then(|credential| users::grant(&auth, credential, self.token_ttl().is_some()))
+                {
                     Some(grant) => Ok(grant),
                     None => TokenTable::default().grant(credential),
                 },
@@ -170,7 +196,9 @@ impl Authenticator {
             let (Some(Credential::Token(digest)), Some(auth)) = (credential, self.enabled_users()) else {
                 return Err(refusal);
             };
-            self.grant_to(Some(&users::certified_at_cache(&auth, digest).ok_or(refusal)?))
+            self.grant_to(Some(
+                &users::certified_at_cache(&auth, digest, self.token_ttl().is_some()).ok_or(refusal)?,
+            ))
         })
     }
 
@@ -185,6 +213,7 @@ impl Authenticator {
         grant
             .generation
             .is_some_and(|of_grant| of_grant != self.generation.load(Ordering::SeqCst))
+            || self.time_left(grant.credential()) == Some(Duration::ZERO)
             || self.replica.local(|state| grant.is_outdated(state.auth()))
     }
 
@@ -235,7 +264,10 @@ impl Authenticator {
     fn table(&self) -> Option<TokenTable> {
         let mut table = self.tokens(|tokens| tokens.table().clone());
         if let Some(auth) = self.enabled_users() {
-            table.get_or_insert_default().0.extend(users::rules(&auth));
+            table
+                .get_or_insert_default()
+                .0
+                .extend(users::rules(&auth, self.token_ttl().is_some()));
         }
         table
     }
@@ -259,12 +291,12 @@ impl Authenticator {
         let (credential, copy) = (grant.credential()?, self.upstream.as_ref()?.tokens());
         let digest = match (credential, copy.as_ref().map(|copy| &copy.tokens)) {
             (_, Some(GroupTokens::Listed(table))) => table.digest_of(credential),
-            (Credential::Token(digest), _) => Some(*digest),
+            (Credential::Token(digest) | Credential::Expiring(digest, _), _) => Some(*digest),
             (Credential::Certificate(_), _) => None,
         };
         let token = match credential {
             _ if copy.as_ref().is_some_and(|copy| copy.is_upgraded) => None,
-            Credential::Token(_) => Authorization::of(headers),
+            Credential::Token(_) | Credential::Expiring(..) => Authorization::of(headers),
             Credential::Certificate(name) => {
                 let header = self.tokens(|tokens| tokens.header_of(name)).flatten();
                 header.and_then(|header| Authorization::of(&HeaderMap::from_iter([(AUTHORIZATION, header)])))
@@ -332,12 +364,14 @@ impl Authenticator {
     /// Waits until the client's token is removed or `check` refuses its current rights, and returns the refusal.
     pub async fn revoked(&self, grant: &Grant, check: impl Fn(&Grant) -> Result<(), Refusal>) -> Refusal {
         let mut changes = self.changes();
-        while changes.changed().await.is_ok() {
+        loop {
+            let left = self.time_left(grant.credential()).unwrap_or(Duration::MAX);
+            // `self` holds the sender, so only a change or the expiry ends this wait.
+            tokio::time::timeout(left, changes.changed()).await.ok();
             if let Err(refusal) = self.renew(grant).and_then(|grant| check(&grant)) {
                 return refusal;
             }
         }
-        std::future::pending().await
     }
 
     /// Authenticates a request without a token by its client certificate, if a token has the certificate's common name.

@@ -42,6 +42,8 @@ impl std::fmt::Debug for TokenDigest {
 pub enum Credential {
     /// A bearer token, as its digest.
     Token(TokenDigest),
+    /// A user's token with an expiry, as the digest of its signer and a time in Unix milliseconds.
+    Expiring(TokenDigest, u64),
     /// The common name of a verified client certificate. It has the rights of the first token of that name.
     Certificate(Arc<str>),
 }
@@ -57,7 +59,11 @@ impl Credential {
         if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) {
             return None;
         }
-        Some(Self::Token(TokenDigest::of(rest.strip_prefix(b" ")?)))
+        let token = rest.strip_prefix(b" ")?;
+        Some(match super::expiring::verify(token) {
+            Some((signer, expires_ms)) => Self::Expiring(TokenDigest(signer), expires_ms),
+            None => Self::Token(TokenDigest::of(token)),
+        })
     }
 }
 
@@ -85,7 +91,7 @@ impl TokenTable {
     /// The digest of a credential's token; `None` for a certificate whose name matches no token.
     pub(crate) fn digest_of(&self, credential: &Credential) -> Option<TokenDigest> {
         match credential {
-            Credential::Token(digest) => Some(*digest),
+            Credential::Token(digest) | Credential::Expiring(digest, _) => Some(*digest),
             Credential::Certificate(name) => self
                 .0
                 .iter()

@@ -3,17 +3,21 @@
 use std::sync::Arc;
 
 use kv_store::Owner;
-use kv_store::auth::{Access, Auth, Permission, User};
+use kv_store::auth::{Access, Auth, Permission, User, UserToken};
 use kv_store::etcd::{End, Span};
 use sha2::{Digest as _, Sha256};
 
+use super::expiring::is_of_signer;
 use super::table::{Credential, TokenDigest, TokenRule};
 use super::{Grant, Level, TokenRights};
 
-/// The rights of the user with this token or certificate; `None` if there is none.
-pub(super) fn grant(auth: &Arc<Auth>, credential: &Credential) -> Option<Grant> {
+/// The rights of the user with this token or certificate; `None` if there is none. With `must_expire`, here and below, a
+/// token without an expiry counts as absent.
+pub(super) fn grant(auth: &Arc<Auth>, credential: &Credential, must_expire: bool) -> Option<Grant> {
     let name = match credential {
-        Credential::Token(digest) => auth.user_of(&digest.0)?,
+        Credential::Token(digest) | Credential::Expiring(digest, _) => auth
+            .user_of(&digest.0)
+            .filter(|_| !must_expire || is_of_signer(&digest.0))?,
         Credential::Certificate(name) => auth.users.get_key_value(name)?.0,
     };
     let rights = TokenRights {
@@ -29,21 +33,24 @@ pub(super) fn grant(auth: &Arc<Auth>, credential: &Credential) -> Option<Grant> 
 }
 
 /// The credential of the user without a token for whom an edge cache has forwarded this digest.
-pub(super) fn certified_at_cache(auth: &Auth, digest: &TokenDigest) -> Option<Credential> {
-    let mut users = auth.users.iter().filter(|(_, user)| user.token.is_none());
-    let (name, _) = users.find(|(name, user)| digest_for_caches(name, user).is(digest))?;
+pub(super) fn certified_at_cache(auth: &Auth, digest: &TokenDigest, must_expire: bool) -> Option<Credential> {
+    let mut users = auth
+        .users
+        .iter()
+        .filter(|(_, user)| token_of(user, must_expire).is_none());
+    let (name, _) = users.find(|(name, _)| digest_for_caches(name, None).is(digest))?;
     Some(Credential::Certificate(name.clone()))
 }
 
 /// The users as entries of a tokens file, which is what edge caches understand. Permissions that are not on a prefix, and
 /// those to write without reading, are left out, so an edge cache allows at most what a member does.
-pub(super) fn rules(auth: &Auth) -> impl Iterator<Item = TokenRule> {
-    auth.users.iter().flat_map(|(name, user)| {
+pub(super) fn rules(auth: &Auth, must_expire: bool) -> impl Iterator<Item = TokenRule> {
+    auth.users.iter().flat_map(move |(name, user)| {
         let root = auth.is_root(name).then(|| (Level::Admin, "".into()));
         let rules = root.into_iter().chain(auth.permissions(name).filter_map(as_rule));
-        rules.map(|(access, prefix)| TokenRule {
+        rules.map(move |(access, prefix)| TokenRule {
             name: name.to_string(),
-            digest: digest_for_caches(name, user),
+            digest: digest_for_caches(name, token_of(user, must_expire)),
             access,
             prefix,
             owner: Owner::of_user(name),
@@ -51,10 +58,14 @@ pub(super) fn rules(auth: &Auth) -> impl Iterator<Item = TokenRule> {
     })
 }
 
+fn token_of(user: &User, must_expire: bool) -> Option<UserToken> {
+    user.token.filter(|digest| !must_expire || is_of_signer(digest))
+}
+
 /// No token has the digest of a user who has not logged in, because tokens are hashed with another prefix.
-fn digest_for_caches(name: &str, user: &User) -> TokenDigest {
+fn digest_for_caches(name: &str, token: Option<UserToken>) -> TokenDigest {
     let hash = || Sha256::new().chain_update("quorate kv user\0").chain_update(name);
-    TokenDigest(user.token.unwrap_or_else(|| hash().finalize().into()))
+    TokenDigest(token.unwrap_or_else(|| hash().finalize().into()))
 }
 
 fn as_rule(Permission { span, access }: &Permission) -> Option<(Level, Arc<str>)> {
