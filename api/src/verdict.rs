@@ -17,6 +17,7 @@ use crate::admin::{MemberStatus, Role};
 use crate::membership::recovery::{Quorum, quorum};
 pub use report::{BackupRecord, MemberReport, SeenMember};
 
+const READS_FAILING: &str = "ReadsFailing";
 const WRITES_STALLED: &str = "WritesStalled";
 
 /// How well a group serves its clients.
@@ -175,6 +176,20 @@ impl Verdict {
         (self.health, self.failures_tolerated) = (GroupHealth::Down, 0);
     }
 
+    /// Records that the leader's client port does not respond to its own requests. The group is then down.
+    pub fn add_failing_reads(&mut self) {
+        let problem = "the leader's client port does not respond to the leader's own requests";
+        self.findings.insert(
+            0,
+            Finding::new(
+                READS_FAILING,
+                problem,
+                "check its firewall, also for loopback, and its load",
+            ),
+        );
+        (self.health, self.failures_tolerated) = (GroupHealth::Down, 0);
+    }
+
     /// Whether the leader answers reads, whether or not it can commit writes.
     fn serves_reads(&self) -> bool {
         self.leader.is_some() && self.locks_clients_out().is_none()
@@ -185,7 +200,13 @@ impl Verdict {
     pub fn locks_clients_out(&self) -> Option<String> {
         let find = |reason| self.findings.iter().find(|finding| finding.reason == reason);
         let not_serving = find("LeaderNotServing").map(|general| find("MemberAlarm").unwrap_or(general));
-        Some(not_serving.or_else(|| find("ClientPortBlocked"))?.problem.clone())
+        Some(
+            not_serving
+                .or_else(|| find("ClientPortBlocked"))
+                .or_else(|| find(READS_FAILING))?
+                .problem
+                .clone(),
+        )
     }
 
     /// Adds a problem that the members cannot see. A healthy group becomes degraded.

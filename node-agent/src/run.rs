@@ -65,7 +65,12 @@ impl Args {
         Ok((config, machine))
     }
 
-    fn setup(&self, own: &MemberConfig, machine: Option<&Machine>) -> anyhow::Result<Setup> {
+    fn setup(
+        &self,
+        own: &MemberConfig,
+        machine: Option<&Machine>,
+        sockets: &ListenFd,
+    ) -> anyhow::Result<Setup> {
         let part = match machine.map(Machine::candidacy) {
             _ if own.cache.is_some() => Part::Cache,
             Some(Candidacy::Witness) => Part::Witness,
@@ -78,6 +83,7 @@ impl Args {
             keys: Keys::open(files, part == Part::Witness)?,
             part,
             check: services::check,
+            inherits_sockets: sockets.len() > 0,
             // A custom resource, or the options of `local`, describe the new group.
             restores_config: !self.at_bootstrap.restore_without_config
                 && own.deployment() == Deployment::Machine,
@@ -140,7 +146,8 @@ impl Member {
         let has_addresses = addresses::check(config)?;
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
-        let setup = args.setup(config, machine.as_ref())?;
+        let sockets = ListenFd::from_env();
+        let setup = args.setup(config, machine.as_ref(), &sockets)?;
         let listener = admin_server::server::bind(config.admin.listen).await?;
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name, env!("BUILD_COMMIT"))?);
@@ -152,7 +159,7 @@ impl Member {
             read_only: read_only.subscribe(),
             are_sources_agreed: are_sources_agreed.subscribe(),
             data_dir: data_dir.path(),
-            sockets: ListenFd::from_env(),
+            sockets,
             registry: metrics.registry(),
             // With a virtual IP, the EndpointSlices do not change on a failover, so the service need not track them.
             route: route.clone().filter(|_| !has_addresses),

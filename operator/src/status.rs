@@ -476,6 +476,19 @@ fn healthy(report: &Report<'_>) -> ConditionValue {
     if let Some(BackupHealth::Missed(_, why)) = report.backups.and_then(|backups| backups.standing.as_ref()) {
         verdict.add(Finding::new("BackupStale", why, ""));
     }
+    for site in caches::reports(report.group, report.observed) {
+        if site.ready_replicas < site.replicas {
+            let problem = format!(
+                "{} of {} edge caches of the site {} are ready",
+                site.ready_replicas, site.replicas, site.name
+            );
+            verdict.add(Finding::new(
+                "CacheUnreachable",
+                problem,
+                "check their pods and nodes",
+            ));
+        }
+    }
     let reason = match verdict.health {
         GroupHealth::Healthy => "Healthy",
         GroupHealth::Degraded => "Degraded",

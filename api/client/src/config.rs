@@ -69,6 +69,11 @@ impl AdminClient {
         self.change(&["v1", "tokens", "revoke"], &name).await
     }
 
+    /// `POST /v1/membership/forget-cache`, to every member. Returns whether this member knew the edge cache.
+    pub async fn forget_cache(&self, name: &str) -> Result<bool, ClientError> {
+        self.change(&["v1", "membership", "forget-cache"], &name).await
+    }
+
     async fn change<T: DeserializeOwned>(
         &self,
         path: &[&str],

@@ -4,6 +4,7 @@ mod admin_access;
 mod caches;
 mod closed;
 mod effects;
+mod probes;
 mod stalls;
 mod store;
 
@@ -178,7 +179,11 @@ fn rule_changes_during_a_download_and_reaches_the_cache_and_a_member_that_was_do
         machines.start_configured(3)?;
         lead(machines, 3)?;
         await_file(machines, &ALL, "default", b"new")?;
-        await_status(machines, 0, "tftp is healthy")?;
+        await_status(
+            machines,
+            4,
+            "cache 10.0.0.4 needs help: this machine's service.names is ignored",
+        )?;
 
         fs::write(
             machines.disk(1).join("bad.json"),
@@ -196,6 +201,7 @@ fn rule_changes_during_a_download_and_reaches_the_cache_and_a_member_that_was_do
         eventually("the cache rolls back", DEADLINE, || {
             machines.serves(CACHE, "default", &old)
         })?;
+        await_status(machines, 0, "tftp is healthy")?;
         let history = machines.run(3, &["config", "history"])?;
         ensure!(
             history.contains("next.json") && history.contains("rollback to version 1"),

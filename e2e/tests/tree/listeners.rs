@@ -59,7 +59,7 @@ const GUARDED: [(&str, &str, &str); 10] = [
 const WITHOUT_DATA: [(&str, &str); 10] = [
     ("config/src/machine/advertise.rs", "looks up a route"),
     ("services/tftp/server/src/mtu.rs", "looks up a route"),
-    ("health/src/client_port.rs", "sends probes"),
+    ("health/src/probe.rs", "sends probes"),
     ("gossip/src/driver.rs", "exchanges signed membership facts"),
     ("front/src/listener.rs", "opens the sockets of the guarded files"),
     ("local/src/listener.rs", "passes its sockets to the members"),

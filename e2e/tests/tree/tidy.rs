@@ -105,7 +105,7 @@ const ARROWS: &str = "
     tftp-requests: replication tftp-boot tftp-files tftp-protocol tftp-rules;
     tftp-server: front replication tftp-boot tftp-files tftp-protocol tftp-requests tftp-rules;
     tftp-http: front replication tftp-boot tftp-files tftp-requests tftp-rules;
-    tftp-proxy-dhcp: replication tftp-boot tftp-files tftp-requests;
+    tftp-proxy-dhcp: replication tftp-boot tftp-files tftp-protocol tftp-requests;
     tftp: replication tftp-boot tftp-files tftp-http tftp-protocol tftp-proxy-dhcp tftp-requests tftp-rules
         tftp-server tftp-sources;
     backup: adc admin-client etcd-snapshot kv operator-api outbound replication tftp;

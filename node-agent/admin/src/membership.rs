@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use axum::{Json, Router};
 use operator_api::admin::{AddLearner, Identity, Initialize, MemberRef};
 use replication::MembershipError;
 use serde::Serialize;
@@ -19,6 +19,7 @@ use super::{Admin, Authorized, ErrorResponse, Shared, Step};
 /// Builds the routes of the membership API. Each of them changes the membership or the leadership.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
+        .route("/v1/membership/forget-cache", post(forget_cache))
         .route("/v1/membership/initialize", post(initialize))
         .route("/v1/membership/add-learner", post(add_learner))
         .route("/v1/membership/join", post(join))
@@ -123,7 +124,7 @@ fn done(outcome: Result<(), ErrorResponse>) -> PeerStatus {
 }
 
 fn json(value: &impl Serialize) -> Response {
-    axum::Json(value).into_response()
+    Json(value).into_response()
 }
 
 /// A JSON body, bounded in size and time. No body at all reads as `{}`.
@@ -168,3 +169,12 @@ const JSON_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a membership change. A promotion waits until the member has caught up, which may need a snapshot; the
 /// caller retries.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn forget_cache(State(admin): Shared, _: Authorized, Body(name): Body<String>) -> Json<bool> {
+    Json(
+        admin
+            .monitor
+            .as_ref()
+            .is_some_and(|monitor| monitor.caches().forget(&name)),
+    )
+}

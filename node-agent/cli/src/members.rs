@@ -47,6 +47,11 @@ enum Command {
         /// Its name or node ID, as `members ls` lists them.
         member: String,
     },
+    /// Remove an edge cache that is gone for good from the group's verdict.
+    ForgetCache {
+        /// Its name, as `status` reports it.
+        name: String,
+    },
 }
 
 /// Runs the command against the leader.
@@ -96,6 +101,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             remove(&leader, &status, find(&members, &member)?).await?;
         }
         Command::Replace { member } => replace(&leader, &member).await?,
+        Command::ForgetCache { name } => forget_cache(&leader, &name).await?,
     }
     Ok(())
 }
@@ -143,6 +149,25 @@ async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
         members.len() - 1
     )?;
     Ok(())
+}
+
+async fn forget_cache(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    let (_, members) = members(leader).await?;
+    let outcomes = members.iter().map(async |member| {
+        let forgotten = leader.client_at(&member.admin_address).forget_cache(name).await;
+        forgotten.with_context(|| {
+            format!(
+                "{} still expects the edge cache: repeat this when it responds",
+                member.name
+            )
+        })
+    });
+    let known: anyhow::Result<Vec<_>> = futures::future::join_all(outcomes).await.into_iter().collect();
+    ensure!(known?.contains(&true), "the group knows no edge cache {name}");
+    Ok(writeln!(
+        output::stdout(),
+        "the verdict no longer covers {name}, unless it reports again"
+    )?)
 }
 
 /// Returns the leader's status and its member list.

@@ -126,7 +126,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// `Degraded` if an edge cache on this machine has an alarm, which its group's verdict does not cover.
+/// `Degraded` if an edge cache on this machine has an alarm. Its group's verdict may be out of reach.
 fn cache_alarm(rows: &[MemberStatus]) -> Option<GroupHealth> {
     let caches = rows.iter().filter(|row| row.role == Role::Cache);
     let mut details = caches.filter_map(|cache| cache.detail.as_ref());

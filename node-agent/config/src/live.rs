@@ -50,6 +50,8 @@ pub struct Setup {
     pub check: ServiceCheck,
     /// Whether a group that is restored here keeps the configuration in its backup.
     pub restores_config: bool,
+    /// Whether sockets of the parent process override the `listen` options.
+    pub inherits_sockets: bool,
 }
 
 /// The configuration of a running member. Clones share it.
@@ -69,6 +71,7 @@ pub(super) struct Shared {
     effective: watch::Sender<Arc<Effective>>,
     pub(super) state: watch::Sender<State>,
     started_ms: u64,
+    inherits_sockets: bool,
     restart: Shutdown,
 }
 
@@ -107,6 +110,7 @@ impl LiveConfig {
             own: watch::Sender::new(Arc::new(setup.own.clone())),
             state: watch::Sender::default(),
             started_ms: unix_ms(),
+            inherits_sockets: setup.inherits_sockets,
             restart: Shutdown::new(),
         }));
         let newest = node.config().borrow().newest().cloned();
@@ -160,6 +164,11 @@ impl LiveConfig {
     pub(super) fn in_force(&self) -> (u64, Arc<Version>) {
         let state = self.0.state.borrow();
         (state.status.version, state.version.clone())
+    }
+
+    /// See [`Setup::inherits_sockets`].
+    pub fn inherits_sockets(&self) -> bool {
+        self.0.inherits_sockets
     }
 
     /// The member's keys.

@@ -2,15 +2,16 @@
 //! at the virtual IP, and a leader that none of them reaches hands over.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
-use operator_api::config::{Deployment, MemberConfig, Protocol, ServiceSettings};
+use member_config::LiveConfig;
+use operator_api::config::Deployment;
 use operator_api::verdict::MemberReport;
-use tokio::net::{TcpStream, UdpSocket};
+use replication::Feature;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::probe::{self, Port, Protocol};
 use super::{Monitor, lock};
 
 /// The interval between probes, and the timeout of each.
@@ -53,14 +54,14 @@ impl Monitor {
     pub(super) async fn probe_client_port(&self) {
         let (mut blocked, mut former) = (None, Vec::new());
         loop {
-            let ports = client_ports(&self.0.observed.config.effective().config);
+            let ports = client_ports(&self.0.observed.config);
             if std::mem::replace(&mut former, ports.clone()) != ports {
                 let mut recent = lock(&self.0.recent);
                 (recent.failed_probes.count, recent.has_reached_client_port) = (0, false);
             }
             let can_probe = self.can_probe();
             let probes = ports.into_iter().filter(|_| can_probe).map(async |port| {
-                match timeout(PROBE_INTERVAL, probe(port)).await {
+                match timeout(PROBE_INTERVAL, port.reach()).await {
                     // This machine has no route to the clients' network.
                     Ok(Err(error)) if error.kind() == io::ErrorKind::NetworkUnreachable => None,
                     outcome => Some((port, matches!(outcome, Ok(Ok(()))))),
@@ -78,10 +79,8 @@ impl Monitor {
                 recent.failed_probes.record(status.term, missed.is_some());
                 recent.has_reached_client_port |=
                     !status.serving && missed.is_none() && outcomes.iter().any(Option::is_some);
-                if let Some((protocol, address)) =
-                    missed.filter(|_| recent.failed_probes.count == FAILURES_MAX)
-                {
-                    tracing::warn!(?protocol, %address, "a client port of the leader does not respond");
+                if let Some(port) = missed.filter(|_| recent.failed_probes.count == FAILURES_MAX) {
+                    tracing::warn!(%port, "a client port of the leader does not respond");
                 }
             }
             self.hand_over_if_blocked(&mut blocked);
@@ -121,46 +120,18 @@ impl Monitor {
 }
 
 /// Each client port at each virtual IP. Pods probe none, because network policies may keep them from these ports.
-fn client_ports(config: &MemberConfig) -> Vec<(Protocol, SocketAddr)> {
-    let listeners = match &config.service {
-        _ if config.deployment() == Deployment::Pod => Vec::new(),
-        ServiceSettings::Tftp(tftp) => {
-            let http = tftp.http.iter().map(|http| (Protocol::Tcp, http.listen));
-            http.chain([(Protocol::Udp, tftp.listen)]).collect()
-        }
-        ServiceSettings::Kv(kv) => vec![(Protocol::Tcp, kv.listen)],
-        ServiceSettings::Adc(adc) => vec![(Protocol::Tcp, adc.listen)],
-    };
-    let ports = listeners.into_iter().flat_map(|(protocol, listen)| {
-        let is_served = move |ip: &IpAddr| {
-            *ip == listen.ip() || listen.ip().is_unspecified() && (listen.is_ipv6() || ip.is_ipv4())
-        };
-        config
-            .leader_addresses()
-            .filter(is_served)
-            .map(move |ip| (protocol, SocketAddr::new(ip, listen.port())))
+fn client_ports(live: &LiveConfig) -> Vec<Port> {
+    let config = &live.effective().config;
+    // A leader of 693aa96 ignores probes of ProxyDHCP.
+    let is_upgraded = live.node().supports(Feature::ConfigWriters);
+    let mut ports = probe::of_leader(config);
+    ports.retain(|port| {
+        config.deployment() != Deployment::Pod && (is_upgraded || port.protocol != Protocol::ProxyDhcp)
     });
-    ports.collect()
-}
-
-async fn probe((protocol, address): (Protocol, SocketAddr)) -> io::Result<()> {
-    match protocol {
-        Protocol::Udp => {
-            let any = if address.is_ipv4() {
-                Ipv4Addr::UNSPECIFIED.into()
-            } else {
-                Ipv6Addr::UNSPECIFIED.into()
-            };
-            let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-            socket.connect(address).await?;
-            // A read request (RFC 1350 §5) in the mode that the leader answers without logging it.
-            socket
-                .send(format!("\0\x01-\0{}\0", tftp_protocol::packet::PROBE_MODE).as_bytes())
-                .await?;
-            socket.recv(&mut [0; 128]).await.map(drop)
-        }
-        Protocol::Tcp => TcpStream::connect(address).await.map(drop),
-    }
+    ports
+        .into_iter()
+        .flat_map(|port| port.at_virtual_ips(config))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! Gathers the reports from which the group's verdict is judged: writes this member's, and fetches those of the others.
 
 mod backups;
+mod caches;
 mod client_port;
 mod differences;
 pub mod discovery;
 mod metrics;
 mod own;
+mod own_ports;
 mod peer_port;
+mod probe;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +26,7 @@ use tokio::time::sleep;
 
 use crate::discovery::Discovery;
 pub use backups::Backups;
+pub use caches::{Caches, check_in};
 pub use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
 
 /// How often a member publishes its report, and fetches the others'.
@@ -59,6 +63,8 @@ struct Shared {
     observed: Observed,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     recent: Mutex<own::Recent>,
+    caches: Caches,
+    ports: own_ports::OwnPorts,
 }
 
 /// What members exchange. Older versions read only `member`.
@@ -71,6 +77,8 @@ struct Report {
     edits: Digests,
     #[serde(default)]
     stale: Digests,
+    #[serde(default)]
+    caches: Vec<caches::CheckIn>,
 }
 
 /// What this member knows of another.
@@ -87,6 +95,8 @@ impl Monitor {
     /// Creates a monitor, which knows no other member until it [runs](Self::run).
     pub fn new(observed: Observed) -> Self {
         Self(Arc::new(Shared {
+            caches: Caches::open(&observed.config.own()),
+            ports: own_ports::OwnPorts::default(),
             observed,
             peers: Mutex::default(),
             recent: Mutex::default(),
@@ -103,7 +113,21 @@ impl Monitor {
         if own.leads && self.0.observed.node.are_writes_stalled() {
             verdict.add_stalled_writes();
         }
+        if own.leads {
+            if self.0.ports.are_reads_failing() {
+                verdict.add_failing_reads();
+            }
+            self.caches()
+                .findings()
+                .into_iter()
+                .for_each(|finding| verdict.add(finding));
+        }
         verdict
+    }
+
+    /// The edge caches that the verdict covers.
+    pub fn caches(&self) -> &Caches {
+        &self.0.caches
     }
 
     /// The last reports of the members that this one reaches.
@@ -168,7 +192,20 @@ impl Monitor {
     /// Exchanges reports. `are_sources_agreed` receives whether all members are known to have the same file sources.
     /// Never returns.
     pub async fn run(self, are_sources_agreed: watch::Sender<bool>) {
+        let (observed, caches) = (&self.0.observed, self.caches().clone());
+        observed.node.on_check_in(move |bytes| {
+            if let Ok(report) = serde_json::from_slice(bytes) {
+                caches.hear(report, true);
+            }
+        });
+        let probing = async {
+            if !observed.is_witness {
+                self.0.ports.run(&observed.config, &observed.lacks).await;
+            }
+        };
         tokio::join!(
+            self.caches().store(),
+            probing,
             self.publish(&are_sources_agreed),
             self.fetch(),
             self.0.observed.node.probe_writes(),
@@ -197,6 +234,7 @@ impl Monitor {
                 keys: observed.config.keys().report(),
                 edits: observed.config.edits(),
                 stale: observed.config.stale_options(),
+                caches: self.caches().direct(),
             };
             observed
                 .node
@@ -236,6 +274,12 @@ impl Monitor {
             }
             (Err(ReportError::Unreachable(why)), _) => Peer::Unreachable(why),
         };
+        if let Peer::Reported(report, 0) = &peer {
+            report
+                .caches
+                .iter()
+                .for_each(|cache| self.caches().hear(cache.clone(), false));
+        }
         peers.insert(id, peer);
     }
 }

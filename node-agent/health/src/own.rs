@@ -95,7 +95,13 @@ impl Monitor {
             is_disk_full: recent.is_disk_full,
             not_ready: not_ready.filter(|_| recent.ready_at.is_none_or(|at| at.elapsed() >= GRACE)),
             applied_index: status.applied_index,
-            alarms: status.alarm.iter().cloned().chain(health.reasons()).collect(),
+            alarms: status
+                .alarm
+                .iter()
+                .cloned()
+                .chain(health.reasons())
+                .chain(self.0.ports.failures())
+                .collect(),
             members: status.members.iter().map(seen).collect(),
             troubles: neighbours.troubles.clone(),
             misses_client_port: recent.failed_probes.is_blocked_in(status.term),

@@ -124,6 +124,8 @@ pub(crate) struct Faults {
     pub(crate) progress: Arc<Progress>,
 }
 
+type HearCheckIn = Box<dyn Fn(&[u8]) + Send + Sync>;
+
 /// What the service and the agent install once. They need the running node for that, so it starts without them.
 #[derive(Default)]
 pub(crate) struct Hooks {
@@ -134,6 +136,7 @@ pub(crate) struct Hooks {
     backup_hook: OnceLock<Arc<dyn BackupHook>>,
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
     pub(crate) keeps_config: OnceLock<KeepsConfig>,
+    pub(crate) check_in: OnceLock<HearCheckIn>,
     pub(crate) export_config: OnceLock<ExportConfig>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.
     pub(crate) rules: watch::Sender<Option<RulesState>>,

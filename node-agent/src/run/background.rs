@@ -107,14 +107,15 @@ impl BackgroundTasks {
             describe::without_seeds(&node, config, &mut tasks);
         }
         if let Some(machine) = start.machine {
-            tasks = crate::machine::start(machine, &live, (&node, lacks), &discovery, registry).await?;
+            tasks =
+                crate::machine::start(machine, &live, (&node, lacks.clone()), &discovery, registry).await?;
         } else if let Some(secret) = live.keys().of_gossip().filter(|_| part != Part::Cache) {
-            tasks.spawn(discovery.clone().follow_members(
-                live.clone(),
-                secret,
-                node.clone(),
-                registry.clone(),
-            ));
+            let (live, node) = (live.clone(), node.clone());
+            tasks.spawn(
+                discovery
+                    .clone()
+                    .follow_members(live, secret, node, registry.clone()),
+            );
         }
         if let Some(monitor) = &monitor {
             node.enable_state_checks(build());
@@ -123,16 +124,16 @@ impl BackgroundTasks {
             tasks.spawn(super::config_changes::follow(live.clone(), monitor.clone()));
         }
         if let Some(upstream) = upstream {
+            tasks.spawn(health::check_in(live.clone(), lacks, upstream.clone()));
             let cache = node.clone();
             tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }
         tasks.spawn(rotation);
-        let probing = node.clone();
-        tasks.spawn(async move { probing.end_when_replaced().await });
         tasks.spawn(memory::give_back(node.clone()));
         telemetry::watch_disk(config.data_dir.clone(), node.repairs(), registry)?;
         tasks.spawn(Certificates::new(registry)?.follow(live.watch(), node.health()));
         tasks.spawn(live.follow(reconfigure));
+        tasks.spawn(async move { node.end_when_replaced().await });
         Ok(Self {
             discovery,
             monitor,

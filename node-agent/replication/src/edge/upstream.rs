@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -36,6 +36,9 @@ use crate::transport::tls::Certificates;
 
 /// Timeout until a response starts. It covers connecting and the TLS handshake, with a few lost packets.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Timeout of a health report. Members must get one from the next seed before they report this cache as missing.
+const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The key in the health report for the fault that the seeds belong to an unrelated group.
 const FOLLOWED: &str = "followed group";
@@ -238,9 +241,7 @@ impl UpstreamLink {
         attempt: usize,
     ) -> Result<ConfigStream, String> {
         let at = self.0.at.load(Ordering::Relaxed).wrapping_add(attempt) % self.0.seeds.len();
-        // Share the connection of the service's first lane, because each connection costs keepalives.
-        let shared = self.channels().get(&(at, 0)).cloned();
-        let channel = shared.map_or_else(|| self.dial(&self.0.seeds[at]), Ok)?;
+        let channel = self.first_lane(at)?;
         let mut client = BootstrapClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let watch = ConfigWatch {
             group: self
@@ -253,6 +254,38 @@ impl UpstreamLink {
         let started = timeout(RESPONSE_TIMEOUT, client.watch_config(watch)).await;
         let started = started.map_err(|_| late())?.map_err(|status| why(&status))?;
         Ok(ConfigStream(started.into_inner()))
+    }
+
+    /// Sends this cache's health report to the member that it follows, or else to any other. Returns within 10 s whether
+    /// one has responded.
+    #[must_use]
+    pub fn check_in(&self, report: Bytes) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let at = |at| self.check_in_at(at, report.clone());
+            at(self.0.at.load(Ordering::Relaxed)).await
+                || join_all((0..self.0.seeds.len()).map(at)).await.contains(&true)
+        })
+    }
+
+    async fn check_in_at(&self, at: usize, bytes: Bytes) -> bool {
+        let Ok(mut client) = self.first_lane(at).map(BootstrapClient::new) else {
+            return false;
+        };
+        let sent = client.check_in(proto::Message {
+            bytes,
+            ..proto::Message::default()
+        });
+        match timeout(CHECK_IN_TIMEOUT, sent).await {
+            // Members of 693aa96 take no reports.
+            Ok(Err(status)) => status.code() == tonic::Code::Unimplemented,
+            sent => sent.is_ok(),
+        }
+    }
+
+    /// Shares the connection of the service's first lane, because each connection costs keepalives.
+    fn first_lane(&self, at: usize) -> Result<Channel, String> {
+        let shared = self.channels().get(&(at, 0)).cloned();
+        shared.map_or_else(|| self.dial(&self.0.seeds[at]), Ok)
     }
 
     /// Requests the name and admin address of the member at `seed`.

@@ -172,6 +172,21 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
         Ok(Response::new(Box::pin(parts)))
     }
 
+    async fn check_in(&self, request: Request<proto::Message>) -> Result<Response<proto::Empty>, Status> {
+        self.admit_edge_cache()?;
+        // The leader would not hear of the report, so the edge cache must try another member.
+        let hear = self
+            .member
+            .hooks
+            .check_in
+            .get()
+            .filter(|_| self.member.is_caught_up());
+        hear.ok_or_else(|| Status::unavailable("this member is not up to date with a leader"))?(
+            &request.into_inner().bytes,
+        );
+        Ok(Response::new(proto::Empty {}))
+    }
+
     type WatchConfigStream = ReplyStreamOf<proto::ConfigVersion>;
 
     async fn watch_config(

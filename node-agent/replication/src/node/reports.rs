@@ -32,6 +32,12 @@ impl Node {
         self.member.messages.report.send_replace(report);
     }
 
+    /// Sets who gets the reports of [`UpstreamLink::check_in`](crate::edge::UpstreamLink::check_in). Only the first call has an
+    /// effect.
+    pub fn on_check_in(&self, hear: impl Fn(&[u8]) + Send + Sync + 'static) {
+        self.member.hooks.check_in.get_or_init(|| Box::new(hear));
+    }
+
     /// Fetches the report that the member `peer` has published last.
     ///
     /// # Errors

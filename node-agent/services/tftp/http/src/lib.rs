@@ -401,6 +401,20 @@ impl ConnectionHandler {
                 Ok(Err(error)) => return Err(error),
             };
             request.server = Some(server);
+            // Members probe the port with `OPTIONS *` (RFC 9110 §9.3.7), so it is neither logged nor counted.
+            if request.method == Method::Other && request.target == "*" && !is_full {
+                let status = self
+                    .web
+                    .settings()
+                    .await
+                    .map_or(Status::Unavailable, |_| Status::Ok);
+                let head = format!(
+                    "HTTP/1.1 {} \r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+                    status.code()
+                );
+                connection.write_all(head.as_bytes()).await?;
+                return close_lingering(connection).await;
+            }
             let (response, file, is_read) = if is_full {
                 let text =
                     "this member has reached its connection limit (http.connectionsMax): try another member";

@@ -21,6 +21,8 @@ pub const DATA_HEADER_BYTES: usize = 4;
 /// The mode of the request with which members check that the leader's port is reachable. The leader responds with an
 /// ERROR, and does not log or count the request.
 pub const PROBE_MODE: &str = "quorate-probe";
+/// The text of the response to a probe. ProxyDHCP sends it for a datagram that holds only [`PROBE_MODE`].
+pub const PROBE_RESPONSE: &str = "reachable";
 
 const READ_REQUEST: u8 = 1;
 const WRITE_REQUEST: u8 = 2;

@@ -16,6 +16,7 @@ use tftp_boot::history::{Protocol, RequestRecord};
 use tftp_boot::{Platform, Standing};
 use tftp_files::path::FilePath;
 use tftp_files::state::TftpState;
+use tftp_protocol::packet::{PROBE_MODE, PROBE_RESPONSE};
 use tftp_requests::{Controls, Metrics, request_log};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -124,7 +125,13 @@ impl ProxyDhcp {
             let (length, arrival) = socket.receive(&mut buffer).await?;
             let serves = (self.replica.lease().is_valid() || *self.controls.read_only.borrow())
                 && self.replica.rules().is_ok();
-            if let Some(request) = BootRequest::decode(&buffer[..length], socket.port()).filter(|_| serves)
+            if serves && buffer[..length] == *PROBE_MODE.as_bytes() {
+                // The sender reports a lost response.
+                socket
+                    .send(PROBE_RESPONSE.as_bytes(), arrival.local, arrival.from, &arrival)
+                    .ok();
+            } else if let Some(request) =
+                BootRequest::decode(&buffer[..length], socket.port()).filter(|_| serves)
                 && let Some(address) = server_address(options.address, &request, &arrival)
             {
                 let server = Server {

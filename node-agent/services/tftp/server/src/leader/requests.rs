@@ -55,7 +55,7 @@ impl Leader {
 
     pub(super) fn serve_request(&mut self, key: SessionKey, request: Request, rules: &RulesInForce) {
         if matches!(&request.mode, Mode::Unknown(mode) if mode == PROBE_MODE) {
-            return self.send_error(key, ErrorCode::IllegalOperation, "this port is reachable");
+            return self.send_error(key, ErrorCode::IllegalOperation, packet::PROBE_RESPONSE);
         }
         if request.kind == RequestKind::Write {
             return self.handle_write(key, &request, rules);

@@ -1,0 +1,185 @@
+//! Edge caches in the group's verdict. Each reports to one member, and members pass that on in their own reports. Members
+//! on machines store the names, so that a restart does not hide a missing cache.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use base::atomic::Fsync;
+use base::{blocking, small_file};
+use member_config::LiveConfig;
+use operator_api::MemberConfig;
+use operator_api::config::Deployment;
+use operator_api::verdict::Finding;
+use replication::edge::UpstreamLink;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::own_ports::OwnPorts;
+use super::{Lacks, lock};
+
+const CHECK_IN_INTERVAL: Duration = Duration::from_secs(5);
+/// A cache counts as missing after this long. It allows for a lost report and a failover on a slow WAN link.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Maximum number of caches that the verdict covers.
+const CACHES_MAX: usize = 256;
+/// Maximum length of a cache's name, and of its problems, in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+
+const HEALTH_PART: &str = "link to the group";
+
+/// An edge cache's account of itself.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct CheckIn {
+    name: String,
+    /// Empty if it has none.
+    problems: String,
+    /// The time since a member received this.
+    age: Duration,
+}
+
+/// On an edge cache: reports its health to the group, and raises an alarm while no member responds. Never returns.
+pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) {
+    let (health, ports, mut heard) = (config.node().health(), OwnPorts::default(), Instant::now());
+    let reporting = async {
+        loop {
+            let alarms = health.reasons().into_iter().filter(|alarm| alarm != DISCONNECTED);
+            let problems = alarms
+                .chain(config.node().status().alarm)
+                .chain(lacks())
+                .chain(ports.failures());
+            let report = CheckIn {
+                name: config.own().name.clone(),
+                problems: Vec::from_iter(problems).join("; "),
+                age: Duration::ZERO,
+            };
+            if upstream
+                .check_in(serde_json::to_vec(&report).unwrap_or_default().into())
+                .await
+            {
+                heard = Instant::now();
+                health.well(HEALTH_PART);
+            } else if heard.elapsed() >= SILENCE_MAX {
+                health.trouble(HEALTH_PART, DISCONNECTED);
+            }
+            sleep(CHECK_IN_INTERVAL).await;
+        }
+    };
+    tokio::join!(reporting, ports.run(&config, &lacks));
+}
+
+const DISCONNECTED: &str = "this edge cache reaches no member that has a leader, so its data may be stale";
+
+/// The edge caches that a member knows. Clones share them.
+#[derive(Clone)]
+pub struct Caches {
+    /// `None` in a pod, where the operator knows which caches should run.
+    file: Option<PathBuf>,
+    known: Arc<Mutex<BTreeMap<String, Heard>>>,
+}
+
+#[derive(Default)]
+struct Heard {
+    /// `None` if the cache has not reported since this member started.
+    at: Option<Instant>,
+    problems: String,
+    is_direct: bool,
+}
+
+impl Heard {
+    /// `None` if the cache is missing.
+    fn age(&self) -> Option<Duration> {
+        Some(self.at?.elapsed()).filter(|age| *age < SILENCE_MAX)
+    }
+}
+
+impl Caches {
+    pub(super) fn open(config: &MemberConfig) -> Self {
+        let file = (config.deployment() != Deployment::Pod).then(|| config.data_dir.join("edge-caches.json"));
+        let names = file
+            .as_ref()
+            .and_then(|file| serde_json::from_slice::<Vec<String>>(&std::fs::read(file).ok()?).ok());
+        let known = names.into_iter().flatten().map(|name| (name, Heard::default()));
+        Self {
+            file,
+            known: Arc::new(Mutex::new(known.collect())),
+        }
+    }
+
+    /// Records a report, which has come from the cache itself if `is_direct`.
+    pub(super) fn hear(&self, mut report: CheckIn, is_direct: bool) {
+        for text in [&mut report.name, &mut report.problems] {
+            *text = base::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
+        }
+        let (mut known, at) = (lock(&self.known), Instant::now().checked_sub(report.age));
+        known.retain(|_, heard| self.file.is_some() || heard.age().is_some());
+        if known.get(&report.name).map_or(known.len() < CACHES_MAX, |heard| {
+            is_direct
+                || heard
+                    .at
+                    .is_none_or(|before| Some(before + CHECK_IN_INTERVAL / 2) < at)
+        }) {
+            known.insert(
+                report.name,
+                Heard {
+                    at,
+                    problems: report.problems,
+                    is_direct,
+                },
+            );
+        }
+    }
+
+    /// The reports to pass on. Hearsay is left out, because each hop would make it look younger.
+    pub(super) fn direct(&self) -> Vec<CheckIn> {
+        let known = lock(&self.known);
+        let direct = known.iter().filter(|(_, heard)| heard.is_direct);
+        direct
+            .filter_map(|(name, heard)| {
+                Some(CheckIn {
+                    age: heard.age().filter(|age| *age < SILENCE_MAX / 2)?,
+                    name: name.clone(),
+                    problems: heard.problems.clone(),
+                })
+            })
+            .collect()
+    }
+
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let known = lock(&self.known);
+        let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
+            Some(_) if heard.problems.is_empty() => None,
+            Some(_) => Some(Finding::new("CacheAlarm", format!("the edge cache {name} needs help: {}", heard.problems), "")),
+            None => self.file.is_some().then(|| Finding::new(
+                "CacheUnreachable",
+                format!("the edge cache {name} does not report"),
+                format!("check it and its WAN link. If it is gone for good, run `quorate-agent members forget-cache {name}`"),
+            )),
+        });
+        findings.collect()
+    }
+
+    /// Stops expecting reports from a cache, until it sends another. Returns whether it was known.
+    pub fn forget(&self, name: &str) -> bool {
+        lock(&self.known).remove(name).is_some()
+    }
+
+    /// Stores the names whenever they change. Returns only in a pod.
+    pub(super) async fn store(&self) {
+        let names = || Vec::from_iter(lock(&self.known).keys().cloned());
+        let mut stored = names();
+        while let Some(file) = self.file.clone() {
+            sleep(super::REPORT_INTERVAL).await;
+            let names = names();
+            if names != stored {
+                let write = move || {
+                    small_file::replace(&file, &serde_json::to_vec(&names)?, Fsync::Yes).map(|()| names)
+                };
+                // A failed write is retried. A bad disk has its own alarm.
+                stored = blocking(write).await.flatten().unwrap_or(stored);
+            }
+        }
+    }
+}

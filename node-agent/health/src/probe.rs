@@ -1,0 +1,253 @@
+//! A member's client ports, and one request for each that needs no credentials and changes nothing.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::{fmt, io};
+
+use operator_api::config::{MemberConfig, ServiceSettings};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tftp_protocol::packet::{PROBE_MODE, PROBE_RESPONSE};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio_rustls::TlsConnector;
+
+/// The ports for DHCP relays (RFC 2131 §4.1), and for firmware that has an address (PXE 2.1 §2.2.4).
+const PROXY_DHCP_PORTS: [u16; 2] = [67, 4011];
+/// How much of a response is read.
+const RESPONSE_BYTES_MAX: usize = 1024;
+
+/// What clients speak on a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Protocol {
+    Tftp,
+    ProxyDhcp,
+    Http,
+    Store,
+    Adc,
+}
+
+/// A client port at one address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Port {
+    pub(super) protocol: Protocol,
+    pub(super) address: SocketAddr,
+    has_tls: bool,
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match self.protocol {
+            Protocol::Tftp => "TFTP",
+            Protocol::ProxyDhcp => "ProxyDHCP",
+            Protocol::Http => "HTTP",
+            Protocol::Store => "key-value",
+            Protocol::Adc => "ADC",
+        };
+        write!(f, "{name} port at {}", self.address)
+    }
+}
+
+/// The ports that the leader serves, at the addresses that it listens on.
+pub(super) fn of_leader(config: &MemberConfig) -> Vec<Port> {
+    match &config.service {
+        ServiceSettings::Tftp(tftp) => {
+            let mut ports = vec![Port::new(Protocol::Tftp, tftp.listen, false)];
+            ports.extend(of_every_member(config));
+            if tftp.proxy_dhcp.is_some() && config.cache.is_none() {
+                let at = |ip, port| Port::new(Protocol::ProxyDhcp, SocketAddr::new(ip, port), false);
+                match config.leader_addresses().find(IpAddr::is_ipv4) {
+                    Some(ip) => ports.extend(PROXY_DHCP_PORTS.map(|port| at(ip, port))),
+                    // Port 67 then takes only broadcasts.
+                    None => ports.push(at(
+                        Some(tftp.listen.ip())
+                            .filter(IpAddr::is_ipv4)
+                            .unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+                        PROXY_DHCP_PORTS[1],
+                    )),
+                }
+            }
+            ports
+        }
+        ServiceSettings::Kv(kv) => vec![Port::new(Protocol::Store, kv.listen, kv.tls.is_some())],
+        ServiceSettings::Adc(adc) => vec![Port::new(Protocol::Adc, adc.listen, false)],
+    }
+}
+
+/// The port that a member serves whether or not it leads.
+pub(super) fn of_every_member(config: &MemberConfig) -> Option<Port> {
+    Some(match &config.service {
+        ServiceSettings::Tftp(tftp) => {
+            let http = tftp.http.as_ref()?;
+            Port::new(Protocol::Http, http.listen, http.tls.is_some())
+        }
+        ServiceSettings::Kv(kv) => Port::new(Protocol::Store, kv.member_listen, kv.tls.is_some()),
+        ServiceSettings::Adc(adc) => Port::new(Protocol::Adc, adc.member_listen?, false),
+    })
+}
+
+impl Port {
+    const fn new(protocol: Protocol, address: SocketAddr, has_tls: bool) -> Self {
+        Self {
+            protocol,
+            address,
+            has_tls,
+        }
+    }
+
+    const fn at(mut self, ip: IpAddr) -> Self {
+        self.address.set_ip(ip);
+        self
+    }
+
+    /// This port at each virtual IP that it listens on.
+    pub(super) fn at_virtual_ips(self, config: &MemberConfig) -> Vec<Self> {
+        let listen = self.address.ip();
+        let is_served =
+            |ip: &IpAddr| *ip == listen || listen.is_unspecified() && (listen.is_ipv6() || ip.is_ipv4());
+        config
+            .leader_addresses()
+            .filter(is_served)
+            .map(|ip| self.at(ip))
+            .collect()
+    }
+
+    /// This port as its own machine reaches it.
+    pub(super) fn local(self) -> Self {
+        if self.address.ip().is_unspecified() {
+            self.at(Ipv4Addr::LOCALHOST.into())
+        } else {
+            self
+        }
+    }
+
+    /// Checks only that packets pass, so that a busy member is not mistaken for a firewall.
+    pub(super) async fn reach(self) -> io::Result<()> {
+        match self.protocol {
+            Protocol::Tftp | Protocol::ProxyDhcp => self.send_datagram().await.map(drop),
+            _ => TcpStream::connect(self.address).await.map(drop),
+        }
+    }
+
+    /// Makes a request. A refusal is an error of the kind `Other`. The caller sets the timeout.
+    pub(super) async fn request(self) -> io::Result<()> {
+        let response = match self.protocol {
+            Protocol::Tftp | Protocol::ProxyDhcp => self.send_datagram().await,
+            _ => self.send_stream().await,
+        };
+        // Without a client certificate, the handshake is all the proof that a probe can get.
+        let needs_certificate = rustls::Error::AlertReceived(AlertDescription::CertificateRequired);
+        match response {
+            Ok(text) if text.contains(self.transcript().1) => Ok(()),
+            Ok(text) => Err(io::Error::other(format!(
+                "it responds with `{}`",
+                base::printable(text.lines().next().unwrap_or_default())
+            ))),
+            Err(error)
+                if error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&needs_certificate) =>
+            {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The request, and a part of the right response.
+    fn transcript(self) -> (String, &'static str) {
+        let http = |line| {
+            (
+                format!("{line} HTTP/1.1\r\nHost: probe\r\nConnection: close\r\n\r\n"),
+                "HTTP/1.1 200",
+            )
+        };
+        match self.protocol {
+            // A read request (RFC 1350 §5).
+            Protocol::Tftp => (format!("\0\x01-\0{PROBE_MODE}\0"), PROBE_RESPONSE),
+            Protocol::ProxyDhcp => (PROBE_MODE.to_owned(), PROBE_RESPONSE),
+            Protocol::Http => http("OPTIONS *"),
+            // A linearizable read.
+            Protocol::Store => http("GET /readyz"),
+            Protocol::Adc => ("HSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
+        }
+    }
+
+    async fn send_datagram(self) -> io::Result<String> {
+        let any = if self.address.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+        socket.connect(self.address).await?;
+        socket.send(self.transcript().0.as_bytes()).await?;
+        let mut response = Vec::with_capacity(RESPONSE_BYTES_MAX);
+        socket.recv_buf(&mut response).await?;
+        Ok(String::from_utf8_lossy(&response).into_owned())
+    }
+
+    async fn send_stream(self) -> io::Result<String> {
+        let stream = TcpStream::connect(self.address).await?;
+        if !self.has_tls {
+            return self.exchange(stream).await;
+        }
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AnyCertificate))
+            .with_no_client_auth();
+        let handshake = TlsConnector::from(Arc::new(config)).connect(self.address.ip().into(), stream);
+        self.exchange(handshake.await?).await
+    }
+
+    async fn exchange(self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<String> {
+        // If the member has closed the connection, its response says why.
+        stream.write_all(self.transcript().0.as_bytes()).await.ok();
+        let mut response = Vec::with_capacity(RESPONSE_BYTES_MAX);
+        stream.read_buf(&mut response).await?;
+        Ok(String::from_utf8_lossy(&response).into_owned())
+    }
+}
+
+/// A member sends its own port no secret, and does not know its clients' CA. Expiry has its own alarm.
+#[derive(Debug)]
+struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider()
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}
