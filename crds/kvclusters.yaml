@@ -659,6 +659,12 @@ spec:
                     maximum: 3600
                     minimum: 0
                     type: integer
+                  userTokenSeconds:
+                    description: Seconds for which a user's token is valid after the login; at least 1. Without it, a token is valid until the password changes. Like the `ttl` of etcd's `--auth-token jwt`.
+                    format: int32
+                    maximum: 2147483647
+                    minimum: 1
+                    type: integer
                   valueBytesMax:
                     default: 1536Ki
                     description: 'Maximum size of a value, and of a key in etcd''s API. Like etcd''s `--max-request-bytes`. From 1 to 10Mi. Default: 1536Ki.'
@@ -1332,12 +1338,12 @@ spec:
                 type: string
               tls:
                 default:
-                  mode: Disabled
+                  mode: SelfIssued
                 description: Mutual TLS between members.
                 properties:
                   mode:
-                    default: Disabled
-                    description: 'Source of the members'' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.'
+                    default: SelfIssued
+                    description: 'Source of the members'' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `SelfIssued`.'
                     enum:
                     - Disabled
                     - SelfIssued

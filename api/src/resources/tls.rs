@@ -15,7 +15,7 @@ use super::group::LocalName;
 )]
 pub struct TlsSpec {
     /// Source of the members' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues
-    /// and renews them. `Secret`: from `secretRef`. Default: `Disabled`.
+    /// and renews them. `Secret`: from `secretRef`. Default: `SelfIssued`.
     #[serde(default)]
     pub mode: TlsMode,
     /// With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, shared by all members, as cert-manager
@@ -38,9 +38,9 @@ pub struct ClientTls {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TlsMode {
     /// No certificates: members use plain TCP.
-    #[default]
     Disabled,
     /// The operator issues and renews the certificates.
+    #[default]
     SelfIssued,
     /// From a Secret that the operator does not write.
     Secret,

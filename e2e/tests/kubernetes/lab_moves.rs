@@ -43,8 +43,9 @@ fn planned_moves_and_upgrades_fail_no_request() {
     Operator::define(&cluster).unwrap();
     let space = Namespace::new(&cluster, "moves").unwrap();
     let _operator = Operator::start(&space).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", Traffic::GROUPS).unwrap();
-    let settings = KvCluster::apply(&space, "settings", Traffic::GROUPS).unwrap();
+    let plain = Traffic::GROUPS.replace("spec:", "spec:\n  tls: {mode: Disabled}");
+    let boot = TftpCluster::apply(&space, "boot", &plain).unwrap();
+    let settings = KvCluster::apply(&space, "settings", &plain).unwrap();
     let groups: [&Resource<'_>; 2] = [&boot, &settings];
     let (one, other) = (
         ClientPod::start(&space, "client-tftp", None).unwrap(),

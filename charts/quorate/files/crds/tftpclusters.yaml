@@ -1577,12 +1577,12 @@ spec:
                 type: string
               tls:
                 default:
-                  mode: Disabled
+                  mode: SelfIssued
                 description: Mutual TLS between members.
                 properties:
                   mode:
-                    default: Disabled
-                    description: 'Source of the members'' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.'
+                    default: SelfIssued
+                    description: 'Source of the members'' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `SelfIssued`.'
                     enum:
                     - Disabled
                     - SelfIssued

@@ -97,6 +97,12 @@ data:
         "advertise": "$(POD_NAME).boot-members.racks.svc.cluster.local:7400",
         "listen": "0.0.0.0:7400"
       },
+      "peerTls": {
+        "caFile": "/etc/quorate/peer-tls/ca.crt",
+        "certFile": "/etc/quorate/peer-tls/tls.crt",
+        "keyFile": "/etc/quorate/peer-tls/tls.key",
+        "serverName": "boot-members.racks.svc"
+      },
       "service": {
         "kind": "tftp",
         "listen": "0.0.0.0:6969"
@@ -111,7 +117,7 @@ metadata:
     app.kubernetes.io/instance: boot
     app.kubernetes.io/managed-by: quorate-operator
     app.kubernetes.io/name: quorate
-  name: boot-config-89e83d3140
+  name: boot-config-3a00848da7
   namespace: racks
   ownerReferences:
   - apiVersion: quorate.dev/v1alpha1
@@ -276,9 +282,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    quorate.dev/configuration: 89e83d3140
+    quorate.dev/configuration: 3a00848da7
     quorate.dev/generation: '4'
-    quorate.dev/live-config: d6be14d37f 89e83d3140
+    quorate.dev/live-config: 3666cfe29f 3a00848da7
   labels:
     app.kubernetes.io/component: tftp
     app.kubernetes.io/instance: boot
@@ -400,6 +406,9 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: kubernetes
           readOnly: true
+        - mountPath: /etc/quorate/peer-tls
+          name: peer-tls
+          readOnly: true
       enableServiceLinks: false
       securityContext:
         fsGroup: 65532
@@ -432,7 +441,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       volumes:
       - configMap:
-          name: boot-config-89e83d3140
+          name: boot-config-3a00848da7
         name: config
       - name: token
         secret:
@@ -455,6 +464,10 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: peer-tls
+        secret:
+          defaultMode: 288
+          secretName: boot-peer-tls
   updateStrategy:
     type: OnDelete
   volumeClaimTemplates:

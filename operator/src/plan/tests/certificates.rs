@@ -6,6 +6,7 @@ use crate::plan::certificates::are_optional;
 #[test]
 fn certificates_are_optional_while_a_pod_has_none() {
     let mut world = World::new(3);
+    world.service = service(serde_json::json!({"replicas": 3, "tls": {"mode": "Disabled"}}));
     assert!(!are_optional(&world.service, &world.observed), "TLS is disabled");
     world.service = service(serde_json::json!({"replicas": 3, "tls": {"mode": "SelfIssued"}}));
     for ordinal in 0..3 {
