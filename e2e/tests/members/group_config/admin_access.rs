@@ -102,3 +102,21 @@ fn curl_needs_tls_and_its_own_origin(machines: &Machines, token: &str) -> anyhow
         Ok(())
     })
 }
+
+#[test]
+fn command_that_requires_tls_refuses_a_plain_server() {
+    let name = "admin_access::command_that_requires_tls_refuses_a_plain_server";
+    on_three(
+        name,
+        &json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}),
+        |machines| {
+            fs::write(machines.disk(1).join("token"), "token".repeat(8))?;
+            let words =
+                "tokens ls --service tftp --wait 1 --admin 10.0.0.2:80 --token-file /var/lib/quorate/token";
+            let mut listing = machines.command(1, &Vec::from_iter(words.split(' ')))?;
+            let said = String::from_utf8(listing.env("QUORATE_REQUIRE_TLS", "1").output()?.stderr)?;
+            ensure!(said.contains("does not speak TLS"), "{said}");
+            Ok(())
+        },
+    );
+}
