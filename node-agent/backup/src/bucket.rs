@@ -135,7 +135,8 @@ impl Bucket {
         }
         let begin = S3Request::new(Method::Post, &key)
             .query("uploads", "")
-            .expecting("InitiateMultipartUploadResult");
+            // rclone gives the root element another name than Amazon S3.
+            .expecting("UploadId");
         let begun = self.server.call(&begin).await?;
         let begun: xml::MultipartUpload = xml::parse(begun.body()).context("starting a multipart upload")?;
         let parts = stream::iter([Ok((first, false))]).chain(parts);
@@ -197,11 +198,17 @@ impl Bucket {
         Err(error)
     }
 
+    /// Succeeds also if the object is gone. Google Cloud Storage responds to a retried DELETE with 404.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        self.server
+        let is_gone = |refusal: &S3ErrorResponse| refusal.status == 404 && refusal.code != "NoSuchBucket";
+        match self
+            .server
             .call(&S3Request::new(Method::Delete, &self.key(name)))
             .await
-            .map(drop)
+        {
+            Err(error) if S3ErrorResponse::of(&error).is_some_and(is_gone) => Ok(()),
+            removed => removed.map(drop),
+        }
     }
 
     fn key(&self, name: &str) -> String {

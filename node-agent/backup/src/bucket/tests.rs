@@ -314,3 +314,29 @@ async fn container_credentials_are_fetched_with_the_pods_token() {
         Some("of-the-pod")
     );
 }
+
+#[tokio::test]
+async fn removal_of_a_missing_object_succeeds_unless_the_bucket_is_missing() {
+    let (_server, bucket) = scripted([error("404", "NoSuchKey"), error("404", "NoSuchBucket")]).await;
+    bucket.remove("a").await.unwrap();
+    assert!(bucket.remove("a").await.is_err());
+}
+
+#[tokio::test]
+async fn multipart_upload_accepts_the_root_element_of_rclone() {
+    let (server, bucket) = scripted([
+        response(
+            "200",
+            "<InitiateMultipartUpload><UploadId>u</UploadId></InitiateMultipartUpload>",
+        ),
+        response("200\netag: a", ""),
+        response("200\netag: b", ""),
+        response("200", "<CompleteMultipartUploadResult/>"),
+    ])
+    .await;
+    bucket
+        .put("a", chunks::from_bytes(vec![0; PART_BYTES + 1].into()))
+        .await
+        .unwrap();
+    assert_eq!(server.requests().len(), 4);
+}
