@@ -32,8 +32,8 @@ struct ProxyVariable {
     /// The proxy, or why the variable's value is invalid. The error is deferred to the requests that need the proxy, so
     /// that it cannot keep a member from starting.
     proxy: Result<Proxy, String>,
-    /// Intercepts every host that `NO_PROXY` does not name.
-    matcher: Matcher,
+    /// The value of `NO_PROXY`.
+    exempt: String,
 }
 
 impl Proxies {
@@ -53,9 +53,7 @@ impl Proxies {
             Some(ProxyVariable {
                 proxy: Proxy::parse(&read(name)?)
                     .map_err(|error| format!("{name} cannot be used: {error:#}")),
-                // Use the matcher only for its `NO_PROXY` rules, with a dummy proxy: it would silently ignore a proxy
-                // URL that it cannot parse.
-                matcher: Matcher::builder().all("proxy").no(exempt.as_str()).build(),
+                exempt: exempt.clone(),
             })
         };
         Self {
@@ -74,9 +72,35 @@ impl Proxies {
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         setting
             .as_ref()
-            .filter(|setting| !is_loopback && setting.matcher.intercept(server).is_some())
+            .filter(|setting| !is_loopback && !setting.exempts(server))
             .map(|setting| setting.proxy.as_ref().map_err(|reason| anyhow!("{reason}")))
             .transpose()
+    }
+}
+
+impl ProxyVariable {
+    fn exempts(&self, server: &Uri) -> bool {
+        let usual = if server.scheme_str() == Some("https") {
+            443
+        } else {
+            80
+        };
+        let port = format!(":{}", server.port_u16().unwrap_or(usual));
+        // hyper's matcher knows neither `*.example` nor ports.
+        let entries = self.exempt.split(',').map(str::trim).map(|entry| {
+            let host = entry
+                .strip_suffix(&port)
+                .filter(|_| entry.parse::<IpAddr>().is_err());
+            host.unwrap_or(entry)
+                .trim_start_matches("*.")
+                .trim_matches(['[', ']'])
+        });
+        // The proxy is a dummy, because the matcher would silently ignore a proxy URL that it cannot parse.
+        let matcher = Matcher::builder()
+            .all("proxy")
+            .no(Vec::from_iter(entries).join(","))
+            .build();
+        matcher.intercept(server).is_none()
     }
 }
 

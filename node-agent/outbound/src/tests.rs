@@ -188,7 +188,10 @@ fn environment_decides_about_the_proxy() {
         ("HTTP_PROXY", ""),
         ("HTTPS_PROXY", "http://u:p@ss@tls:2/"),
     ];
-    let exempt = [both[0], ("no_proxy", ".lab.test, 10.0.0.0/8")];
+    let exempt = [
+        both[0],
+        ("no_proxy", ".lab.test, 10.0.0.0/8,*.star.test,port.test:9000"),
+    ];
     let unusable = [
         ("HTTP_PROXY", "socks5://u:secret@p"),
         ("HTTPS_PROXY", "u:1/secret@p"),
@@ -201,6 +204,9 @@ fn environment_decides_about_the_proxy() {
         (&exempt, "https://a.test", "none"),
         (&exempt, "http://a.lab.test", "none"),
         (&exempt, "http://10.1.2.3", "none"),
+        (&exempt, "http://a.star.test", "none"),
+        (&exempt, "http://port.test:9000", "none"),
+        (&exempt, "http://port.test", "http://plain:1/"),
         (&exempt, "http://192.0.2.1", "http://plain:1/"),
         (&[both[0], ("NO_PROXY", "*")], "http://192.0.2.1", "none"),
         (
