@@ -89,11 +89,22 @@ impl LastMember {
 
     /// Takes the virtual IPs once no other machine claims them. Returns why it cannot serve, or no longer can.
     async fn serve(&self) -> &'static str {
-        let mut silent = 0;
+        let (mut silent, mut newest) = (0, 0);
         loop {
             let Some(addresses) = self.addresses() else {
                 return "it is no longer able or configured to";
             };
+            // It yields only once to each newer member, which may be unable to take the address.
+            let others = self
+                .monitor
+                .reports()
+                .into_iter()
+                .filter(|other| other.is_eligible);
+            let reached = others.map(|other| other.applied_index).max().unwrap_or_default();
+            if *self.read_only.borrow() && reached > newest.max(self.node.status().applied_index) {
+                return "another member has newer files and rules";
+            }
+            newest = newest.max(reached);
             match spawn_blocking(move || address::is_claimed(&addresses, PROBE_INTERVAL)).await {
                 Ok(Ok(false)) => silent += 1,
                 Ok(Ok(true)) => return "another machine has the virtual IP",

@@ -186,3 +186,45 @@ fn restore_without_the_former_secret_needs_access_rules() {
         })
     });
 }
+
+#[test]
+fn member_without_a_quorum_yields_to_one_with_newer_files() -> anyhow::Result<()> {
+    isolated(
+        "group_config::closed::member_without_a_quorum_yields_to_one_with_newer_files",
+        || {
+            let (place, all) = (tempfile::tempdir()?, [1, 2, 3, 4, 5]);
+            let mut machines = Machines::connect(5, place.path())?;
+            for number in all {
+                machines.configure(number, &file(&rule("old")))?;
+                machines.start_configured(number)?;
+            }
+            machines.leader(&all, 5)?;
+            await_history(&machines, "the members' files")?;
+            machines.run(1, &["members", "transfer", "10.0.0.3"])?;
+            await_status(&machines, 0, "survives 2 failures")?;
+            machines.block(1, "ip protocol tcp")?;
+            machines.put(2, "new", b"new")?;
+            eventually("the second member has the file", DEADLINE, || {
+                ensure!(curl(&["http://10.0.0.2:9401/v1/files/new"])?.ends_with("200"));
+                ensure!(machines.status(2)?.applied_index >= machines.status(3)?.applied_index);
+                Ok(())
+            })?;
+            let await_holder = |machines: &Machines, number| {
+                eventually("the virtual IP moves", DEADLINE, || {
+                    ensure!(machines.holders("10.0.0.100")? == [number]);
+                    Ok(())
+                })
+            };
+            machines.agent(2)?.signal(Signal::STOP)?;
+            for number in 3..=5 {
+                machines.kill(number);
+                // Its kernel would still deliver the log entries that it has queued.
+                e2e::namespace::ip(&format!("-n m{number} addr flush to 10.0.0.0/24"))?;
+            }
+            await_holder(&machines, 1)?;
+            machines.unblock(1)?;
+            machines.agent(2)?.signal(Signal::CONT)?;
+            await_holder(&machines, 2)
+        },
+    )
+}
