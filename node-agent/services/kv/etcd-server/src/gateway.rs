@@ -39,7 +39,7 @@ pub async fn serve_json(
         Origin::Allowed(_) if request.method() == hyper::Method::OPTIONS => {
             complete(StatusCode::OK, JSON, "")
         }
-        _ => respond(handles, signals, request, &origin).await,
+        _ => respond(handles, signals, request).await,
     };
     origin.permit(response.headers_mut());
     response
@@ -49,7 +49,6 @@ async fn respond(
     handles: &Arc<Handles>,
     signals: &ConnectionSignals,
     request: Request<Incoming>,
-    origin: &Origin,
 ) -> HttpResponse {
     let service = EtcdService::new(handles.clone(), signals.clone());
     let path = request.uri().path();
@@ -64,7 +63,7 @@ async fn respond(
         return refused(&Status::not_found("Not Found"));
     };
     if method.streams_requests() && websocket::is_upgrade(&request) {
-        return websocket::accept(service, method, request, origin).unwrap_or_else(|status| refused(&status));
+        return websocket::accept(service, method, request).unwrap_or_else(|status| refused(&status));
     }
     if request.method() != hyper::Method::POST {
         return refused(&Status::unimplemented("Method Not Allowed"));

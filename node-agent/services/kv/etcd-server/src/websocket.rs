@@ -13,15 +13,14 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use kv_transport::http::HttpResponse;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig, frame};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig, frame};
+use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::STREAMED_BYTES_MAX;
-use crate::cors::Origin;
 use crate::gateway::{call_grpc, to_messages};
 use crate::service::EtcdService;
 
@@ -50,19 +49,12 @@ pub(crate) fn is_upgrade(request: &Request<Incoming>) -> bool {
         .is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
-/// Completes the handshake.
+/// Completes the handshake. The listener has refused foreign origins.
 pub(crate) fn accept(
     service: EtcdService,
     method: Method,
     mut request: Request<Incoming>,
-    origin: &Origin,
 ) -> Result<HttpResponse, Status> {
-    // Browsers apply no same-origin policy to WebSocket, so the server has to.
-    if matches!(origin, Origin::Foreign) {
-        return Err(Status::permission_denied(
-            "the page's origin is not in corsOrigins",
-        ));
-    }
     let response = create_response_with_body(&request, || Either::Left(Full::default()));
     let mut response = response.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let mut headers = request.headers().clone();
@@ -95,8 +87,17 @@ async fn serve(service: EtcdService, method: Method, headers: HeaderMap, upgrade
             .await
             .split();
     let (mut requests, messages) = futures::channel::mpsc::channel(0);
+    let mut close = None;
     let receive = async {
-        while let Some(Ok(message)) = received.next().await {
+        while let Some(message) = received.next().await {
+            if let Err(Error::Capacity(_)) = message {
+                // RFC 6455 §7.4.1: status 1009.
+                close = Some(CloseFrame {
+                    code: CloseCode::Size,
+                    reason: format!("a message may have {STREAMED_BYTES_MAX} bytes").into(),
+                });
+            }
+            let Ok(message) = message else { break };
             if message.is_text() || message.is_binary() {
                 let frame = Frame::data(to_messages(method, &message.into_data())?);
                 requests.send(Ok::<_, Status>(frame)).await.ok();
@@ -131,5 +132,6 @@ async fn serve(service: EtcdService, method: Method, headers: HeaderMap, upgrade
             .await
             .ok();
     }
+    sink.send(Message::Close(close)).await.ok();
     sink.close().await.ok();
 }

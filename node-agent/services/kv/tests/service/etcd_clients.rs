@@ -260,6 +260,13 @@ async fn a_websocket_watches_unless_a_foreign_page_opens_it() {
         next().await["result"]["events"][0]["kv"]["value"],
         "dnZ2".repeat(20_000)
     );
+    // The member may close the connection before it has read the whole message.
+    socket.send(Message::text(" ".repeat(100_000))).await.ok();
+    let close = within("the close", socket.next()).await;
+    assert!(
+        matches!(&close, Some(Ok(Message::Close(Some(frame)))) if u16::from(frame.code) == 1009),
+        "{close:?}"
+    );
 
     request
         .headers_mut()
