@@ -268,7 +268,8 @@ impl StreamDriver {
             if self.have_tokens_changed() {
                 self.cancel_forbidden().await?;
             }
-            self.send_events(id, &batch, (revision, u64::MAX)).await?;
+            self.send_events(id, (&batch, 0..batch.events().len()), (revision, u64::MAX))
+                .await?;
             if let Some((cursor, _)) = self.watches.get_mut(id) {
                 cursor.next += 1;
             }
@@ -339,11 +340,8 @@ impl StreamDriver {
                 if self.have_tokens_changed() {
                     continue;
                 }
-                let has_events =
-                    |cursor: &WatchCursor| batch.events().iter().any(|event| cursor.wants(event));
-                let receivers = self.watches.iter().filter(|(_, cursor, _)| has_events(cursor));
-                for id in receivers.map(|(id, ..)| id).collect::<Vec<_>>() {
-                    self.send_events(id, batch, (scan.revision, scan.previous_from))
+                for (id, indexes) in self.watches.receivers(batch) {
+                    self.send_events(id, (batch, indexes), (scan.revision, scan.previous_from))
                         .await?;
                 }
             }
@@ -365,12 +363,12 @@ impl StreamDriver {
         }
     }
 
-    /// Sends the events of a batch that one watch wants. `revision` and `previous_from` are as in
+    /// Sends the events that one watch wants from a part of a batch. `revision` and `previous_from` are as in
     /// [`kv_requests::watches::WatchScan`].
     async fn send_events(
         &mut self,
         id: i64,
-        batch: &EventBatch,
+        (batch, within): (&EventBatch, Range<usize>),
         (revision, previous_from): (u64, u64),
     ) -> Result<(), StreamClosed> {
         let Some((cursor, options)) = self.watches.get_mut(id) else {
@@ -384,8 +382,9 @@ impl StreamDriver {
             usize::MAX
         };
         let cursor = cursor.clone();
-        let mut fragments = fragments(&cursor, batch.events(), previous_from, bytes_max)
+        let mut fragments = fragments(&cursor, &batch.events()[within.clone()], previous_from, bytes_max)
             .into_iter()
+            .map(|part| within.start + part.start..within.start + part.end)
             .peekable();
         while let Some(indexes) = fragments.next() {
             let head = WatchResponse {

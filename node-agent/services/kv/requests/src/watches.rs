@@ -6,6 +6,7 @@
 pub(crate) mod batch;
 mod index;
 mod set;
+mod span_map;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -51,7 +51,7 @@ pub(crate) fn search(
     state: &KvState,
     from: u64,
     seen_max: usize,
-    wants: impl Fn(&Event) -> bool,
+    mut wants: impl FnMut(&Event) -> bool,
 ) -> Result<SearchResult, Compacted> {
     let (mut events, mut bytes, mut revision) = (Vec::<Event>::new(), 0, 0);
     for (seen, event) in state.changes(from)?.enumerate() {

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use kv_store::etcd::{End, Span};
-use kv_store::{Key, KvState};
+use kv_store::KvState;
+use kv_store::etcd::Span;
 use replication::Replica;
 use tokio::sync::{Notify, watch};
+
+use super::span_map::SpanMap;
 
 /// The task releases its locks at the first revision boundary after this many lookups and comparisons.
 const STEPS_MAX: usize = 1 << 16;
@@ -30,10 +32,7 @@ pub(super) struct WatchIndex {
 struct Spans {
     /// The first revision that has not been checked.
     next: u64,
-    /// Each span, under the longest prefix that all its keys share.
-    by_prefix: BTreeMap<Key, BTreeMap<WatchId, Span>>,
-    /// The number of those prefixes with each length. A key is looked up once for each length.
-    lengths: BTreeMap<usize, usize>,
+    watched: SpanMap<WatchId>,
     streams: BTreeMap<u64, Sleeper>,
     streams_made: u64,
 }
@@ -77,7 +76,7 @@ impl WatchIndex {
 
     /// The number of watches on all streams.
     pub(super) fn watches(&self) -> usize {
-        self.spans().by_prefix.values().map(BTreeMap::len).sum()
+        self.spans().watched.len()
     }
 
     async fn run(
@@ -129,14 +128,14 @@ impl Subscription {
     /// Adds a span, and wakes the stream. Returns [`Subscription::take_quiet`] of the spans that it had before.
     pub(super) fn insert(&self, id: i64, span: &Span) -> Range<u64> {
         let mut spans = self.index.spans();
-        spans.insert((self.stream, id), span);
+        spans.watched.insert((self.stream, id), span);
         // The task may have checked the new watch's first revisions already, so the stream must scan once by itself.
         self.wake.notify_one();
         spans.take_quiet(self.stream)
     }
 
     pub(super) fn remove(&self, id: i64, span: &Span) {
-        self.index.spans().remove((self.stream, id), span);
+        self.index.spans().watched.remove((self.stream, id), span);
     }
 
     /// The revisions since the last call that are known to have no event for this stream. The stream must scan the history
@@ -176,29 +175,6 @@ impl Spans {
         (self.streams_made, wake)
     }
 
-    fn insert(&mut self, id: WatchId, span: &Span) {
-        let prefix = shared_prefix(span);
-        let spans = self.by_prefix.entry(prefix.into()).or_default();
-        if spans.is_empty() {
-            *self.lengths.entry(prefix.len()).or_default() += 1;
-        }
-        spans.insert(id, span.clone());
-    }
-
-    fn remove(&mut self, id: WatchId, span: &Span) {
-        let prefix = shared_prefix(span);
-        let Some(spans) = self.by_prefix.get_mut(prefix) else {
-            return;
-        };
-        spans.remove(&id);
-        if spans.is_empty() {
-            self.by_prefix.remove(prefix);
-            if let Some(count @ 2..) = self.lengths.remove(&prefix.len()) {
-                self.lengths.insert(prefix.len(), count - 1);
-            }
-        }
-    }
-
     fn take_quiet(&mut self, stream: u64) -> Range<u64> {
         let Some(sleeper) = self.streams.get_mut(&stream) else {
             return 0..0;
@@ -230,19 +206,11 @@ impl Spans {
 
     /// Returns the number of lookups and comparisons, at least 1.
     fn wake_watchers(&mut self, key: &[u8], revision: u64) -> usize {
-        let mut steps = 1;
-        for (length, _) in self.lengths.range(..=key.len()) {
-            steps += 1;
-            for ((stream, _), span) in self.by_prefix.get(&key[..*length]).into_iter().flatten() {
-                steps += 1;
-                if span.has(key)
-                    && let Some(sleeper) = self.streams.get_mut(stream)
-                {
-                    sleeper.hit(revision);
-                }
+        self.watched.find(key, |(stream, _)| {
+            if let Some(sleeper) = self.streams.get_mut(&stream) {
+                sleeper.hit(revision);
             }
-        }
-        steps
+        })
     }
 
     fn wake_all(&mut self) {
@@ -251,22 +219,11 @@ impl Spans {
     }
 }
 
-fn shared_prefix(span: &Span) -> &[u8] {
-    let length = match &span.end {
-        End::Here => span.key.len(),
-        End::Before(end) => span
-            .key
-            .iter()
-            .zip(end.iter())
-            .take_while(|(first, end)| first == end)
-            .count(),
-        End::Nowhere => 0,
-    };
-    &span.key[..length]
-}
-
 #[cfg(test)]
 mod tests {
+    use kv_store::Key;
+    use kv_store::etcd::End;
+
     use super::*;
 
     /// All keys of up to three of these bytes.
@@ -301,7 +258,7 @@ mod tests {
         let mut spans = Spans::default();
         let streams = Vec::from_iter(all.map(|span| {
             let (stream, _) = spans.add_stream();
-            spans.insert((stream, 0), &span);
+            spans.watched.insert((stream, 0), &span);
             (stream, span)
         }));
         for key in keys() {
@@ -318,8 +275,8 @@ mod tests {
             }
         }
         for (stream, span) in &streams {
-            spans.remove((*stream, 0), span);
+            spans.watched.remove((*stream, 0), span);
         }
-        assert!(spans.by_prefix.is_empty() && spans.lengths.is_empty());
+        assert!(spans.watched == SpanMap::default());
     }
 }

@@ -1,6 +1,7 @@
 //! The cursors of one stream, and the scan that finds their next events. Both APIs use it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kv_store::etcd::Span;
@@ -9,6 +10,7 @@ use tokio::sync::watch;
 
 use super::batch::{self, EventBatch, EventSource, SearchResult};
 use super::index::{Subscription, WatchIndex};
+use super::span_map::SpanMap;
 use crate::access::{Grant, Level};
 
 /// The position and filter of one watch.
@@ -122,7 +124,7 @@ impl<T> WatchSet<T> {
     }
 
     /// Moves the cursors past revisions that have no events for them.
-    fn skip(&mut self, quiet: std::ops::Range<u64>) {
+    fn skip(&mut self, quiet: Range<u64>) {
         if quiet.is_empty() {
             return;
         }
@@ -212,6 +214,18 @@ impl<T> WatchSet<T> {
         scan
     }
 
+    /// The watches that want events of a batch, each with the indexes from its first such event to its last.
+    #[must_use]
+    pub fn receivers(&self, batch: &EventBatch) -> BTreeMap<i64, Range<usize>> {
+        let (mut matcher, mut receivers) = (Matcher::new(&self.watches), BTreeMap::new());
+        for (index, event) in batch.events().iter().enumerate() {
+            matcher.find(event, |id| {
+                receivers.entry(id).or_insert(index..index).end = index + 1
+            });
+        }
+        receivers
+    }
+
     /// Moves all cursors past a scan. Returns whether they have caught up with the scan's revision.
     pub fn advance(&mut self, scan: &WatchScan) -> bool {
         for (cursor, _) in self.watches.values_mut() {
@@ -254,7 +268,12 @@ impl<T> WatchSet<T> {
                 previous_from: state.compacted() + 1,
                 next: state.revision() + 1,
             };
-            let wants = |event: &Event| watches.values().any(|(cursor, _)| cursor.wants(event));
+            let mut matcher = Matcher::new(watches);
+            let wants = |event: &Event| {
+                let mut is_wanted = false;
+                matcher.find(event, |_| is_wanted = true);
+                is_wanted
+            };
             let first = watches.values().map(|(cursor, _)| cursor.next).min();
             let search =
                 |first| batch::search(state, first, policy.comparisons_max / watches.len(), wants).ok();
@@ -266,6 +285,47 @@ impl<T> WatchSet<T> {
     }
 }
 
+/// Finds the watches that want each of a series of events. It indexes the watches once both are many, so that the cost is
+/// their sum, and an idle stream holds no index.
+struct Matcher<'a, T> {
+    watches: &'a BTreeMap<i64, (WatchCursor, T)>,
+    events_seen: usize,
+    index: Option<SpanMap<i64>>,
+}
+
+impl<'a, T> Matcher<'a, T> {
+    /// With at most this many watches or events, comparing them all is cheaper than an index.
+    const COMPARED_MAX: usize = 16;
+
+    const fn new(watches: &'a BTreeMap<i64, (WatchCursor, T)>) -> Self {
+        Self {
+            watches,
+            events_seen: 0,
+            index: None,
+        }
+    }
+
+    fn find(&mut self, event: &Event, mut found: impl FnMut(i64)) {
+        self.events_seen += 1;
+        if self.events_seen.min(self.watches.len()) <= Self::COMPARED_MAX {
+            let wanting = self.watches.iter().filter(|(_, (cursor, _))| cursor.wants(event));
+            return wanting.for_each(|(id, _)| found(*id));
+        }
+        let index = self.index.get_or_insert_with(|| {
+            let mut index = SpanMap::default();
+            for (id, (cursor, _)) in self.watches {
+                index.insert(*id, &cursor.span);
+            }
+            index
+        });
+        index.find(&event.key, |id| {
+            if self.watches[&id].0.wants(event) {
+                found(id);
+            }
+        });
+    }
+}
+
 /// Removes these watches from the index, and returns their IDs.
 fn unsubscribe<T>(
     subscription: &Subscription,
@@ -273,4 +333,37 @@ fn unsubscribe<T>(
 ) -> Vec<i64> {
     let removed = removed.inspect(|(id, (cursor, _))| subscription.remove(*id, &cursor.span));
     removed.map(|(id, _)| id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_events_and_watches_are_matched_by_an_index_with_the_same_result() {
+        let cursor = |id: u8| WatchCursor {
+            span: Span::of_prefix(id.to_string().as_bytes()),
+            next: u64::from(id % 3),
+            skips_puts: false,
+            skips_deletes: id.is_multiple_of(5),
+        };
+        let watches = BTreeMap::from_iter((0..100).map(|id| (i64::from(id), (cursor(id), ()))));
+        let mut matcher = Matcher::new(&watches);
+        for key in 0..300 {
+            let event = Event {
+                revision: 1,
+                key: key.to_string().as_bytes().into(),
+                value: None,
+                trace: None,
+            };
+            let mut found = Vec::new();
+            matcher.find(&event, |id| found.push(id));
+            assert_eq!(
+                found,
+                Vec::from_iter((0..100).filter(|id| watches[id].0.wants(&event))),
+                "{key}"
+            );
+        }
+        assert!(matcher.index.is_some());
+    }
 }
