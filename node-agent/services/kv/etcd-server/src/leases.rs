@@ -99,7 +99,7 @@ impl Lease for EtcdService {
         let kept = renewals.buffered(RENEWALS_MAX).boxed();
         let kept = ended_by(kept, async { Err(leaderless.await.into()) });
         Ok(Response::new(self.while_allowed(
-            caller.grant,
+            &caller.grant,
             Grant::writes_somewhere,
             kept,
         )))

@@ -167,7 +167,7 @@ impl Maintenance for EtcdService {
             ready(Some(answer.map_err(|error| Status::internal(error.to_string()))))
         });
         Ok(Response::new(self.while_allowed(
-            caller.grant,
+            &caller.grant,
             Grant::is_administrator,
             chunks.boxed(),
         )))

@@ -222,11 +222,11 @@ impl EtcdService {
     /// Ends a stream with an error once the client's token is removed, or its rights no longer satisfy `allows`.
     pub(crate) fn while_allowed<T: Send + 'static>(
         &self,
-        grant: Grant,
+        grant: &Grant,
         allows: fn(&Grant) -> bool,
         responses: BoxStream<'static, Result<T, Status>>,
     ) -> BoxStream<'static, Result<T, Status>> {
-        let authenticator = self.handles.authenticator.clone();
+        let (authenticator, grant) = (self.handles.authenticator.clone(), grant.for_stream());
         let check = move |grant: &Grant| match allows(grant) {
             true => Ok(()),
             false => Err(Refusal::new(

@@ -83,7 +83,7 @@ impl Watch for EtcdService {
         // If the client's token is removed, the whole stream ends. If the token only loses access to a prefix,
         // `StreamDriver` cancels just the watches under that prefix.
         Ok(streamed_all(self.while_allowed(
-            caller.grant,
+            &caller.grant,
             |_| true,
             responses.boxed(),
         )))

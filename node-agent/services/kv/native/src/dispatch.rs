@@ -235,7 +235,7 @@ impl NativeApi {
         check: impl Fn(&Grant) -> Result<(), Refusal> + Clone + Send + Sync + 'static,
         grant: &Grant,
     ) -> EventStream {
-        let (access, grant) = (self.handles.authenticator.clone(), grant.clone());
+        let (access, grant) = (self.handles.authenticator.clone(), grant.for_stream());
         let refused = |refusal: Refusal| StreamEvent::Refused {
             status: refusal.status.as_u16(),
             sentence: refusal.sentence,

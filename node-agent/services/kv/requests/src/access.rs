@@ -203,6 +203,17 @@ impl Grant {
         Some((name, user.stamp))
     }
 
+    /// A copy for a long stream, which does not keep the table of all users in memory. A user's copy permits no key and is
+    /// always outdated, so [`Authenticator::confirm`] and [`Authenticator::revoked`] look the rights up again.
+    #[must_use]
+    pub fn for_stream(&self) -> Self {
+        let mut copy = self.clone();
+        if let Some(users) = copy.granted.as_mut().and_then(|granted| granted.users.as_mut()) {
+            *users = Arc::default();
+        }
+        copy
+    }
+
     /// Whether users and roles have changed in a way that may affect these rights.
     fn is_outdated(&self, current: &Arc<Auth>) -> bool {
         match &self.granted {

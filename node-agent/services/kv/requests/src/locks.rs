@@ -272,7 +272,7 @@ impl Locks {
             let holder = observer.next().await?;
             Some((Ok(holder), observer))
         });
-        let (authenticator, grant) = (self.authenticator.clone(), requester.grant.clone());
+        let (authenticator, grant) = (self.authenticator.clone(), requester.grant.for_stream());
         let confirm = authenticator.confirming(&grant, may_read.clone());
         let holders = holders.map(move |holder| confirm().map_err(RequestError::Denied).and(holder));
         Ok(ended_by(holders.boxed(), async move {

@@ -80,3 +80,24 @@ fn as_rule(Permission { span, access }: &Permission) -> Option<(Level, Arc<str>)
     };
     Some((level, prefix.into()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grant_for_a_stream_releases_the_table_of_users_and_must_be_renewed() {
+        let mut auth = Auth::default();
+        auth.users
+            .entry("root".into())
+            .or_default()
+            .roles
+            .insert("root".into());
+        let auth = Arc::new(auth);
+        let kept = grant(&auth, &Credential::Certificate("root".into()), false)
+            .unwrap()
+            .for_stream();
+        assert_eq!(Arc::strong_count(&auth), 1);
+        assert!(kept.is_outdated(&auth) && kept.check(Level::Read, "key").is_err());
+    }
+}
