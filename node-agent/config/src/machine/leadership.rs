@@ -64,11 +64,25 @@ pub(super) fn strip_for_witness(options: &mut Options, service: &mut Map<String,
         "sources",
         "http",
         "tls",
+        "clientCaFile",
         "names",
         "mapFile",
         "usersFile",
         "tokensFile",
     ] {
         service.remove(field);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn witness_drops_the_client_ca_with_the_certificate() {
+        let mut service =
+            Map::from_iter(["kind", "tls", "clientCaFile"].map(|field| (field.to_owned(), Value::Null)));
+        strip_for_witness(&mut Options::default(), &mut service);
+        assert_eq!(Vec::from_iter(service.keys()), ["kind"]);
     }
 }
