@@ -14,7 +14,11 @@ const USERS: &str = "service.usersFile";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
 /// What happens when an option is no longer set.
-const WHEN_UNSET: [(&str, &str); 8] = [
+const WHEN_UNSET: [(&str, &str); 9] = [
+    (
+        "service.userTokenSeconds",
+        "makes users' tokens without an expiry valid again",
+    ),
     (TOKENS, "turns authentication by tokens off"),
     (REGISTERED_ONLY, "opens the hub to guests"),
     (MAP_FILE, "removes the map file, with any access rules in it"),
@@ -125,6 +129,12 @@ mod tests {
                 json!("@stored"),
                 true,
                 "turns authentication by tokens off",
+            ),
+            (
+                "service.userTokenSeconds",
+                json!(60),
+                false,
+                "makes users' tokens without an expiry valid again",
             ),
             (
                 NAMES,
