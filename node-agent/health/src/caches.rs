@@ -61,7 +61,7 @@ pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) 
             {
                 heard = Instant::now();
                 health.well(HEALTH_PART);
-            } else if heard.elapsed() >= SILENCE_MAX {
+            } else if heard.elapsed() >= SILENCE_MAX / 2 {
                 health.trouble(HEALTH_PART, DISCONNECTED);
             }
             sleep(CHECK_IN_INTERVAL).await;

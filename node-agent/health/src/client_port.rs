@@ -59,7 +59,7 @@ impl Monitor {
                 let mut recent = lock(&self.0.recent);
                 (recent.failed_probes.count, recent.has_reached_client_port) = (0, false);
             }
-            let can_probe = self.can_probe();
+            let can_probe = self.can_probe(blocked.is_some());
             let probes = ports.into_iter().filter(|_| can_probe).map(async |port| {
                 match timeout(PROBE_INTERVAL, port.reach()).await {
                     // This machine has no route to the clients' network.
@@ -111,11 +111,12 @@ impl Monitor {
     }
 
     /// Whether this member is in a position to probe. The leader probes itself only if no follower can.
-    fn can_probe(&self) -> bool {
+    fn can_probe(&self, is_blocked: bool) -> bool {
         let (node, others) = (&self.0.observed.node, self.reports());
         let is_alone = node.listening().borrow().is_some() && !others.iter().any(|report| report.is_eligible);
         // A member without a carrier is ineligible, and reaches no address.
-        node.is_eligible() && (is_alone || others.iter().any(|report| report.serves))
+        // One whose own port is blocked still reaches those of others.
+        (node.is_eligible() || is_blocked) && (is_alone || others.iter().any(|report| report.serves))
     }
 }
 

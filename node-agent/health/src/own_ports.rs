@@ -99,4 +99,7 @@ fn due(live: &LiveConfig) -> BTreeMap<Port, bool> {
     // The kernel has chosen such a port.
     ports.retain(|port, _| port.address.port() != 0);
     ports
+        .into_iter()
+        .map(|(port, is_main)| (port.for_own_machine(config), is_main))
+        .collect()
 }

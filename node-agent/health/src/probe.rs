@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tftp_protocol::packet::{PROBE_MODE, PROBE_RESPONSE};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 
 /// The ports for DHCP relays (RFC 2131 §4.1), and for firmware that has an address (PXE 2.1 §2.2.4).
@@ -27,6 +27,8 @@ pub(super) enum Protocol {
     Http,
     Store,
     Adc,
+    /// ADC after a PROXY header, which the hub expects from its `proxyNetworks`.
+    ProxiedAdc,
 }
 
 /// A client port at one address.
@@ -44,7 +46,7 @@ impl fmt::Display for Port {
             Protocol::ProxyDhcp => "ProxyDHCP",
             Protocol::Http => "HTTP",
             Protocol::Store => "key-value",
-            Protocol::Adc => "ADC",
+            Protocol::Adc | Protocol::ProxiedAdc => "ADC",
         };
         write!(f, "{name} port at {}", self.address)
     }
@@ -123,6 +125,20 @@ impl Port {
         }
     }
 
+    /// This port as it treats a client at its own address.
+    pub(super) fn for_own_machine(mut self, config: &MemberConfig) -> Self {
+        let has_address = |network: &String| {
+            network
+                .parse()
+                .is_ok_and(|network: ipnet::IpNet| network.contains(&self.address.ip()))
+        };
+        if matches!(&config.service, ServiceSettings::Adc(adc) if adc.limits.proxy_networks.iter().any(has_address))
+        {
+            self.protocol = Protocol::ProxiedAdc;
+        }
+        self
+    }
+
     /// Checks only that packets pass, so that a busy member is not mistaken for a firewall.
     pub(super) async fn reach(self) -> io::Result<()> {
         match self.protocol {
@@ -131,7 +147,7 @@ impl Port {
         }
     }
 
-    /// Makes a request. A refusal is an error of the kind `Other`. The caller sets the timeout.
+    /// Makes a request from the port's own machine. A refusal is an error of the kind `Other`. The caller sets the timeout.
     pub(super) async fn request(self) -> io::Result<()> {
         let response = match self.protocol {
             Protocol::Tftp | Protocol::ProxyDhcp => self.send_datagram().await,
@@ -170,6 +186,7 @@ impl Port {
             // A linearizable read.
             Protocol::Store => http("GET /readyz"),
             Protocol::Adc => ("HSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
+            Protocol::ProxiedAdc => ("PROXY UNKNOWN\r\nHSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
         }
     }
 
@@ -188,7 +205,14 @@ impl Port {
     }
 
     async fn send_stream(self) -> io::Result<String> {
-        let stream = TcpStream::connect(self.address).await?;
+        let socket = if self.address.is_ipv4() {
+            TcpSocket::new_v4()
+        } else {
+            TcpSocket::new_v6()
+        }?;
+        // For a virtual IP, the kernel would choose the machine's own address as the source.
+        socket.bind(SocketAddr::new(self.address.ip(), 0))?;
+        let stream = socket.connect(self.address).await?;
         if !self.has_tls {
             return self.exchange(stream).await;
         }

@@ -28,6 +28,12 @@ fn port_that_connects_but_never_responds_is_down_without_a_virtual_ip() -> anyho
                     4,
                     "its HTTP port at 127.0.0.1:80 fails",
                 ),
+                (
+                    json!({"kind": "adc", "proxyNetworks": ["127.0.0.0/8"]}),
+                    1511,
+                    3,
+                    "its ADC port",
+                ),
             ] {
                 let kind: ServiceKind = serde_json::from_value(service["kind"].clone())?;
                 machines = machines.running(kind);
