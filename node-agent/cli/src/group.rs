@@ -6,6 +6,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::Read;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,7 @@ use anyhow::{Context, ensure};
 use base::atomic::Fsync;
 use base::small_file;
 pub use member_config::machine::MACHINE_DIR;
+use member_config::machine::known_hosts;
 use operator_api::ServiceKind;
 use operator_api::config::POD_USER;
 use rustix::fs::OFlags;
@@ -76,6 +78,27 @@ impl GroupDescription {
         description.writer = Some(writer);
         if description.token_file.is_relative() {
             description.token_file = dir.join(&description.token_file);
+        }
+        Ok(description)
+    }
+
+    /// Like [`Self::read`], with the members' last known IP addresses if one of their names does not resolve. Blocks.
+    pub(crate) fn resolve(dir: &Path) -> anyhow::Result<Self> {
+        let (mut description, known) = (Self::read(dir)?, known_hosts::read(dir));
+        if known.keys().all(|peer| peer.to_socket_addrs().is_ok()) {
+            return Ok(description);
+        }
+        let last_known = |address: &str| {
+            let (host, port) = address.rsplit_once(':')?;
+            let (_, peer) = known
+                .iter()
+                .find(|(peer, _)| peer.rsplit_once(':').is_some_and(|(name, _)| name == host))?;
+            Some(SocketAddr::new(peer.ip(), port.parse().ok()?))
+        };
+        for member in &mut description.members {
+            if let Some(address) = last_known(&member.admin_address) {
+                member.admin_address = address.to_string();
+            }
         }
         Ok(description)
     }
@@ -151,7 +174,7 @@ fn find_among(
 ) -> anyhow::Result<Option<(PathBuf, GroupDescription)>> {
     let is_only = dirs.len() == 1;
     for dir in dirs {
-        match GroupDescription::read(&dir) {
+        match GroupDescription::resolve(&dir) {
             Ok(group) if group.members.iter().any(|member| member.service == service) => {
                 return Ok(Some((dir, group)));
             }

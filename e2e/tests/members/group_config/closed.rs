@@ -99,7 +99,8 @@ fn members_start_without_dns_and_report_readiness() -> anyhow::Result<()> {
             systemd.set_read_timeout(Some(DEADLINE))?;
             systemd.recv(&mut message)?;
             ensure!(message.starts_with(b"READY=1\nSTATUS=started, and caught up"));
-            Ok(())
+            machines.put(2, "menu", b"menu")?;
+            await_status(&machines, 4, "the group survives 1 failure")
         },
     )
 }

@@ -34,7 +34,7 @@ pub(crate) async fn statuses(
     };
     let mut groups = Vec::new();
     for dir in dirs {
-        let mut description = GroupDescription::read(&dir)?;
+        let mut description = GroupDescription::resolve(&dir)?;
         description.members.retain(|member| is_wanted(member.service));
         groups.push((Some(dir), ask(&description).await?));
     }
