@@ -134,11 +134,18 @@ impl GroupDescription {
 pub fn resolve_dir(dir: Option<&Path>) -> anyhow::Result<PathBuf> {
     match dir {
         Some(dir) => Ok(dir.to_owned()),
-        None => known()
-            .into_iter()
-            .next()
-            .context("no group was found on this machine: start a member or `quorate-agent local`, or name the data directory with --dir DIR"),
+        None => known().into_iter().next().with_context(|| match is_closed(Path::new(MACHINE_DIR)) {
+            true => format!("this user may not read the members' data in {MACHINE_DIR}: use sudo, or --admin and --token-file"),
+            false => "no group was found on this machine: start a member or `quorate-agent local`, or name the data directory with --dir DIR".to_owned(),
+        }),
     }
+}
+
+fn is_closed(machine: &Path) -> bool {
+    let mut lookups = ServiceKind::ALL
+        .iter()
+        .map(|service| fs::metadata(machine.join(service.name()).join(DESCRIPTION_FILE)));
+    lookups.any(|found| found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied))
 }
 
 /// Returns `dir` if given, else the directory of the newest local group, else those of all members on this machine.

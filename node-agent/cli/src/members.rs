@@ -157,7 +157,7 @@ async fn forget_cache(leader: &Leader, name: &str) -> anyhow::Result<()> {
         let forgotten = leader.client_at(&member.admin_address).forget_cache(name).await;
         forgotten.with_context(|| {
             format!(
-                "{} still expects the edge cache: repeat this when it responds",
+                "{} may still expect the edge cache: repeat this when it runs this version",
                 member.name
             )
         })

@@ -94,6 +94,13 @@ fn located(error: serde_path_to_error::Error<serde_json::Error>) -> anyhow::Erro
     let field = error.path().to_string();
     match field.as_str() {
         "." => anyhow!("{}", error.inner()),
+        // `machine.rs` removes its own fields first, so serde's list of the valid ones lacks them.
+        field if error.inner().to_string().contains("`dataDir`, `peer`") => {
+            anyhow!(
+                "field {field}: {}, or `seeds` and the other fields of a machine's file",
+                error.inner()
+            )
+        }
         field => anyhow!("field {field}: {}", error.inner()),
     }
 }
