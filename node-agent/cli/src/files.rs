@@ -268,11 +268,32 @@ pub async fn put(
         let length = opened.metadata().await.map_err(invalid)?.len();
         let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES)
             .inspect_ok(|chunk| progress::advance(chunk.len()));
-        client.put_file(name, source, length, bytes).await
+        tokio::select! {
+            stored = client.put_file(name, source, length, bytes) => stored,
+            deposed = deposed(&client) => Err(deposed),
+        }
     });
     outcome
         .await
         .with_context(|| format!("storing {} as {name}", file.display()))
+}
+
+/// Resolves when a member no longer leads. One whose disk has stalled hands over, and never ends its uploads.
+async fn deposed(client: &AdminClient) -> ClientError {
+    const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        // Its role does not change while it cannot store its vote.
+        if let Ok(status) = client.status().await
+            && let Some(leader) = status.detail.and_then(|detail| detail.leader_id)
+            && Some(leader) != status.node_id
+        {
+            return ClientError::NotLeader {
+                address: client.address().to_owned(),
+                leader: None,
+            };
+        }
+    }
 }
 
 /// Removes a file from the group. If a sync source (`source`) asks for the removal, a file that is missing or has

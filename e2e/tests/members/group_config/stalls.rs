@@ -23,6 +23,12 @@ fn leader_with_a_stalled_disk_hands_over_and_downloads_outlast_a_stalled_quorum(
             machines.stall_disk(first)?,
             Vec::from_iter(ALL.into_iter().filter(|number| *number != first)),
         );
+        let put = machines.command(others[0], &["files", "put", CONFIG_FILE, "during"])?;
+        let _put = e2e::process::Process::start("the upload", put, machines.disk(first).join("upload"))?;
+        eventually("the upload reaches the next leader", DEADLINE, || {
+            ensure!(machines.run(others[0], &["files", "ls"])?.contains("during"));
+            Ok(())
+        })?;
         download()?;
         machines.leader(&others, 3)?;
         await_status(machines, 4, "its disk has stalled")?;
