@@ -87,6 +87,7 @@ fn clients_of_both_families_keep_their_downloads_when_the_leader_is_killed() {
     };
     boot.downloads_across(downloads(), &content, kill).unwrap();
     boot.await_settled().unwrap();
+    boot.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
     // The leader publishes itself in both families without the operator.
     drop(operator);
     boot.downloads_across(downloads(), &content, kill).unwrap();

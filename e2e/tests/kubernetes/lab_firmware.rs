@@ -38,4 +38,7 @@ fn machines_boot_while_their_server_is_killed() {
         let pause = machine.has_all(file).unwrap();
         println!("{firmware:?}: longest pause {pause:?}");
     }
+    racks
+        .await_reason("Healthy", "Healthy", e2e::kubernetes::DEADLINE)
+        .unwrap();
 }

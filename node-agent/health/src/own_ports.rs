@@ -86,12 +86,13 @@ impl OwnPorts {
 /// The ports to probe, each with [`Proof::is_main`].
 fn due(live: &LiveConfig) -> BTreeMap<Port, bool> {
     let config = &live.effective().config;
-    let mut ports = BTreeMap::from_iter(probe::of_every_member(config).map(|port| (port.local(), false)));
+    let mut ports =
+        BTreeMap::from_iter(probe::of_every_member(config).map(|port| (port.local(config), false)));
     if live.node().listening().borrow().is_some() {
         for (place, port) in probe::of_leader(config).into_iter().enumerate() {
             let mut addresses = port.at_virtual_ips(config);
             if addresses.is_empty() {
-                addresses.push(port.local());
+                addresses.push(port.local(config));
             }
             ports.extend(addresses.into_iter().map(|port| (port, place == 0)));
         }

@@ -106,23 +106,26 @@ impl Port {
 
     /// This port at each virtual IP that it listens on.
     pub(super) fn at_virtual_ips(self, config: &MemberConfig) -> Vec<Self> {
-        let listen = self.address.ip();
-        let is_served =
-            |ip: &IpAddr| *ip == listen || listen.is_unspecified() && (listen.is_ipv6() || ip.is_ipv4());
         config
             .leader_addresses()
-            .filter(is_served)
+            .filter(|ip| self.listens_on(*ip))
             .map(|ip| self.at(ip))
             .collect()
     }
 
-    /// This port as its own machine reaches it.
-    pub(super) fn local(self) -> Self {
-        if self.address.ip().is_unspecified() {
-            self.at(Ipv4Addr::LOCALHOST.into())
-        } else {
-            self
-        }
+    /// This port as its own machine reaches it. A pod's TFTP server responds only from the pod's address.
+    pub(super) fn local(self, config: &MemberConfig) -> Self {
+        let of_pod = config
+            .kubernetes
+            .iter()
+            .flat_map(|pod| pod.addresses().unwrap_or_default());
+        let mut own = of_pod.chain([Ipv4Addr::LOCALHOST.into()]);
+        own.find(|ip| self.listens_on(*ip)).map_or(self, |ip| self.at(ip))
+    }
+
+    fn listens_on(self, ip: IpAddr) -> bool {
+        let listen = self.address.ip();
+        ip == listen || listen.is_unspecified() && (listen.is_ipv6() || ip.is_ipv4())
     }
 
     /// This port as it treats a client at its own address.
