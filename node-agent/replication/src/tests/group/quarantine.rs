@@ -153,16 +153,19 @@ async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() 
     copy(&image, &options.data_dir);
     stopped.push((rolled_back, options));
     let complete = *group.members.keys().next().unwrap();
-    // With this timing, the member with the write campaigns after the others.
-    let slow = NodeOptions {
-        timing: Timing::Edge,
-        ..group.stop(complete).await
-    };
-    stopped.push((complete, slow));
-
+    let options = group.stop(complete).await;
+    group.start_with(complete, options).await;
     for (number, options) in stopped {
-        group.start_with(number, options).await;
+        // With this timing, they campaign before the member that has the write.
+        group
+            .start_with(
+                number,
+                NodeOptions {
+                    timing: Timing::Lan,
+                    ..options
+                },
+            )
+            .await;
     }
-
     group.everyone_has("acknowledged").await;
 }
