@@ -229,6 +229,7 @@ impl<G: Group> FilesOf<G> {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         self.check_leads()?;
+        self.inner.group.expect_commit();
         let staged = self.stage(&path, bytes, promised, mode).await?;
         self.commit_file(path, staged.stored, mode).await
     }

@@ -33,6 +33,8 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn health(&self) -> Health {
         Health::default()
     }
+    /// See [`Replica::expect_commit`].
+    fn expect_commit(&self) {}
     /// Watches the index of the last entry applied on this member.
     fn applied(&self) -> watch::Receiver<u64>;
     /// Reads this member's local state, which may be stale.
@@ -45,6 +47,9 @@ pub trait Group: Clone + Send + Sync + 'static {
 }
 
 impl Group for Replica<TftpState> {
+    fn expect_commit(&self) {
+        Self::expect_commit(self);
+    }
     fn id(&self) -> NodeId {
         Self::id(self)
     }
