@@ -44,7 +44,7 @@ impl Node {
                 let (applied, waits) = (status.applied_index, status.last_log_index > status.applied_index);
                 progress.commits.sample(applied, status.serving && waits);
                 let is_idle = status.serving && !waits;
-                let is_expected = progress.is_commit_expected.swap(false, Relaxed) || expected.samples() > 0;
+                let is_expected = progress.is_commit_expected.load(Relaxed);
                 let (idle, expected) = (
                     idle.sample(applied, is_idle),
                     expected.sample(applied, is_idle && is_expected),

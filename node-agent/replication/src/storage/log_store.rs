@@ -163,6 +163,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .collect();
         let progress = self.progress.clone();
         progress.appended.fetch_add(1, Ordering::Relaxed);
+        progress.is_commit_expected.store(false, Ordering::Relaxed);
         self.wal.append(
             entries,
             Box::new(move |result| {

@@ -13,7 +13,7 @@ pub(crate) struct Progress {
     pub(crate) stored: AtomicU64,
     pub(crate) disk: Stall,
     pub(crate) commits: Stall,
-    /// Whether a client has begun a write since the last commit.
+    /// Whether a client has begun a write since the last append.
     pub(crate) is_commit_expected: AtomicBool,
 }
 
