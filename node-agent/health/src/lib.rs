@@ -105,7 +105,11 @@ impl Monitor {
 
     /// The group's verdict, from this member's state now and the others' last reports.
     pub fn verdict(&self) -> Verdict {
-        self.judge(&self.own_report(), &self.reports())
+        let (mut own, others) = (self.own_report(), self.reports());
+        if self.is_leader_gone(&own, &others) {
+            own.leader_id = None;
+        }
+        self.judge(&own, &others)
     }
 
     fn judge(&self, own: &MemberReport, others: &[MemberReport]) -> Verdict {

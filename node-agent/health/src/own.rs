@@ -27,6 +27,8 @@ pub(super) struct Recent {
     /// Why the service was not ready at the last sample.
     lacks: Option<String>,
     is_disk_full: bool,
+    /// Since when this member and all that it reaches have reported that they do not lead.
+    leaderless_since: Option<Instant>,
     pub(super) failed_probes: FailedProbes,
     pub(super) has_reached_client_port: bool,
 }
@@ -37,7 +39,9 @@ impl Monitor {
         let observed = &self.0.observed;
         let (status, lacks, now) = (observed.node.status(), (observed.lacks)(), Instant::now());
         let is_disk_full = observed.node.check_disk_full();
+        let is_led = status.serving || self.reports().iter().any(|report| report.leads);
         let mut recent = lock(&self.0.recent);
+        recent.leaderless_since = recent.leaderless_since.or(Some(now)).filter(|_| !is_led);
         recent.commits.push_back((now, status.commit_index));
         while recent.commits.get(1).is_some_and(|(at, _)| now - *at >= GRACE) {
             recent.commits.pop_front();
@@ -46,6 +50,16 @@ impl Monitor {
             recent.ready_at = Some(now);
         }
         (recent.lacks, recent.is_disk_full) = (lacks, is_disk_full);
+    }
+
+    /// Whether the leader that `own` names keeps denying it. A member that cannot store a vote still names the former one.
+    pub(super) fn is_leader_gone(&self, own: &MemberReport, others: &[MemberReport]) -> bool {
+        others
+            .iter()
+            .any(|other| other.node_id == own.leader_id && !other.leads)
+            && lock(&self.0.recent)
+                .leaderless_since
+                .is_some_and(|since| since.elapsed() >= GRACE)
     }
 
     pub(super) fn own_report(&self) -> MemberReport {

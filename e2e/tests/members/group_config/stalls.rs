@@ -47,3 +47,36 @@ fn leader_with_a_stalled_disk_hands_over_and_downloads_outlast_a_stalled_quorum(
         await_status(machines, 0, "tftp is healthy")
     });
 }
+
+#[test]
+fn handover_between_stalled_disks_leaves_the_group_down() {
+    let name = "stalls::handover_between_stalled_disks_leaves_the_group_down";
+    on_three(name, &json!({"kind": "kv"}), |machines| {
+        lead(machines, 1)?;
+        await_status(machines, 0, "kv is healthy")?;
+        machines.kill(3);
+        let _stalls = [machines.stall_disk(1)?, machines.stall_disk(2)?];
+        curl(&["-X", "PUT", "-d", "waits", "http://10.0.0.1:2391/v1/kv/key"])?;
+        let transfer = machines.command(1, &["members", "transfer", "10.0.0.2"])?;
+        let _transfer =
+            e2e::process::Process::start("the transfer", transfer, machines.disk(1).join("transfer"))?;
+        // The former leader's heartbeats come and go, so one sample would prove nothing.
+        let mut served_at = now();
+        eventually(
+            "the verdict of the second member settles on down",
+            DEADLINE,
+            || {
+                let verdict = machines
+                    .status(2)?
+                    .detail
+                    .and_then(|detail| detail.verdict)
+                    .context("no verdict")?;
+                if verdict.health != operator_api::verdict::GroupHealth::Down {
+                    served_at = now();
+                }
+                ensure!(served_at.elapsed() > Duration::from_secs(5), "{verdict:?}");
+                Ok(())
+            },
+        )
+    });
+}
