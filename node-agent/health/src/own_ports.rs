@@ -97,7 +97,7 @@ fn due(live: &LiveConfig) -> BTreeMap<Port, bool> {
             ports.extend(addresses.into_iter().map(|port| (port, place == 0)));
         }
     }
-    // The kernel has chosen such a port.
+    // With port 0, the kernel has chosen a port that the configuration does not name.
     ports.retain(|port, _| port.address.port() != 0);
     ports
         .into_iter()

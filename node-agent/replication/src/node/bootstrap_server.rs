@@ -174,7 +174,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
 
     async fn check_in(&self, request: Request<proto::Message>) -> Result<Response<proto::Empty>, Status> {
         self.admit_edge_cache()?;
-        // The leader would not hear of the report, so the edge cache must try another member.
+        // A member that is cut off could not pass the report to the leader, so the edge cache must try another.
         let hear = self
             .member
             .hooks

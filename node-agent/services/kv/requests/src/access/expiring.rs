@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The signing key is derived from the password, and the store holds only a digest of the public key. So every member and
-//! edge cache can verify a token, a login writes nothing, and a backup contains no credential.
+//! edge cache can verify a token, only the first login writes, and a backup contains no credential.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
