@@ -13,6 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::VoteRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
 use crate::contract::group::NodeId;
 use crate::raft::state_machine::StateMachine;
@@ -23,8 +24,8 @@ use crate::transport::proto;
 
 /// How long a restarted member waits for voters that do not respond. They may be starting too.
 const SILENT_WAIT: Duration = Duration::from_secs(2);
-/// How long the voter with the newest log gets to win. It may have a stalled disk, or reach no quorum.
-const DEFERRAL_MAX: Duration = Duration::from_secs(5);
+/// When the log names a voter that has the newest log and does not win. It may have a stalled disk, or reach no quorum.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 /// Longer than the [`Promise`](super::promise::Promise) for which a restarted voter delays its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const SURVEY_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,25 +74,30 @@ impl LogFloor {
             let others = members.voter_ids().filter(|id| *id != me);
             Vec::from_iter(others.filter_map(|id| Some((id, members.get_node(&id)?.peer_address.clone()))))
         });
-        let (others, mut known, mut since) = (others.await.unwrap_or_default(), Vec::new(), began);
+        let (others, mut has_warned) = (others.await.unwrap_or_default(), false);
         if others.is_empty() {
             return;
         }
         loop {
             let replies = join_all(others.iter().map(|(id, address)| ask(peers, *id, address))).await;
+            let logs = replies.into_iter().zip(&others);
             let logs = Vec::from_iter(
-                replies
-                    .into_iter()
-                    .flatten()
-                    .map(|reply| reply.last.map(LogId::from)),
+                logs.filter_map(|(reply, (_, address))| Some((reply?.last.map(LogId::from), address))),
             );
-            if logs != known {
-                (known, since) = (logs, Instant::now());
+            let newest = logs.iter().max();
+            if logs.len() == others.len() || began.elapsed() >= SILENT_WAIT {
+                self.0.send_replace(Floor::At(newest.and_then(|(last, _)| *last)));
             }
-            if known.len() == others.len() || began.elapsed() >= SILENT_WAIT {
-                let newest = known.iter().flatten().max().copied();
-                self.0
-                    .send_replace(Floor::At(newest.filter(|_| since.elapsed() < DEFERRAL_MAX)));
+            if !has_warned
+                && began.elapsed() >= WARN_AFTER
+                && let Some((last, voter)) = newest
+                && raft
+                    .with_raft_state(|state| state.log_ids.last().copied())
+                    .await
+                    .is_ok_and(|own| own < *last)
+            {
+                has_warned = true;
+                warn!(%voter, "this voter has the newest log, and no member with an older one is elected while it runs");
             }
             sleep(SURVEY_INTERVAL).await;
         }
