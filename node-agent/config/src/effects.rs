@@ -80,15 +80,30 @@ pub fn effects(
     effects
 }
 
-/// An edge cache's own `names`, between two copies of the group's access rules that they lack. The second copy judges the
-/// names that the cache's rules have rewritten.
+/// An edge cache's own `names`, between two copies of the group's access rules. The first copy has the rules that the cache
+/// lacks. The second judges the names that the cache has rewritten.
 pub(super) fn guarded_names(own: &GroupConfig, group: &GroupConfig) -> Value {
-    let lacking = || gone(access_rules(group), access_rules(own));
-    let after = lacking().filter(|rule| rule["to"].as_array().is_none_or(Vec::is_empty));
-    lacking().chain(items(own, NAMES)).chain(after).cloned().collect()
+    let lacking = gone(access_rules(group), access_rules(own));
+    let bypassed = access_rules(group).filter(|guard| {
+        // A rewrite that follows the rule in the group too is meant to lead past it.
+        gone(rewrites_after(own, guard), rewrites_after(group, guard))
+            .next()
+            .is_some()
+    });
+    let after = bypassed.cloned().map(|mut guard| {
+        guard.as_object_mut().and_then(|fields| fields.remove("to"));
+        guard
+    });
+    lacking.chain(items(own, NAMES)).cloned().chain(after).collect()
 }
 
-fn items<'a>(config: &'a GroupConfig, option: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+/// The rules that rewrite a name after `guard` has judged it; all that rewrite if `config` lacks `guard`.
+fn rewrites_after<'a>(config: &'a GroupConfig, guard: &'a Value) -> impl Iterator<Item = &'a Value> {
+    let later = items(config, NAMES).rev().take_while(move |rule| *rule != guard);
+    later.filter(|rule| rule["to"].as_array().is_some_and(|to| !to.is_empty()))
+}
+
+fn items<'a>(config: &'a GroupConfig, option: &str) -> impl DoubleEndedIterator<Item = &'a Value> + use<'a> {
     config
         .options
         .get(option)
@@ -120,6 +135,41 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn rewrite_of_an_edge_cache_passes_a_rule_only_if_it_does_in_the_group() {
+        let (guard, rewrite) = (
+            &json!({"pattern": "^a/", "users": ["u"]}),
+            &json!({"pattern": "^b/", "to": ["a/"]}),
+        );
+        let fallback = &json!({"pattern": "^a/", "users": ["u"], "to": ["$0", "c/"]});
+        let config = |names| serde_json::from_value(json!({"options": {NAMES: names}})).unwrap();
+        for (group, own, guarded) in [
+            (json!([guard]), json!([rewrite]), json!([guard, rewrite, guard])),
+            (
+                json!([guard]),
+                json!([guard, rewrite]),
+                json!([guard, rewrite, guard]),
+            ),
+            (
+                json!([rewrite, guard]),
+                json!([guard, rewrite]),
+                json!([guard, rewrite, guard]),
+            ),
+            (
+                json!([fallback]),
+                json!([rewrite]),
+                json!([fallback, rewrite, guard]),
+            ),
+            (
+                json!([guard, rewrite]),
+                json!([guard, rewrite]),
+                json!([guard, rewrite]),
+            ),
+        ] {
+            assert_eq!(guarded_names(&config(own), &config(group)), guarded);
+        }
+    }
 
     #[test]
     fn removing_an_option_names_what_clients_lose_or_gain() {
