@@ -1,5 +1,7 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
+use std::collections::BTreeSet;
+
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
@@ -31,10 +33,23 @@ const WHEN_UNSET: [(&str, &str); 9] = [
 
 /// Whether a configuration keeps some clients from some data.
 pub(super) fn restricts_access(config: &GroupConfig) -> bool {
-    [TOKENS, REGISTERED_ONLY, MAP_FILE]
-        .iter()
-        .any(|option| config.options.contains_key(*option))
-        || access_rules(config).chain(write_only(config)).next().is_some()
+    !restrictions(config).is_empty()
+}
+
+/// Names each option and rule that keeps some clients from some data.
+pub(super) fn restrictions(config: &GroupConfig) -> BTreeSet<String> {
+    let options = [TOKENS, REGISTERED_ONLY, MAP_FILE]
+        .into_iter()
+        .filter(|option| config.options.contains_key(*option));
+    options
+        .map(|option| format!("`{option}`"))
+        .chain(access_rules(config).map(|rule| format!("the access rule for `{}`", text(&rule["pattern"]))))
+        .chain(write_only(config).map(|prefix| format!("the write-only prefix `{}`", text(prefix))))
+        .collect()
+}
+
+fn text(value: &Value) -> String {
+    base::printable(value.as_str().unwrap_or_default())
 }
 
 /// Describes the effects that an administrator should confirm. `files_of` counts the files of a source.
@@ -53,7 +68,6 @@ pub fn effects(
     if unsets(next, current, TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
     }
-    let text = |value: &Value| base::printable(value.as_str().unwrap_or_default());
     for address in gone(items(current, "addresses"), items(next, "addresses")) {
         effects.push(format!("removes the virtual IP {}", text(address)));
     }

@@ -7,7 +7,7 @@ use operator_api::config::group::GroupConfig;
 use replication::{ConfigVersion, ExportTo};
 use tracing::warn;
 
-use crate::effects::restricts_access;
+use crate::effects::restrictions;
 use crate::version::Version;
 
 /// Implements [`replication::ExportConfig`].
@@ -33,7 +33,9 @@ pub(super) fn keeps_config(
     let opened = keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
         Version::open(&keys, &newest.bytes)
     });
-    let is_open = !restricts_access(&GroupConfig::of_member(own, false));
+    let kept = restrictions(&GroupConfig::of_member(own, false));
+    let former = opened.as_ref().ok().and_then(|version| version.config.as_ref());
+    let lost = Vec::from_iter(&former.map(restrictions).unwrap_or_default() - &kept);
     // A restore trial has neither the secret nor the rules, and only its own machine can reach it.
     let is_private = own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback();
     let was_closed = opened.as_ref().map_or(
@@ -46,10 +48,14 @@ pub(super) fn keeps_config(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
              --restore-without-config"
         )),
-        _ if is_open && was_closed => Err(
+        _ if kept.is_empty() && was_closed => Err(
             "the backup's group had access rules, and the new group would have none: add them to its options"
                 .to_owned(),
         ),
+        _ if !lost.is_empty() => Err(format!(
+            "the new group would lack {}, which the backup's group had: add that to its options",
+            lost.join(" and ")
+        )),
         _ => {
             warn!(
                 "the group's configuration in the backup is not restored: only the new group's own access rules apply"

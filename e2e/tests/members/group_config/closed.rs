@@ -153,8 +153,7 @@ fn restore_without_the_former_secret_needs_access_rules() {
         machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
         machines.run(1, &["restore", "--archive", ARCHIVE, "--trial"])?;
         ALL.into_iter().for_each(|number| machines.kill(number));
-        fs::write(machines.secret_file()?, "other".repeat(8))?;
-        fs::remove_dir_all(machines.disk(1).join("tftp"))?;
+        let secret_file = machines.secret_file()?;
         let restore = |service: &Value| {
             machines.configure(1, &json!({"seeds": ["10.0.0.1"], "service": service}))?;
             let words = [
@@ -171,16 +170,20 @@ fn restore_without_the_former_secret_needs_access_rules() {
                 machines.disk(1).join("restoring"),
             )
         };
-        let open = restore(&json!({"kind": "tftp"}))?;
-        eventually("the restore stops", DEADLINE, || {
-            ensure!(
-                open.output().contains("the new group would have none"),
-                "{}",
-                open.output()
-            );
-            Ok(())
-        })?;
-        drop(open);
+        let unrelated = json!({"kind": "tftp", "names": [{"pattern": "^key/", "refuse": true}]});
+        for (service, why) in [
+            (unrelated, "would lack the access rule for `^keys/`"),
+            (json!({"kind": "tftp"}), "the new group would have none"),
+        ] {
+            fs::remove_dir_all(machines.disk(1).join("tftp"))?;
+            let open = restore(&service)?;
+            eventually("the restore stops", DEADLINE, || {
+                ensure!(open.output().contains(why), "{}", open.output());
+                Ok(())
+            })?;
+            drop(open);
+            fs::write(&secret_file, "other".repeat(8))?;
+        }
         let _restored = restore(&closed)?;
         eventually("the file is restored", DEADLINE, || {
             machines.serves(1, "public", b"public")
