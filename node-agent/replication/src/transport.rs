@@ -2,6 +2,7 @@
 
 pub(crate) mod address_book;
 pub(crate) mod dial;
+pub(crate) mod exchange;
 pub(crate) mod incoming;
 pub(crate) mod peers;
 pub(crate) mod proto;

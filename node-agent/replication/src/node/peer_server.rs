@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::blocking;
 use bytes::Bytes;
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::time::Instant;
@@ -30,6 +30,7 @@ use crate::transport::proto::{self, Appended, peer_server};
 
 type Reply<T> = Result<Response<T>, Status>;
 
+#[derive(Clone)]
 pub(crate) struct PeerServer {
     member: Arc<Member>,
 }
@@ -85,6 +86,61 @@ impl PeerServer {
         }
         Ok((running, from))
     }
+
+    /// The messages of a stream, each after [`PeerServer::accept`].
+    fn accept_each<T>(
+        &self,
+        request: Request<Streaming<T>>,
+    ) -> impl Stream<Item = Result<T, Status>> + use<T> {
+        let (metadata, extensions, messages) = request.into_parts();
+        let (server, head) = (self.clone(), Request::from_parts(metadata, extensions, ()));
+        messages.map(move |message| server.accept(&head).and(message))
+    }
+
+    async fn heartbeat(
+        &self,
+        running: &Running,
+        request: proto::AppendRequest,
+    ) -> Result<proto::AppendReply, Status> {
+        running.hear_leader();
+        running.detector.heard(Instant::now());
+        let request = AppendEntriesRequest::try_from(request)?;
+        running.hear_committed(&request);
+        let _reserved = running
+            .space
+            .reserve_entries(&request.entries)
+            .ok_or_else(disk_full)?;
+        let (acknowledged, leader) = (request.prev_log_id, request.vote.leader_id.node_id);
+        let appended: Appended = match running.raft.append_entries(request).await.map_err(stopped)? {
+            Ok(_) => Ok(None),
+            Err(higher @ AppendError::HigherVote(_)) => Err(higher),
+            // A heartbeat names the last entry that this member has acknowledged to this leader. If the log lacks that
+            // entry, the disk was rolled back.
+            Err(AppendError::Conflict { .. }) => {
+                let index = acknowledged.map_or(0, |id| id.index);
+                let evidence = format!("its leader, node {leader}, expects it to have log entry {index}");
+                let reason = self
+                    .member
+                    .quarantine(running.identity, Cause::RolledBack, &evidence);
+                return Err(Status::failed_precondition(reason));
+            }
+        };
+        if appended.is_ok() && running.confirm_log() {
+            self.member.changed.send_replace(());
+        }
+        Ok(appended.into())
+    }
+
+    fn own_report(&self) -> Result<proto::Message, Status> {
+        let bytes = self.member.messages.report.borrow().clone();
+        if bytes.is_empty() {
+            return Err(Status::unavailable("this member is still starting"));
+        }
+        Ok(proto::Message {
+            bytes,
+            ..proto::Message::default()
+        })
+    }
 }
 
 /// The error for a full disk. The leader retries until there is space.
@@ -120,35 +176,36 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 impl peer_server::Peer for PeerServer {
     async fn append(&self, request: Request<proto::AppendRequest>) -> Reply<proto::AppendReply> {
         let (running, leader) = self.accept(&request)?;
-        running.hear_leader();
         running.capabilities.read_heartbeat(leader, request.metadata());
-        // Only heartbeats use this RPC; entries arrive through `append_stream`.
-        running.detector.heard(Instant::now());
-        let request = AppendEntriesRequest::try_from(request.into_inner())?;
-        running.hear_committed(&request);
-        let _reserved = running
-            .space
-            .reserve_entries(&request.entries)
-            .ok_or_else(disk_full)?;
-        let (acknowledged, leader) = (request.prev_log_id, request.vote.leader_id.node_id);
-        let appended: Appended = match running.raft.append_entries(request).await.map_err(stopped)? {
-            Ok(_) => Ok(None),
-            Err(higher @ AppendError::HigherVote(_)) => Err(higher),
-            // A heartbeat names the last entry that this member has acknowledged to this leader. If the log lacks that
-            // entry, the disk was rolled back.
-            Err(AppendError::Conflict { .. }) => {
-                let index = acknowledged.map_or(0, |id| id.index);
-                let evidence = format!("its leader, node {leader}, expects it to have log entry {index}");
-                let reason = self
-                    .member
-                    .quarantine(running.identity, Cause::RolledBack, &evidence);
-                return Err(Status::failed_precondition(reason));
+        Ok(with_capabilities(
+            running,
+            self.heartbeat(running, request.into_inner()).await?,
+        ))
+    }
+
+    type HeartbeatsStream = ReplyStreamOf<proto::HeartbeatReply>;
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<proto::Heartbeat>>,
+    ) -> Reply<Self::HeartbeatsStream> {
+        let (running, leader) = self.accept(&request)?;
+        let (server, shared) = (self.clone(), Arc::new(running.clone()));
+        let replies = self.accept_each(request).and_then(move |heartbeat| {
+            let (server, running) = (server.clone(), shared.clone());
+            async move {
+                running.capabilities.read_formats(leader, &heartbeat.formats);
+                Ok(proto::HeartbeatReply {
+                    reply: Some(
+                        server
+                            .heartbeat(&running, heartbeat.append.unwrap_or_default())
+                            .await?,
+                    ),
+                    rank: running.capabilities.eligibility.rank().to_string(),
+                })
             }
-        };
-        if appended.is_ok() && running.confirm_log() {
-            self.member.changed.send_replace(());
-        }
-        Ok(with_capabilities(running, appended.into()))
+        });
+        Ok(with_capabilities(running, Box::pin(replies)))
     }
 
     type AppendStreamStream = ReplyStreamOf<proto::AppendReply>;
@@ -342,14 +399,18 @@ impl peer_server::Peer for PeerServer {
 
     async fn report(&self, request: Request<proto::Empty>) -> Reply<proto::Message> {
         self.accept(&request)?;
-        let bytes = self.member.messages.report.borrow().clone();
-        if bytes.is_empty() {
-            return Err(Status::unavailable("this member is still starting"));
-        }
-        Ok(Response::new(proto::Message {
-            bytes,
-            ..proto::Message::default()
-        }))
+        self.own_report().map(Response::new)
+    }
+
+    type ReportsStream = ReplyStreamOf<proto::Message>;
+
+    async fn reports(&self, request: Request<Streaming<proto::Empty>>) -> Reply<Self::ReportsStream> {
+        self.accept(&request)?;
+        let server = self.clone();
+        Ok(Response::new(Box::pin(
+            self.accept_each(request)
+                .map(move |asked| asked.and(server.own_report())),
+        )))
     }
 
     type HashStateStream = ReplyStreamOf<proto::StateHash>;

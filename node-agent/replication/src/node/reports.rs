@@ -9,8 +9,7 @@ use tonic::Code;
 
 use super::Node;
 use crate::contract::group::NodeId;
-use crate::transport::dial::{Lane, reason};
-use crate::transport::proto::Empty;
+use crate::transport::dial::reason;
 
 /// Timeout for fetching a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,11 +47,8 @@ impl Node {
             let running = self.member.running();
             let found = running.and_then(|running| Some((running, running.node(peer)?)));
             let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
-            // File content and snapshots use other connections, so they cannot delay the response.
-            let client = running.peers.client(peer, &node.peer_address, Lane::Heartbeat);
-            let mut client = client.map_err(|error| unreachable(error.0))?;
-            match timeout(REPORT_TIMEOUT, client.report(Empty {})).await {
-                Ok(Ok(report)) => Ok(report.into_inner().bytes),
+            match timeout(REPORT_TIMEOUT, running.peers.report(peer, &node.peer_address)).await {
+                Ok(Ok(report)) => Ok(report),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
                 Ok(Err(status)) => Err(unreachable(reason(&status))),
                 Err(_) => Err(unreachable("no response within 1 s".to_owned())),

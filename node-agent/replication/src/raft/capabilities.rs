@@ -73,10 +73,15 @@ impl Capabilities {
 
     /// Records a follower's capabilities. Call it before Raft counts the response, which renews the lease.
     pub(crate) fn read_response(&self, follower: NodeId, metadata: &MetadataMap) {
+        self.read_streamed(follower, metadata, text(metadata, RANK));
+    }
+
+    /// Like [`Capabilities::read_response`], for a response on a stream that was opened with `metadata`.
+    pub(crate) fn read_streamed(&self, follower: NodeId, metadata: &MetadataMap, rank: &str) {
         let format = text(metadata, FORMAT).parse().unwrap_or(UNSTATED_FORMAT);
         let mut peers = self.peers();
         peers.formats.insert(follower, format);
-        let rank = text(metadata, RANK).parse().unwrap_or_default();
+        let rank = rank.parse().unwrap_or_default();
         peers.ranks.insert(follower, (rank, Instant::now()));
         let Ok(promise) = text(metadata, PROMISE).parse().map(Duration::from_millis) else {
             peers.promises.remove(&follower);
@@ -91,19 +96,33 @@ impl Capabilities {
         }
     }
 
-    /// Adds the known formats to a heartbeat.
-    pub(crate) fn write_heartbeat(&self, metadata: &mut MetadataMap) {
+    /// The known formats, as heartbeats list them.
+    pub(crate) fn formats(&self) -> String {
         let mut list = format!("{}={LOG_FORMAT}", self.own_id);
         for (id, format) in &self.peers().formats {
             list += &format!(",{id}={format}");
         }
-        let list = list.parse().expect("digits and punctuation are valid metadata");
-        metadata.insert(FORMATS, list);
+        list
+    }
+
+    /// Adds the known formats to a heartbeat.
+    pub(crate) fn write_heartbeat(&self, metadata: &mut MetadataMap) {
+        metadata.insert(
+            FORMATS,
+            self.formats()
+                .parse()
+                .expect("digits and punctuation are valid metadata"),
+        );
     }
 
     /// Replaces the known formats with those in the leader's heartbeat.
     pub(crate) fn read_heartbeat(&self, leader: NodeId, metadata: &MetadataMap) {
-        let pairs = text(metadata, FORMATS).split(',').filter_map(|pair| {
+        self.read_formats(leader, text(metadata, FORMATS));
+    }
+
+    /// Replaces the known formats with the leader's [`Capabilities::formats`].
+    pub(crate) fn read_formats(&self, leader: NodeId, list: &str) {
+        let pairs = list.split(',').filter_map(|pair| {
             let (id, format) = pair.split_once('=')?;
             Some((id.parse().ok()?, format.parse().ok()?))
         });

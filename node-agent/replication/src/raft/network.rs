@@ -26,6 +26,7 @@ use crate::raft::pipeline::{APPEND_STALL, FirstKept, InFlight, NoResponse};
 use crate::storage::snapshot::{Snapshot, SnapshotData};
 use crate::storage::types::{MemberNode, TypeConfig, Vote};
 use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
+use crate::transport::exchange::{Exchange, exchange};
 use crate::transport::peers::{Client, Peers};
 use crate::transport::proto::{self, Appended};
 
@@ -72,6 +73,8 @@ impl Network {
             target,
             address: node.peer_address.clone(),
             lane,
+            heartbeats: None,
+            is_older: false,
         }
     }
 }
@@ -102,9 +105,47 @@ pub(crate) struct RaftConnection {
     target: NodeId,
     address: String,
     lane: Lane,
+    heartbeats: Option<Exchange<proto::Heartbeat, proto::HeartbeatReply>>,
+    /// Whether the peer takes heartbeats only as single calls. A failed call resets it: the peer may be upgrading.
+    is_older: bool,
 }
 
 impl RaftConnection {
+    async fn heartbeat(&mut self, append: proto::AppendRequest) -> Result<proto::AppendReply, Status> {
+        let open = self.heartbeats.take();
+        let was_older = std::mem::take(&mut self.is_older);
+        let client = || {
+            self.client()
+                .map_err(|error| Status::unavailable(error.to_string()))
+        };
+        if !was_older {
+            let heartbeat = proto::Heartbeat {
+                append: Some(append.clone()),
+                formats: self.capabilities.formats(),
+            };
+            match exchange(open, heartbeat, |requests| async move {
+                client()?.heartbeats(requests).await
+            })
+            .await
+            {
+                Ok((open, response)) => {
+                    self.capabilities
+                        .read_streamed(self.target, &open.metadata, &response.rank);
+                    self.heartbeats = Some(open);
+                    return Ok(response.reply.unwrap_or_default());
+                }
+                Err(status) if status.code() == Code::Unimplemented => {}
+                Err(status) => return Err(status),
+            }
+        }
+        let mut request = tonic::Request::new(append);
+        self.capabilities.write_heartbeat(request.metadata_mut());
+        let response = Box::pin(client()?.append(request)).await?;
+        self.capabilities.read_response(self.target, response.metadata());
+        self.is_older = true;
+        Ok(response.into_inner())
+    }
+
     fn client(&self) -> Result<Client, RpcError> {
         self.peers
             .client(self.target, &self.address, self.lane)
@@ -249,14 +290,11 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<Appended, RpcError> {
-        let mut client = self.client()?;
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let mut request = tonic::Request::new(proto::AppendRequest::from(rpc));
-        self.capabilities.write_heartbeat(request.metadata_mut());
-        let sent = Instant::now();
-        let reply = self
-            .call_append(option.hard_ttl(), client.append(request))
-            .await?;
+        let (sent, deadline) = (Instant::now(), option.hard_ttl());
+        let outcome =
+            tokio::time::timeout(deadline, self.heartbeat(rpc.into()).map_ok(tonic::Response::new)).await;
+        let reply = self.judge(outcome.ok(), &self.timed_out(RPCTypes::AppendEntries, deadline))?;
         self.observer
             .record(Observation::RoundTrip(self.target, sent.elapsed()));
         // A success without a log id acknowledges the whole request.
@@ -272,7 +310,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         if self.lane == Lane::Heartbeat {
-            // A heartbeat is one request: a unary call costs less than a stream.
+            // A heartbeat is one request: `append_entries` sends it on a stream that stays open.
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {

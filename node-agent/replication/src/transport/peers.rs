@@ -25,6 +25,7 @@ use crate::contract::group::{Identity, NodeId, PeerOutage};
 use crate::contract::messages::{AskError, ReplyStream};
 use crate::transport::address_book::{AddressBook, AddressSource};
 use crate::transport::dial::{Lane, MESSAGE_BYTES_MAX, channel};
+use crate::transport::exchange::{Exchange, exchange};
 use crate::transport::proto::peer_client::PeerClient;
 use crate::transport::proto::{self, Message};
 use crate::transport::tls::Certificates;
@@ -97,6 +98,7 @@ struct PeerChannels {
     sender: mpsc::Sender<Message>,
     sending: CancellationToken,
     sending_since: Instant,
+    reports: Option<Exchange<proto::Empty, Message>>,
 }
 
 impl Peers {
@@ -243,6 +245,7 @@ impl Peers {
                     sender,
                     sending,
                     sending_since: Instant::now(),
+                    reports: None,
                 },
             );
         }
@@ -297,6 +300,28 @@ impl Peers {
                 () = tokio::time::sleep(ANNOUNCE_AGAIN) => {}
                 () = self.stop.cancelled() => return,
             }
+        }
+    }
+
+    /// Fetches the health report of the member `to`.
+    pub(crate) async fn report(&self, to: NodeId, address: &str) -> Result<Bytes, Status> {
+        // File content and snapshots use other connections, so they cannot delay the response.
+        let mut client = self
+            .client(to, address, Lane::Heartbeat)
+            .map_err(|error| Status::unavailable(error.0))?;
+        let swap = |open| {
+            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+            std::mem::replace(&mut links.get_mut(&to)?.reports, open)
+        };
+        match exchange(swap(None), proto::Empty {}, |requests| client.reports(requests)).await {
+            Ok((open, report)) => {
+                swap(Some(open));
+                Ok(report.bytes)
+            }
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(client.report(proto::Empty {}).await?.into_inner().bytes)
+            }
+            Err(status) => Err(status),
         }
     }
 
