@@ -8,6 +8,7 @@ pub(crate) mod freshness;
 pub(crate) mod leadership;
 pub(crate) mod log_floor;
 pub(crate) mod network;
+pub(crate) mod pacing;
 pub(crate) mod pipeline;
 pub(crate) mod promise;
 pub(crate) mod running;

@@ -71,6 +71,7 @@ pub(crate) async fn start_raft(
         node_id,
         first_kept.clone(),
         observer.clone(),
+        wal.clone(),
     );
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
     let mut log_store = LogStore::new(wal.clone());

@@ -374,7 +374,8 @@ impl peer_server::Peer for PeerServer {
     type AskStream = ReplyStreamOf<proto::Message>;
 
     async fn ask(&self, request: Request<proto::Message>) -> Reply<Self::AskStream> {
-        self.accept(&request)?;
+        let (running, from) = self.accept(&request)?;
+        running.peers.note_asked(from);
         let parts = answer(&self.member, request.into_inner().bytes).await?;
         Ok(Response::new(Box::pin(parts)))
     }

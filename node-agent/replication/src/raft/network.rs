@@ -18,10 +18,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tracing::warn;
+use wal::Wal;
 
 use crate::contract::group::NodeId;
 use crate::contract::observer::{Observation, ObserverSlot};
 use crate::raft::capabilities::Capabilities;
+use crate::raft::pacing::paced;
 use crate::raft::pipeline::{APPEND_STALL, FirstKept, InFlight, NoResponse};
 use crate::storage::snapshot::{Snapshot, SnapshotData};
 use crate::storage::types::{MemberNode, TypeConfig, Vote};
@@ -44,6 +46,7 @@ pub(crate) struct Network {
     from: NodeId,
     first_kept: FirstKept,
     observer: ObserverSlot,
+    wal: Wal,
 }
 
 impl Network {
@@ -53,6 +56,7 @@ impl Network {
         from: NodeId,
         first_kept: FirstKept,
         observer: ObserverSlot,
+        wal: Wal,
     ) -> Self {
         Self {
             peers,
@@ -60,6 +64,7 @@ impl Network {
             from,
             first_kept,
             observer,
+            wal,
         }
     }
 
@@ -70,6 +75,7 @@ impl Network {
             from: self.from,
             first_kept: self.first_kept.clone(),
             observer: self.observer.clone(),
+            wal: self.wal.clone(),
             target,
             address: node.peer_address.clone(),
             lane,
@@ -102,6 +108,7 @@ pub(crate) struct RaftConnection {
     from: NodeId,
     first_kept: FirstKept,
     observer: ObserverSlot,
+    wal: Wal,
     target: NodeId,
     address: String,
     lane: Lane,
@@ -317,10 +324,14 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             let mut client = self.client()?;
             let in_flight = Arc::new(InFlight::default());
             let (sent, kept, count) = (in_flight.clone(), self.first_kept.clone(), self.count_sent());
-            let requests = input
-                .map(proto::AppendRequest::from)
-                .take_while(move |request| ready(sent.admit(request, &kept)))
-                .inspect(move |request| count(prost::Message::encoded_len(request)));
+            let (peers, target, is_needed) = (self.peers.clone(), self.target, watch::Sender::new(true));
+            let requests = paced(
+                input.map(proto::AppendRequest::from),
+                is_needed.subscribe(),
+                move || peers.has_clients(target),
+            )
+            .take_while(move |request| ready(sent.admit(request, &kept)))
+            .inspect(move |request| count(prost::Message::encoded_len(request)));
             let call = client.append_stream(requests);
             let replies = self.call_append(APPEND_STALL, call).await?;
             let stalled = self.timed_out(RPCTypes::AppendEntries, APPEND_STALL);
@@ -340,7 +351,18 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                     Some((Err(error), None))
                 }
             });
-            let replies: BoxStream<'s, _> = Box::pin(replies);
+            let mut acknowledged = 0;
+            let replies: BoxStream<'s, _> = Box::pin(replies.inspect(move |reply| {
+                if let Ok(Ok(Some(stored))) = reply
+                    && std::mem::replace(&mut acknowledged, stored.index) < stored.index
+                {
+                    let now = self
+                        .wal
+                        .committed()
+                        .is_none_or(|committed| committed.index < stored.index);
+                    is_needed.send_if_modified(|before| std::mem::replace(before, now) != now);
+                }
+            }));
             Ok(replies)
         })
     }

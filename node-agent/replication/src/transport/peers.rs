@@ -48,6 +48,8 @@ const ANNOUNCEMENTS_MAX: u32 = 60;
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(500);
 /// The delay before a broken stream of service messages is reopened.
 const TELL_RETRY: Duration = Duration::from_millis(100);
+/// A peer counts as having clients for this long after a request of its service.
+const CLIENTS_LINGER: Duration = Duration::from_secs(1);
 
 pub(crate) type Client = PeerClient<InterceptedService<Channel, CallMetadata>>;
 
@@ -98,6 +100,8 @@ struct PeerChannels {
     sender: mpsc::Sender<Message>,
     sending: CancellationToken,
     sending_since: Instant,
+    /// When the peer last sent this member's service a request.
+    asked_at: Option<Instant>,
     reports: Option<Exchange<proto::Empty, Message>>,
 }
 
@@ -191,6 +195,27 @@ impl Peers {
         }
     }
 
+    /// Records a request of this peer's service.
+    pub(crate) fn note_asked(&self, peer: NodeId) {
+        if let Some(link) = self
+            .links
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get_mut(&peer)
+        {
+            link.asked_at = Some(Instant::now());
+        }
+    }
+
+    /// Whether this peer forwards the requests of clients, which then wait until it has applied the log.
+    pub(crate) fn has_clients(&self, peer: NodeId) -> bool {
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links
+            .get(&peer)
+            .and_then(|link| link.asked_at)
+            .is_some_and(|at| at.elapsed() < CLIENTS_LINGER)
+    }
+
     /// Whether this peer was unreachable at the last RPC.
     pub(crate) fn is_away(&self, peer: NodeId) -> bool {
         self.failures().get(&peer).is_some_and(|failure| failure.is_away)
@@ -245,6 +270,7 @@ impl Peers {
                     sender,
                     sending,
                     sending_since: Instant::now(),
+                    asked_at: None,
                     reports: None,
                 },
             );
