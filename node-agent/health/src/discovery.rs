@@ -110,7 +110,7 @@ impl Discovery {
         let Some(gossip) = self.gossip.get() else {
             return;
         };
-        let (mut own, mut others) = (node.watch(), gossip.changed());
+        let (mut own, mut others) = (node.watch_roles(), gossip.changed());
         loop {
             let (status, config) = (node.status(), &live.effective().config);
             gossip.say(facts(&status, config));
@@ -122,7 +122,7 @@ impl Discovery {
                 *known = silent;
                 is_new
             });
-            // Rate-limit updates: under load, the status changes with every log entry.
+            // Rate-limit updates: during an election, the status changes many times.
             sleep(SAY_PAUSE).await;
             let changed = async {
                 tokio::select! {
@@ -366,9 +366,8 @@ const BEGIN_AGAIN: Duration = Duration::from_secs(30);
 /// Minimum interval between two status updates.
 const SAY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often the other members' addresses are passed to the Raft transport again. The transport forgets them after 30
-/// seconds.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How often the status is published while no role changes. Readiness and lost contact notify nobody.
+const LOOK_EVERY: Duration = Duration::from_millis(400);
 
 /// Timeout for announcing a leave, which usually takes less than 100 ms.
 const LEAVE_MAX: Duration = Duration::from_millis(500);

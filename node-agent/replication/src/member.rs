@@ -76,6 +76,8 @@ pub(crate) struct Member {
     pub(crate) readiness: Readiness,
     /// Notified whenever the status may have changed.
     pub(crate) changed: watch::Sender<()>,
+    /// Notified when the role, the term, the leader or the membership changes.
+    pub(crate) roles_changed: watch::Sender<()>,
     /// Locked while `member.json` is written.
     pub(crate) recording: Arc<tokio::sync::Mutex<()>>,
     /// Faults that the service reported.
@@ -213,6 +215,7 @@ impl Member {
             applied,
             catch_up: CatchUp::begin(),
             readiness: Readiness::new(),
+            roles_changed: watch::Sender::default(),
             changed: watch::channel(()).0,
             recording: Arc::default(),
             eligibility: Eligibility::new(health.clone()),

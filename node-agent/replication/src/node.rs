@@ -115,6 +115,12 @@ impl Node {
         self.member.changed.subscribe()
     }
 
+    /// Like [`Node::watch`], only for Raft's role, term, leader and membership. No commit or heartbeat notifies it.
+    #[must_use]
+    pub fn watch_roles(&self) -> watch::Receiver<()> {
+        self.member.roles_changed.subscribe()
+    }
+
     /// Watches the term in which this member is the leader and its service accepts clients; `None` at other times.
     #[must_use]
     pub fn listening(&self) -> watch::Receiver<Option<u64>> {

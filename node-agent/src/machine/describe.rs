@@ -49,7 +49,7 @@ pub(super) fn own(config: &MemberConfig) -> MemberAddress {
 
 /// Writes `group.json` into the data directory whenever the membership changes.
 pub(super) async fn follow(node: Node, config: MemberConfig) {
-    let mut changed = node.watch();
+    let mut changed = node.watch_roles();
     let mut described = Vec::new();
     loop {
         let members = members(&node, &config);

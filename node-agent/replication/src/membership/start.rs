@@ -131,6 +131,7 @@ fn publish(member: &Arc<Member>, running: Running) -> Result<(), StartError> {
         .set(running)
         .map_err(|_| StartError("the member is already running".to_owned()))?;
     member.changed.send_replace(());
+    member.roles_changed.send_replace(());
     Ok(())
 }
 
@@ -263,7 +264,7 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
     let mut metrics = running.raft.metrics();
     let snapshot = &running.snapshots;
     let mut membership = None;
-    let mut compaction = None;
+    let (mut compaction, mut roles) = (None, None);
     loop {
         let seen = {
             let metrics = metrics.borrow_and_update();
@@ -281,6 +282,15 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
             }
             if let Some(leader) = metrics.current_leader.filter(|leader| *leader != metrics.id) {
                 member.leader_history().led_by(leader);
+            }
+            let current = (
+                metrics.state,
+                metrics.current_term,
+                metrics.current_leader,
+                membership,
+            );
+            if roles.replace(current) != Some(current) {
+                member.roles_changed.send_replace(());
             }
             running.seen(&metrics)
         };

@@ -279,7 +279,7 @@ impl Outbox {
     /// Removes writes from the outbox once this member has applied their merge. If they were removed earlier, local
     /// reads would miss them.
     async fn forget(&self) {
-        let mut applied = self.replica.applied();
+        let (mut applied, mut queued) = (self.replica.applied(), self.shared.changed.subscribe());
         loop {
             let is_empty_now = self.replica.local(|state| {
                 let mut locked = self.shared.locked();
@@ -300,7 +300,12 @@ impl Outbox {
                     self.writer.try_send(FileJob::Clear).ok();
                 }
             }
-            if applied.changed().await.is_err() {
+            let changed = if self.is_empty() {
+                queued.changed().await
+            } else {
+                applied.changed().await
+            };
+            if changed.is_err() {
                 return;
             }
         }
