@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
@@ -51,11 +52,18 @@ pub(crate) async fn start_replaced(member: &Arc<Member>, stored: StoredIdentity)
 }
 
 /// Starts Raft under a stored identity.
-pub(crate) async fn start_raft(
+///
+/// A future is compiled in the crate that polls or boxes it. The box keeps Raft here, where code is optimised for speed.
+#[inline(never)]
+pub(crate) fn start_raft(
     member: &Arc<Member>,
     stored: StoredIdentity,
     wal: Wal,
-) -> Result<(), StartError> {
+) -> BoxFuture<'_, Result<(), StartError>> {
+    Box::pin(start(member, stored, wal))
+}
+
+async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result<(), StartError> {
     let identity = stored.identity;
     let committed_at_start = wal.committed().map_or(0, |position| position.index);
     let (tasks, stop) = (member.tasks.clone(), member.stop.clone());

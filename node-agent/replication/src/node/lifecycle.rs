@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::port_refused;
+use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -67,18 +68,22 @@ pub(crate) async fn start(
     Ok((member, runtime))
 }
 
-async fn begin(member: &Arc<Member>) -> Result<(), StartError> {
-    serve_peers(member).await?;
-    if let Some((stored, wal)) = member.check_disk().await? {
-        return start_raft(member, stored, wal).await;
-    }
-    member.tasks.spawn(
-        member
-            .stop
-            .clone()
-            .run_until_cancelled_owned(repair(member.clone())),
-    );
-    Ok(())
+/// Boxed for the reason that [`start_raft`] gives.
+#[inline(never)]
+fn begin(member: &Arc<Member>) -> BoxFuture<'_, Result<(), StartError>> {
+    Box::pin(async move {
+        serve_peers(member).await?;
+        if let Some((stored, wal)) = member.check_disk().await? {
+            return start_raft(member, stored, wal).await;
+        }
+        member.tasks.spawn(
+            member
+                .stop
+                .clone()
+                .run_until_cancelled_owned(repair(member.clone())),
+        );
+        Ok(())
+    })
 }
 
 /// Binds the peer port and serves it in the background.
