@@ -1,14 +1,13 @@
 //! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, mem};
 
 use base::{blocking, is_disk_full};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::warn;
@@ -31,13 +30,13 @@ use crate::storage::types::{EntryPayload, LogId, Reply, SnapshotMeta, StoredMemb
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(16);
 
-/// How many times `apply` retries the state's write lock before it starts to sleep between attempts. A reader that
-/// still holds the lock by then is probably a slow one, such as a backup.
-const SHORT_READS: u32 = 200;
+/// How long `apply` blocks Raft's thread and new readers while it waits for the state's write lock. A reader that still
+/// holds the lock by then is a slow one, such as a backup. Mere retries would lose to readers on several threads.
+const SHORT_READ_MAX: Duration = Duration::from_micros(500);
 /// The delay between further attempts to get the write lock.
 const LONG_READ_PAUSE: Duration = Duration::from_millis(1);
 /// After this many attempts with a pause in between, `apply` blocks on the write lock, which also blocks new readers.
-/// Otherwise overlapping short reads could starve it.
+/// Otherwise overlapping slow reads could starve it.
 const LONG_READS: u32 = 1000;
 
 /// Why an entry cannot be applied on Raft's thread now.
@@ -138,16 +137,6 @@ impl<S: State> Applied<S> {
         })
     }
 
-    // A panic inside `apply` is a bug that stops the process, since the state may be half changed. So a
-    // poisoned lock is only ever seen while the process ends.
-    fn read_lock(&self) -> RwLockReadGuard<'_, VersionedState<S>> {
-        self.held.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write_lock(&self) -> RwLockWriteGuard<'_, VersionedState<S>> {
-        self.held.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn apply_decoded(
         &self,
         held: &mut VersionedState<S>,
@@ -167,12 +156,12 @@ impl<S: State> Applied<S> {
 
     /// Reads the state under the lock.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&S) -> T) -> T {
-        read(&self.read_lock().state)
+        read(&self.held.read().state)
     }
 
     /// The timestamp for an entry that is proposed now; see [`Clock::unix_ms`].
     pub(crate) fn unix_ms(&self, uptime: Duration, wall_ms: u64) -> u64 {
-        let log_ms = self.read_lock().clock_ms;
+        let log_ms = self.held.read().clock_ms;
         self.clock.unix_ms(uptime, wall_ms, log_ms)
     }
 }
@@ -183,16 +172,12 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn position(&self) -> (Option<LogId>, StoredMembership) {
-        let held = self.read_lock();
+        let held = self.held.read();
         (held.last, held.membership.clone())
     }
 
     fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred> {
-        let mut held = match self.held.try_write() {
-            Ok(held) => held,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return Err(Deferred::Read),
-        };
+        let mut held = self.held.try_write_for(SHORT_READ_MAX).ok_or(Deferred::Read)?;
         match held.decode(id, payload) {
             Ok(Change::Command(at, command)) if held.state.may_take_long(at, &command) => Err(Deferred::Long),
             decoded => Ok(decoded.map(|command| self.apply_decoded(&mut held, id, payload, command))),
@@ -200,7 +185,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply> {
-        let mut held = self.write_lock();
+        let mut held = self.held.write();
         let command = held.decode(id, payload)?;
         Ok(self.apply_decoded(&mut held, id, payload, command))
     }
@@ -222,7 +207,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn view(&self) -> StateView {
-        let held = self.read_lock();
+        let held = self.held.read();
         StateView {
             meta: SnapshotMeta {
                 last_log_id: held.last,
@@ -235,7 +220,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn publish(&self) {
-        let last = self.read_lock().last.map_or(0, |id| id.index);
+        let last = self.held.read().last.map_or(0, |id| id.index);
         self.index
             .send_if_modified(|index| mem::replace(index, last) != last);
     }
@@ -256,7 +241,7 @@ impl<S: State> Machine for Applied<S> {
         };
         let config = snapshot.state.config.clone();
         Ok(Box::new(move || {
-            let mut locked = self.write_lock();
+            let mut locked = self.held.write();
             let former = mem::replace(&mut *locked, held);
             self.config.send_replace(config);
             drop(locked);
@@ -270,11 +255,11 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn skip_lost_entries(&self) {
-        self.write_lock().state.skip_lost_entries();
+        self.held.write().state.skip_lost_entries();
     }
 
     fn count_from(&self, number: u64) {
-        self.write_lock().state.count_from(number);
+        self.held.write().state.count_from(number);
     }
 
     fn at_next_blank(&self) -> MutexGuard<'_, Option<oneshot::Sender<StateView>>> {
@@ -376,11 +361,10 @@ impl StateMachine {
     /// Applies one entry without blocking Raft's only thread, which must keep sending heartbeats. Both waiting for a
     /// reader (a backup) and applying the entry (deleting a million keys) can take long.
     async fn apply_one(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
-        for tries in 0..SHORT_READS + LONG_READS {
+        for _ in 0..LONG_READS {
             match self.applied.try_apply(id, &payload) {
                 Ok(reply) => return reply,
                 Err(Deferred::Long) => break,
-                Err(Deferred::Read) if tries < SHORT_READS => tokio::task::yield_now().await,
                 Err(Deferred::Read) => tokio::time::sleep(LONG_READ_PAUSE).await,
             }
         }

@@ -189,7 +189,9 @@ impl Outbox {
         slot: OutboxSlot,
     ) -> Result<u64, String> {
         let (done, stored) = oneshot::channel();
-        let entry = self.replica.local(|state| {
+        let stopping = || "this member is stopping".to_owned();
+        let place = self.writer.reserve().await.map_err(|_| stopping())?;
+        let at = self.replica.local(|state| {
             let mut locked = self.shared.locked();
             let merged = state.merged(draft.member);
             let present = state.get(&*draft.key);
@@ -198,20 +200,13 @@ impl Outbox {
             locked
                 .numbers
                 .extend(number.map(|number| (entry.write.number, number)));
-            entry
+            let at = entry.write.number;
+            // Writes must reach the file in the order of the merge, so one lock covers numbering and queueing.
+            place.send(FileJob::Append(entry, done));
+            at
         });
         drop(slot);
-        let at = entry.write.number;
-        // Writes must reach the file in sequence order, because that is the order of the merge. The runtime has one
-        // thread, and nothing is awaited between numbering and queueing unless the queue is full.
-        let queued = self.writer.send(FileJob::Append(entry, done)).await;
-        let stored = match queued {
-            Ok(()) => stored
-                .await
-                .unwrap_or_else(|_| Err("this member is stopping".to_owned())),
-            Err(_) => Err("this member is stopping".to_owned()),
-        };
-        match stored {
+        match stored.await.unwrap_or_else(|_| Err(stopping())) {
             Ok(()) => {
                 self.shared.changed.send_replace(());
                 Ok(at)
