@@ -189,6 +189,13 @@ fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
         member.eligibility.clone(),
     );
     keep(member, campaign);
+    let (peers, floor, promise) = (running.peers.clone(), running.floor.clone(), running.promise);
+    let early =
+        elections::replace_dead_leader(raft.clone(), peers, floor, timers, member.eligibility.clone());
+    keep(member, async move {
+        promise.is_over().await;
+        early.await
+    });
     keep(
         member,
         elections::lead(

@@ -15,7 +15,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::contract::eligibility::{Eligibility, Rank};
 use crate::raft::capabilities::Capabilities;
@@ -24,6 +24,7 @@ use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::timers::Timers;
 use crate::storage::types::TypeConfig;
+use crate::transport::peers::Peers;
 
 type Core = Raft<TypeConfig, StateMachine>;
 type Ended = Result<(), Fatal<TypeConfig>>;
@@ -173,6 +174,59 @@ pub(crate) async fn campaign(
             };
         } else {
             sleep(left).await;
+        }
+    }
+}
+
+/// Campaigns as soon as the voters' promises end, if the leader's process is known to have ended. The rest of the election
+/// timeout only guards against suspecting a slow leader. Returns when Raft shuts down.
+pub(crate) async fn replace_dead_leader(
+    raft: Core,
+    peers: Arc<Peers>,
+    floor: LogFloor,
+    timers: Timers,
+    eligibility: Eligibility,
+) -> Ended {
+    let me = raft.metrics().borrow_watched().id;
+    let last_contact = || {
+        raft.with_raft_state(move |state| {
+            let vote =
+                Some(state.vote_ref()).filter(|vote| vote.committed && vote.leader_id.node_id != me)?;
+            let leader = state
+                .membership_state
+                .effective()
+                .get_node(&vote.leader_id.node_id)?;
+            Some((
+                state.vote_last_modified()?,
+                vote.leader_id.node_id,
+                leader.peer_address.clone(),
+                state.log_ids.last().copied(),
+            ))
+        })
+    };
+    let probe_after = timers.promise() - timers.heartbeat().min(timers.promise() / 4);
+    loop {
+        let contact = last_contact().await?;
+        let Some((at, leader, address, last)) = contact
+            .as_ref()
+            .filter(|(at, ..)| at.elapsed() < timers.promise())
+        else {
+            sleep(probe_after).await;
+            continue;
+        };
+        if let Some(left) = probe_after
+            .checked_sub(at.elapsed())
+            .filter(|left| !left.is_zero())
+        {
+            sleep(left).await;
+            continue;
+        }
+        let is_dead = timeout(timers.heartbeat(), peers.is_port_closed(*leader, address)).await == Ok(true);
+        // The other voters may have heard the leader a little later.
+        sleep((timers.promise() + timers.pause() / 20).saturating_sub(at.elapsed())).await;
+        if is_dead && eligibility.rank().is_able() && floor.admits(*last) && last_contact().await? == contact
+        {
+            raft.trigger().elect(true).await?;
         }
     }
 }

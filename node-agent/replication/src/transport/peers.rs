@@ -329,6 +329,15 @@ impl Peers {
         }
     }
 
+    /// Whether the machine of the member `to` refuses connections to the peer port, which shows that its process has ended.
+    pub(crate) async fn is_port_closed(&self, to: NodeId, address: &str) -> bool {
+        let Ok(uri) = format!("http://{address}").parse() else {
+            return false;
+        };
+        let connected = self.address_book.connect(to, &uri).await;
+        connected.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+    }
+
     /// Fetches the health report of the member `to`.
     pub(crate) async fn report(&self, to: NodeId, address: &str) -> Result<Bytes, Status> {
         // File content and snapshots use other connections, so they cannot delay the response.
