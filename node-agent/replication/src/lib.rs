@@ -62,6 +62,7 @@ pub use node::Node;
 pub use node::replica::Replica;
 pub use node::reports::ReportError;
 pub use node::service::Service;
+pub use node::volatile::VolatileTable;
 pub use raft::leadership::Lease;
 pub use storage::backup::{
     Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, ReadBackup,

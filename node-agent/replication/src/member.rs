@@ -49,6 +49,7 @@ use crate::raft::catch_up::CatchUp;
 use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
+use crate::raft::volatile;
 use crate::storage::backup::{BackupHook, BackupSource};
 use crate::storage::data_dir::DataDir;
 use crate::storage::progress::Progress;
@@ -100,6 +101,7 @@ pub(crate) struct Member {
     pub(crate) faults: Faults,
     pub(crate) hooks: Hooks,
     pub(crate) messages: Messages,
+    pub(crate) volatile: Arc<volatile::Shared>,
 }
 
 /// Who leads, and who has led, as this member knows it.
@@ -194,6 +196,7 @@ impl Member {
                 agent_inbox: broadcast::Sender::new(AGENT_INBOX_MAX),
             },
             hooks: Hooks::default(),
+            volatile: Arc::default(),
             faults: Faults {
                 progress: Arc::default(),
                 failure: watch::channel(None).0,

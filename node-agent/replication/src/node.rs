@@ -12,6 +12,7 @@ mod repair_server;
 pub(crate) mod replica;
 pub(crate) mod reports;
 pub(crate) mod service;
+pub(crate) mod volatile;
 mod write_probe;
 
 use std::io;

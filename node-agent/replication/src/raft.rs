@@ -14,3 +14,4 @@ pub(crate) mod promise;
 pub(crate) mod running;
 pub(crate) mod state_machine;
 pub(crate) mod timers;
+pub(crate) mod volatile;

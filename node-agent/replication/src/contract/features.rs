@@ -56,6 +56,8 @@ features! {
         "bans belong together if their authors and reasons match";
     ConfigWriters = 9, "a configuration that is stored from the bootstrap on; `--try`; admin tokens with a scope",
         "members run from their own files until the first `config apply`; the others are refused";
+    VolatileTable = 10, "small TFTP downloads without a disk flush",
+        "each download goes through the log";
 }
 
 #[cfg(test)]

@@ -414,6 +414,24 @@ impl peer_server::Peer for PeerServer {
         )))
     }
 
+    type ChangeVolatileStream = ReplyStreamOf<proto::Empty>;
+
+    async fn change_volatile(
+        &self,
+        request: Request<Streaming<proto::VolatileChange>>,
+    ) -> Reply<Self::ChangeVolatileStream> {
+        let (running, member) = (self.accept(&request)?.0.clone(), self.member.clone());
+        Ok(Response::new(Box::pin(
+            self.accept_each(request)
+                .map(move |change| member.volatile.apply(&running, change?)),
+        )))
+    }
+
+    async fn read_volatile(&self, request: Request<proto::Empty>) -> Reply<proto::VolatileChange> {
+        self.accept(&request)?;
+        Ok(Response::new(self.member.volatile.whole()))
+    }
+
     type HashStateStream = ReplyStreamOf<proto::StateHash>;
 
     async fn hash_state(&self, request: Request<proto::HashRequest>) -> Reply<Self::HashStateStream> {

@@ -25,6 +25,7 @@ use crate::member::Member;
 use crate::member::commit::commit;
 use crate::member::status::status;
 use crate::membership::transfer::transfer;
+use crate::node::volatile::VolatileTable;
 use crate::platform::uptime;
 use crate::raft::capabilities::UNSTATED_FORMAT;
 use crate::raft::leadership::Lease;
@@ -368,6 +369,12 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn repairs(&self) -> Repairs {
         self.member.faults.repairs.clone()
+    }
+
+    /// The service's table in the memory of a quorum.
+    #[must_use]
+    pub fn volatile(&self) -> VolatileTable {
+        VolatileTable(self.member.clone())
     }
 
     /// The leader's lease; see [`Lease::is_valid`].

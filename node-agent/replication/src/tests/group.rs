@@ -32,6 +32,7 @@ mod repair;
 mod scrub;
 mod snapshots;
 mod upstream;
+mod volatile;
 
 /// A timeout that is long enough for any machine. Reaching it fails the test.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -13,6 +13,13 @@ pub(crate) struct Exchange<Q, R> {
     pub(crate) metadata: MetadataMap,
 }
 
+impl<Q, R> Exchange<Q, R> {
+    /// Waits until the peer or the connection ends the stream. Cancel-safe.
+    pub(crate) async fn closed(&mut self) {
+        self.responses.message().await.ok();
+    }
+}
+
 /// Sends `request` on the stream `open`, or on a new one from `call`. Only a response gives the stream back, so a late
 /// response is never taken for that of the next request.
 pub(crate) async fn exchange<Q, R, F: Future<Output = Result<Response<Streaming<R>>, Status>>>(

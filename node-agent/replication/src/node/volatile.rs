@@ -1,0 +1,98 @@
+//! A service's handle on the volatile table. `raft/volatile.rs` replicates it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+
+use crate::member::Member;
+use crate::raft::volatile::{Version, read_quorum, replicate};
+use crate::transport::proto::VolatileChange;
+
+/// The table takes no new row once its values have this size.
+const BYTES_MAX: usize = 4 << 20;
+/// How long a leader waits for a quorum to send or to store rows.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A service's table in the memory of a quorum, for state that may be lost when most members restart together. Its values
+/// have about 4 MiB at most. New rows need [`Feature::VolatileTable`](crate::Feature::VolatileTable).
+#[derive(Clone)]
+pub struct VolatileTable(pub(crate) Arc<Member>);
+
+impl VolatileTable {
+    /// This member's copy of the rows, which may be behind the leader's.
+    #[must_use]
+    pub fn rows(&self) -> BTreeMap<u64, Bytes> {
+        self.0.volatile.copy().rows.clone()
+    }
+
+    /// Whether [`VolatileTable::put`] takes a new row.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        self.0.volatile.copy().bytes < BYTES_MAX
+    }
+
+    /// Returns, within 4 s, the rows that a quorum has. The leader of `term` must call this before it changes any.
+    #[must_use]
+    pub fn take_over(&self, term: u64) -> BoxFuture<'_, BTreeMap<u64, Bytes>> {
+        Box::pin(async move {
+            let (member, shared) = (&self.0, &self.0.volatile);
+            let Some(running) = member.running() else {
+                return BTreeMap::new();
+            };
+            if shared.copy().term < term {
+                let rows = timeout(QUORUM_TIMEOUT, read_quorum(shared, running))
+                    .await
+                    .ok()
+                    .flatten()
+                    .unwrap_or_default();
+                shared.copy().apply(VolatileChange {
+                    term,
+                    rows,
+                    ..VolatileChange::default()
+                });
+                let task = member.stop.clone().run_until_cancelled_owned(replicate(
+                    shared.clone(),
+                    running.clone(),
+                    term,
+                ));
+                member.tasks.spawn_on(task, &member.runtime);
+            }
+            let (rows, version) = (self.rows(), shared.copy().version);
+            if rows.is_empty() || self.is_stored((term, version)).await {
+                return rows;
+            }
+            rows.keys().for_each(|key| self.remove(term, *key));
+            BTreeMap::new()
+        })
+    }
+
+    /// Sets a row at once, as the leader of `term`. The future says whether a quorum has stored it within 2 s.
+    #[must_use]
+    pub fn put(&self, term: u64, key: u64, value: Bytes) -> BoxFuture<'static, bool> {
+        let (table, mut copy) = (self.clone(), self.0.volatile.copy());
+        if copy.term != term || copy.bytes >= BYTES_MAX && !copy.rows.contains_key(&key) {
+            return Box::pin(async { false });
+        }
+        let version = (term, copy.set(key, Some(value)));
+        self.0.volatile.awaited.send_replace(version);
+        Box::pin(async move { table.is_stored(version).await })
+    }
+
+    /// Removes a row, as the leader of `term`. The others learn of it with the next put, or after 2 ms.
+    pub fn remove(&self, term: u64, key: u64) {
+        let mut copy = self.0.volatile.copy();
+        if copy.term == term {
+            copy.set(key, None);
+            self.0.volatile.awaited.send_modify(|_| {});
+        }
+    }
+
+    async fn is_stored(&self, version: Version) -> bool {
+        let mut stored = self.0.volatile.stored.subscribe();
+        matches!(timeout(QUORUM_TIMEOUT, stored.wait_for(|stored| *stored >= version)).await, Ok(Ok(stored)) if stored.0 == version.0)
+    }
+}
