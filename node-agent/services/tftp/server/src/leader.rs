@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use replication::{Leadership, NoRules, ProposeError, RulesInForce, Shutdown};
 use tftp_files::content::ContentError;
 use tftp_files::files::PartialUpload;
@@ -34,6 +34,7 @@ use crate::open::{self, Opened};
 use crate::read_only::ReadOnlyServer;
 use crate::session::Session;
 use crate::socket::{Batch, Datagram, ServerSocket, unspecified};
+use crate::volatile::is_volatile;
 use blocks::Packets;
 use egress::Egress;
 use requests::PendingOpen;
@@ -66,6 +67,8 @@ enum Done {
         since: Duration,
     },
     Checkpointed(Vec<(SessionId, u64)>, Result<Outcome, ProposeError>),
+    /// Whether a quorum has the checkpoint of a download that is not in the log.
+    Stored(SessionId, u64, bool),
     Closed(Vec<SessionId>, Result<Outcome, ProposeError>),
     Loaded(SessionKey, Result<(), ContentError>),
     LoadedAhead,
@@ -117,6 +120,8 @@ pub(crate) struct Leader {
     handled_at: Duration,
     /// The loop busy-polls until this time; see [`POLL_MAX`].
     polls_until: Duration,
+    /// Whether a datagram of this turn has started a job that its client waits for.
+    awaits_quorum: bool,
     packets: Packets,
     incoming: IncomingUploads,
     /// Serves new downloads while the group commits nothing.
@@ -150,6 +155,7 @@ impl Leader {
             published_at: Duration::ZERO,
             handled_at: Duration::ZERO,
             polls_until: Duration::ZERO,
+            awaits_quorum: false,
             packets: Packets::default(),
             incoming: IncomingUploads::default(),
         }
@@ -170,7 +176,9 @@ impl Leader {
         let mut settings = self.context.controls.settings.clone();
         let mut batch = self.context.options.batch(&settings.borrow_and_update());
         self.start_upload_recovery();
-        self.take_over(&mut batch);
+        let rows = self.context.replica.volatile().take_over(self.term).await;
+        self.take_over(&mut batch, &rows);
+        drop(rows);
         let timer = tokio::time::sleep_until(self.epoch);
         tokio::pin!(timer);
         // Create this future outside the loop: `requested()` takes a lock, and the loop runs for every packet.
@@ -231,6 +239,9 @@ impl Leader {
                 Event::Relayed(relayed) => self.take_relayed(&relayed),
             }
         }
+        if !self.opening.is_empty() {
+            self.context.volatile.set_log_unsettled(true);
+        }
         let leads_on = *leadership.borrow() == Leadership::Leader { term: self.term };
         self.publish_final_positions(until.is_requested() || !leads_on);
         self.read_only
@@ -246,6 +257,10 @@ impl Leader {
         self.keys.insert(session.id, key);
         if let Some(replaced) = self.sessions.insert(key, session) {
             self.keys.remove(&replaced.id);
+            // The log replaces its own sessions.
+            if is_volatile(replaced.id) {
+                self.close(replaced.id);
+            }
         }
         self.context.options.metrics.sessions(self.sessions.len());
     }
@@ -278,6 +293,11 @@ impl Leader {
                 std::thread::yield_now();
             }
             now = self.now();
+            if std::mem::take(&mut self.awaits_quorum) {
+                // Polling would take the CPU from the threads that the client now waits for.
+                self.polls_until = Duration::ZERO;
+                return;
+            }
             // Stop polling, so that pending checkpoints (download positions) get proposed. The client is waiting for
             // their commit, and a new leader would need them.
             let waits = !self.checkpoints.is_empty() && !self.checkpoint_runs;
@@ -377,6 +397,7 @@ impl Leader {
                     }
                 }
             }
+            Done::Stored(id, block, true) => self.handle(id, Input::CheckpointCommitted(block)),
             Done::Closed(ids, result) => {
                 self.close_runs = false;
                 if result.is_err() {
@@ -385,7 +406,7 @@ impl Leader {
                 }
             }
             Done::Loaded(key, loaded) => self.finish_load(key, loaded),
-            Done::LoadedAhead | Done::Forgotten => {}
+            Done::LoadedAhead | Done::Forgotten | Done::Stored(..) => {}
             Done::Uploading(key, id, progress) => self.finish_upload_job(key, id, progress),
             Done::FoundUploads(partials) => self.resume_uploads(partials),
         }
@@ -423,6 +444,19 @@ impl Leader {
                     self.context.options.metrics.sent(1, 0);
                 }
                 Output::SendData { first, count } => self.send_data(key, first, count),
+                Output::Checkpoint(block) if is_volatile(session.id) => {
+                    let (id, inline) = (session.id, session.inline.clone());
+                    let stored =
+                        self.context
+                            .volatile
+                            .store(self.term, id, Some(block), &session.fixed, inline);
+                    self.jobs.push(
+                        stored
+                            .map(move |is_stored| Done::Stored(id, block, is_stored))
+                            .boxed(),
+                    );
+                    self.awaits_quorum = true;
+                }
                 Output::Checkpoint(block) => {
                     self.checkpoints.insert(session.id, block);
                 }
@@ -439,7 +473,7 @@ impl Leader {
         if session.acked().is_some() && should_publish && !session.unpublished {
             session.unpublished = true;
             self.unpublished.push(key);
-            if session.acked() == Some(0) {
+            if session.acked() == Some(0) && !is_volatile(session.id) {
                 // Tell the other members at once that the client has acknowledged the OACK. A new leader can probe for
                 // a block position, but not for this.
                 self.published_at = Duration::ZERO;
@@ -453,11 +487,12 @@ impl Leader {
     }
 
     fn end(&mut self, key: SessionKey, end: End) {
-        let id = self.forget(key, end);
-        self.closing.extend(id);
+        if let Some(id) = self.forget(key, end) {
+            self.close(id);
+        }
     }
 
-    /// Removes a session from this leader. The caller still has to close it in the log.
+    /// Removes a session from this leader. The caller still has to close it.
     fn forget(&mut self, key: SessionKey, end: End) -> Option<SessionId> {
         let session = self.sessions.remove(&key)?;
         self.keys.remove(&session.id);

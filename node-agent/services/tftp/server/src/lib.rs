@@ -10,10 +10,13 @@ mod open;
 mod read_only;
 mod session;
 mod socket;
+mod volatile;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use front::{LeaderPort, Turn};
 use futures::future::BoxFuture;
@@ -27,6 +30,7 @@ use tftp_requests::{Backend, Controls, ExplainCacheMiss, LiveSettings, Metrics};
 use tftp_rules::{Naming, Uploads};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use volatile::VolatileDownloads;
 
 pub use nat::MovingAddress;
 pub use socket::bind;
@@ -120,6 +124,7 @@ struct Context {
     controls: Controls,
     replica: Replica<TftpState>,
     position_table: PositionTable,
+    volatile: VolatileDownloads,
 }
 
 impl Context {
@@ -159,6 +164,7 @@ impl Tftp {
             replica.set_request_handler(request_log.clone().answerer(answerer));
             let position_table = options.metrics.position_table();
             let context = Arc::new(Context {
+                volatile: VolatileDownloads::new(replica.clone()),
                 options,
                 controls,
                 replica,
@@ -170,7 +176,7 @@ impl Tftp {
             let keeping_until = until.clone();
             beside.spawn(async move { files.run(keeping_until).await });
             beside.spawn(listen(context.clone(), told));
-            beside.spawn(forget(context.clone()));
+            beside.spawn(maintain(context.clone()));
             beside.spawn(request_log.share(context.replica.clone()));
             beside.spawn(
                 context
@@ -253,25 +259,33 @@ async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::
     std::future::pending().await
 }
 
-/// Removes ended sessions from the position table.
-async fn forget(context: Arc<Context>) {
-    let mut applied = context.replica.applied();
-    while applied.changed().await.is_ok() {
+/// Removes ended sessions from the position table, and keeps the content of the downloads that are not in the log.
+async fn maintain(context: Arc<Context>) {
+    /// Far below the grace period of unreferenced content.
+    const INTERVAL: Duration = Duration::from_secs(5);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let small = volatile::records(&context.replica)
+            .inspect(|record| context.options.files.touch(record.fixed.content));
+        let small = BTreeSet::from_iter(small.map(|record| record.id));
         context.replica.local(|state| {
+            let lives = |id| small.contains(&id) || state.session(id).is_some();
             context
                 .position_table
-                .forget_unless(state.sessions().len(), |id| state.session(id).is_some());
+                .forget_unless(state.sessions().len() + small.len(), lives);
         });
     }
-    std::future::pending().await
 }
 
-/// Lists the running downloads for the status page, newest first, at most `rows_max`.
+/// Lists the running downloads for the status page, large ones and the newest first, at most `rows_max`.
 pub fn transfers(replica: &Replica<TftpState>, metrics: &Metrics, rows_max: usize) -> serde_json::Value {
+    let small = volatile::records(replica);
     replica.local(|state| {
         let rows: Vec<_> = state
             .sessions()
             .rev()
+            .cloned()
+            .chain(small.rev())
             .take(rows_max)
             .map(|record| {
                 let fixed = &record.fixed;

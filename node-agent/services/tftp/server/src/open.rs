@@ -9,6 +9,7 @@ use replication::{ProposeError, RulesInForce};
 use tftp_files::files::RenderedContent;
 use tftp_files::path::FilePath;
 use tftp_files::state::{Command, ContentHash, NewSession, Outcome, SessionId, SessionKey, TransferMode};
+use tftp_protocol::netascii;
 use tftp_protocol::packet::{self, ErrorCode, Mode, Request};
 use tftp_protocol::refusal::Refusal;
 use tftp_requests::LiveSettings;
@@ -21,6 +22,7 @@ use tracing::warn;
 use crate::Context;
 use crate::mtu::unfragmented_block_max;
 use crate::socket::is_broadcast_or_multicast;
+use crate::volatile;
 
 /// Source ports whose requests are ignored. Their services (echo, qotd, chargen, DNS, TFTP, NTP) respond to anything,
 /// so a forged request would start a packet loop (CVE-2024-2169). Port 0 cannot receive a response.
@@ -39,11 +41,13 @@ pub(crate) struct ReadRequest {
 
 /// The outcome of opening a session.
 pub(crate) enum Opened {
-    /// The session is committed.
+    /// A quorum has the session.
     Session {
         id: SessionId,
         /// The negotiated parameters of the session.
         fixed: NewSession,
+        /// The bytes to send, if they are not in the content store.
+        inline: Option<Bytes>,
     },
     /// A session limit is reached. The caller evicts idle sessions or sends `refusal`.
     Full {
@@ -56,6 +60,27 @@ pub(crate) enum Opened {
     Refused(Refusal),
     /// Send nothing, so that the client retries: this member lost leadership, or the outcome is unknown.
     Nothing,
+}
+
+impl Opened {
+    pub(crate) fn full(of_client: bool) -> Self {
+        let whose = if of_client {
+            "from this client"
+        } else {
+            "on this server"
+        };
+        let message = format!("too many transfers {whose}: try again later");
+        let refusal = Refusal::new(ErrorCode::NotDefined, message, "busy");
+        Self::Full { of_client, refusal }
+    }
+}
+
+/// Where a download is recorded.
+enum Record {
+    /// In the log, with the stored content of a template.
+    Log(Option<RenderedContent>),
+    /// In memory, with the bytes of a template.
+    Volatile(Option<Bytes>),
 }
 
 /// Whether the server may respond to a request between these addresses at all.
@@ -129,6 +154,7 @@ pub(super) fn missing(context: &Context, path: &FilePath) -> Refusal {
 /// Closes the `evicted` sessions, then opens the session for `request`.
 pub(crate) async fn open(
     context: Arc<Context>,
+    term: u64,
     key: SessionKey,
     request: Request,
     wanted: ReadRequest,
@@ -137,11 +163,7 @@ pub(crate) async fn open(
     if !evicted.is_empty() {
         let close = Command::Close { sessions: evicted };
         if let Err(error) = context.replica.propose(close).await {
-            warn!(
-                peer = %key.peer(), %error,
-                "could not commit a session to the Raft log; dropping the request so that the client retries"
-            );
-            return Opened::Nothing;
+            return uncommitted(&context, key, &error);
         }
     }
     if let Err(why) = tftp_boot::once::confirm(&context.options.files, &request.path).await {
@@ -149,7 +171,11 @@ pub(crate) async fn open(
     }
     for _ in 0..REOPEN_MAX {
         let (fixed, rendered) = match agree(&context, key, &request, &wanted).await {
-            Ok(agreed) => agreed,
+            Ok((fixed, Record::Log(rendered))) => (fixed, rendered),
+            Ok((fixed, Record::Volatile(inline))) => {
+                let id = context.volatile.open(term, &fixed, inline.clone()).await;
+                return id.map_or(Opened::Nothing, |id| Opened::Session { id, fixed, inline });
+            }
             Err(refusal) => return Opened::Refused(refusal),
         };
         let (session, sessions_max) = (fixed.clone(), context.settings().sessions_max);
@@ -167,15 +193,17 @@ pub(crate) async fn open(
                 sessions_per_client_max,
             },
         };
-        let full = |whose, of_client| {
-            let message = format!("too many transfers {whose}: try again later");
-            let refusal = Refusal::new(ErrorCode::NotDefined, message, "busy");
-            Opened::Full { of_client, refusal }
-        };
         match context.replica.propose(command).await {
-            Ok(Outcome::Opened { id }) => return Opened::Session { id, fixed },
-            Ok(Outcome::TooManySessions) => return full("on this server", false),
-            Ok(Outcome::TooManySessionsOfClient) => return full("from this client", true),
+            Ok(Outcome::Opened { id }) => {
+                context.volatile.set_log_unsettled(false);
+                return Opened::Session {
+                    id,
+                    fixed,
+                    inline: None,
+                };
+            }
+            Ok(Outcome::TooManySessions) => return Opened::full(false),
+            Ok(Outcome::TooManySessionsOfClient) => return Opened::full(true),
             // The file was replaced or removed meanwhile, so look it up again.
             Ok(_) => {}
             // Send an ERROR instead of dropping the request. Retries cannot succeed until an administrator frees disk
@@ -185,17 +213,20 @@ pub(crate) async fn open(
                 let message = "the server's disk is full: free some space there";
                 return Opened::Refused(Refusal::new(ErrorCode::DiskFull, message, "disk_full"));
             }
-            Err(error) => {
-                warn!(
-                    peer = %key.peer(), %error,
-                    "could not commit a session to the Raft log; dropping the request so that the client retries"
-                );
-                return Opened::Nothing;
-            }
+            Err(error) => return uncommitted(&context, key, &error),
         }
     }
     // The file was replaced on every attempt. Drop the request so that the client retries; "not found" would make a
     // boot loader move on to its next file name.
+    Opened::Nothing
+}
+
+fn uncommitted(context: &Context, key: SessionKey, error: &ProposeError) -> Opened {
+    context.volatile.set_log_unsettled(true);
+    warn!(
+        peer = %key.peer(), %error,
+        "could not commit a session to the Raft log; dropping the request so that the client retries"
+    );
     Opened::Nothing
 }
 
@@ -252,7 +283,7 @@ async fn agree(
     key: SessionKey,
     request: &Request,
     wanted: &ReadRequest,
-) -> Result<(NewSession, Option<RenderedContent>), Refusal> {
+) -> Result<(NewSession, Record), Refusal> {
     let (wanted, bytes) = render(context, key, request, wanted).await?;
     let ReadRequest { path, mode, .. } = &wanted;
     let file = context
@@ -260,6 +291,16 @@ async fn agree(
         .local(|state| state.lookup(path))
         .ok_or_else(|| missing(context, path))?;
     let rendered = match bytes {
+        Some(mut bytes) if bytes.len() <= volatile::RENDERED_BYTES_MAX && context.volatile.admit(&key) => {
+            let content = ContentHash::of(&bytes);
+            if *mode == TransferMode::Netascii {
+                let mut text = Vec::new();
+                netascii::encode(&bytes, &mut text);
+                bytes = text.into();
+            }
+            let fixed = new_session(context, key, request, &wanted, (content, bytes.len() as u64));
+            return Ok((fixed, Record::Volatile(Some(bytes))));
+        }
         Some(bytes) => Some(store_rendered(context, key, path, bytes).await?),
         None => None,
     };
@@ -286,9 +327,13 @@ async fn agree(
             .await
             .map_err(|error| unreadable(error.to_string()))?,
     };
+    let record = match rendered {
+        None if size <= volatile::FILE_BYTES_MAX && context.volatile.admit(&key) => Record::Volatile(None),
+        rendered => Record::Log(rendered),
+    };
     Ok((
         new_session(context, key, request, &wanted, (content, size)),
-        rendered,
+        record,
     ))
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tftp_files::content::BlobKey;
 use tftp_files::state::{NewSession, SessionId, SessionRecord, TransferMode};
 use tftp_protocol::packet::Packet;
@@ -13,6 +14,8 @@ pub(crate) struct Session {
     pub(crate) fixed: NewSession,
     pub(crate) transfer: Transfer,
     pub(crate) blob: BlobKey,
+    /// The bytes to send instead of `blob`, for a small rendered template.
+    pub(crate) inline: Option<Bytes>,
     /// When this session's timer is set to fire. The state machine's deadline may have changed since.
     pub(crate) scheduled: Duration,
     /// Whether the session's position is queued for publishing to the other members.
@@ -135,6 +138,7 @@ impl Session {
             fixed,
             transfer,
             blob,
+            inline: None,
             scheduled: Duration::MAX,
             unpublished: false,
             published: None,

@@ -33,6 +33,11 @@ impl<G: Group> FilesOf<G> {
         Ok(OpenFileOf { version, pin })
     }
 
+    /// Keeps `content` from garbage collection for another 60 s.
+    pub fn touch(&self, content: ContentHash) {
+        drop(self.pin(content));
+    }
+
     /// Keeps `content` on this member's disk while the result exists. Fetches it first if this member lacks it.
     pub async fn keep(&self, content: ContentHash) -> Result<impl Send + Sync + use<G>, FetchError> {
         let pin = self.pin(content);

@@ -36,7 +36,12 @@ impl Packets {
                 reason = "the wire carries the low 16 bits; they roll over to 0"
             )]
             self.bytes.extend_from_slice(&packet::data_header(block as u16));
-            if let Err(chunk) = store.append_to(&session.blob, offset, length, &mut self.bytes) {
+            if let Some(inline) = &session.inline {
+                let rest = usize::try_from(offset)
+                    .ok()
+                    .and_then(|offset| inline.get(offset..));
+                self.bytes.extend(rest.unwrap_or_default().iter().take(length));
+            } else if let Err(chunk) = store.append_to(&session.blob, offset, length, &mut self.bytes) {
                 self.bytes.truncate(header_at);
                 return Some(chunk);
             }

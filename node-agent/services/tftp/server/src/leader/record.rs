@@ -1,20 +1,30 @@
-//! Replicates download progress. Checkpoints and closed sessions go through the Raft log; exact positions are published
-//! outside it.
+//! Replicates download progress. Checkpoints and closed sessions go to a quorum; exact positions are published
+//! without acknowledgement.
 
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use tftp_files::state::Command;
+use tftp_files::state::{Command, SessionId};
 use tftp_requests::positions;
 use tracing::info;
 
 use super::{Done, Leader, PUBLISH_INTERVAL, PUBLISH_INTERVAL_MAX, PUBLISH_INTERVAL_PER_CLIENT};
 use crate::session::Session;
+use crate::volatile::is_volatile;
 
 /// Maximum number of positions in one message.
 const POSITIONS_PER_MESSAGE_MAX: usize = 8192;
 
 impl Leader {
+    /// Removes a download from the quorum's memory or the log.
+    pub(super) fn close(&mut self, id: SessionId) {
+        if is_volatile(id) {
+            self.context.replica.volatile().remove(self.term, id.0);
+        } else {
+            self.closing.push(id);
+        }
+    }
+
     /// Proposes the pending checkpoints and closed sessions. At most one batch of each kind is in flight.
     pub(super) fn propose(&mut self) {
         if !self.checkpoint_runs && !self.checkpoints.is_empty() {

@@ -13,6 +13,7 @@ use tftp_protocol::transfer::{End, Input};
 use super::{Done, Leader};
 use crate::open::{self, Opened, ReadRequest};
 use crate::session::Session;
+use crate::volatile::is_volatile;
 
 /// Maximum number of sessions being opened at once. Further requests are dropped, and their clients retry.
 const OPENING_MAX: usize = 1024;
@@ -102,7 +103,7 @@ impl Leader {
     }
 
     /// Starts opening a session in the background. The `evicted` sessions are closed in the log first.
-    fn open(&mut self, key: SessionKey, request: Request, wanted: ReadRequest, evicted: Vec<SessionId>) {
+    fn open(&mut self, key: SessionKey, request: Request, wanted: ReadRequest, mut evicted: Vec<SessionId>) {
         let opening = PendingOpen {
             request: request.clone(),
             wanted: wanted.clone(),
@@ -110,20 +111,56 @@ impl Leader {
             then: None,
             is_abandoned: false,
         };
+        let (context, term, since) = (self.context.clone(), self.term, self.now());
+        let full = self.check_limits(key);
         self.opening.insert(key, opening);
-        let (context, since) = (self.context.clone(), self.now());
+        for id in evicted.extract_if(.., |id| is_volatile(*id) || full.is_some()) {
+            self.close(id);
+        }
+        if let Some(full) = full {
+            return self.finish_opening(key, full, since);
+        }
+        self.awaits_quorum = true;
         let job = async move {
             Done::Opened {
                 key,
-                opened: open::open(context, key, request, wanted, evicted).await,
+                opened: open::open(context, term, key, request, wanted, evicted).await,
                 since,
             }
         };
         self.jobs.push(job.boxed());
     }
 
+    /// Returns [`Opened::Full`] if a session for `key` would exceed a limit. The log counts only its own sessions.
+    fn check_limits(&self, key: SessionKey) -> Option<Opened> {
+        let settings = self.context.settings();
+        let reaches = |count: usize, limit: u32| count as u64 >= u64::from(limit);
+        let others = self.sessions.len() + self.opening.len() - usize::from(self.sessions.contains_key(&key));
+        if reaches(others, settings.sessions_max) {
+            return Some(Opened::full(false));
+        }
+        let (first, is_own) = (SessionKey::first_of(key.client()), |other: &&SessionKey| {
+            other.client() == key.client()
+        });
+        let running = self
+            .sessions
+            .range(first..)
+            .map(|(other, _)| other)
+            .take_while(is_own);
+        let opening = self
+            .opening
+            .range(first..)
+            .map(|(other, _)| other)
+            .take_while(is_own);
+        let (own, limit) = (
+            running.chain(opening).filter(|other| **other != key),
+            settings.sessions_per_client_max,
+        );
+        (reaches(others, limit) && reaches(own.count(), limit)).then(|| Opened::full(true))
+    }
+
     /// Evicts the longest-idle sessions to make room; nearly all such clients have been switched off. Returns the
-    /// session IDs, which the caller must still close in the log.
+    /// session IDs, which the caller must still close.
     fn evict_idle(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
         let now = self.now();
         let idle = self.sessions.iter().filter_map(|(other, session)| {
@@ -147,7 +184,7 @@ impl Leader {
             // The client has sent a second, different request meanwhile. Do not respond to the first one, because the
             // client would take that as the response to the second.
             if let Opened::Session { id, .. } = opened {
-                self.closing.push(id);
+                self.close(id);
             }
             if let Some(then) = opening.then {
                 self.handle_request(key, then);
@@ -156,14 +193,16 @@ impl Leader {
         }
         let metrics = &self.context.options.metrics;
         match opened {
-            Opened::Session { id, fixed } => {
+            Opened::Session { id, fixed, inline } => {
                 let now = self.now();
                 metrics.request("opened");
                 metrics.opened_after((now - since).as_secs_f64());
                 metrics
                     .request_log()
                     .download_started(id.0, &request.path, &fixed);
-                self.admit(key, Session::open(id, fixed, self.context.settings().limits, now));
+                let mut session = Session::open(id, fixed, self.context.settings().limits, now);
+                session.inline = inline;
+                self.admit(key, session);
             }
             Opened::Full { of_client, refusal } => {
                 let evicted = if opening.has_evicted {

@@ -4,8 +4,10 @@
 //! Behind a Kubernetes Service the client must send first. A client that never retransmits (GRUB after an ACK) can
 //! therefore resume only if it uses a server address without NAT.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tftp_files::state::SessionRecord;
 use tftp_protocol::transfer::{Position, ResumeState};
 use tftp_requests::positions::AHEAD_MIN;
@@ -15,6 +17,7 @@ use tracing::info;
 use super::Leader;
 use crate::session::Session;
 use crate::socket::Batch;
+use crate::volatile::{self, Download};
 
 /// Delay between resuming one download and the next after a failover. Without it, the first packets of a full session
 /// table would overflow the send buffer.
@@ -26,11 +29,13 @@ const RETAINED_MIN: Duration = Duration::from_secs(10);
 impl Leader {
     /// Resumes every live session. Datagrams that queued up since the old leader failed are read first, because a
     /// queued ACK gives the client's exact position. Then packets are sent, to the most recently active clients first.
-    pub(super) fn take_over(&mut self, batch: &mut Batch) {
+    pub(super) fn take_over(&mut self, batch: &mut Batch, rows: &BTreeMap<u64, Bytes>) {
         let records: Vec<_> = self
             .context
             .replica
             .local(|state| state.sessions().cloned().collect());
+        let (records, replaced) = volatile::newest(rows, records);
+        replaced.into_iter().for_each(|id| self.close(id));
         let exact = self.context.position_table.is_exact_for(self.term);
         if !records.is_empty() {
             info!(
@@ -40,12 +45,12 @@ impl Leader {
                 "resuming the running downloads"
             );
         }
-        let known = |record: SessionRecord| (self.known(&record, exact), record);
+        let known = |download: Download| (self.known(&download.record, exact), download);
         let mut taken: Vec<_> = records.into_iter().map(known).collect();
         taken.sort_by_key(|(known, _)| known.silent_for);
         let now = self.now();
         let mut turn = now;
-        for (known, record) in taken {
+        for (known, Download { record, inline }) in taken {
             // Behind a Kubernetes Service, wait for the client to send first. A packet from this member would create a
             // conntrack entry on the node, and NAT would then have to change the client's source port.
             let until = match self.context.options.address_moves {
@@ -53,7 +58,8 @@ impl Leader {
                 None => turn,
             };
             turn += CLIENT_GAP;
-            let session = Session::resume(&record, known, until, self.context.settings().limits, now);
+            let mut session = Session::resume(&record, known, until, self.context.settings().limits, now);
+            session.inline = inline;
             self.context.options.metrics.resumed();
             self.enter(record.fixed.key, session);
         }
