@@ -33,6 +33,8 @@ const WATCHES_MAX: usize = 65_536;
 const RESPONSES_MAX: usize = 4;
 /// Maximum bytes of events in one fragment. A single larger event gets a fragment of its own.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
+/// How often per interval a stream visits all its watches for progress notifications.
+const PROGRESS_ROUNDS_MAX: u32 = 16;
 /// The watch ID in a progress response for the whole stream, and in the response to a refused watch.
 const NO_WATCH: i64 = -1;
 
@@ -67,6 +69,7 @@ impl Watch for EtcdService {
             next_id: 0,
             progress_interval: self.handles.limits.etcd().progress_interval,
             wants_progress: false,
+            progress_at: None,
             responses: responses.clone(),
             transfer: self.eviction.transfer(),
         };
@@ -100,6 +103,8 @@ struct StreamDriver {
     next_id: i64,
     /// Interval of progress notifications on an idle watch that requested them.
     progress_interval: Duration,
+    /// When to look for due progress notifications.
+    progress_at: Option<Instant>,
     /// Whether a progress request waits for all watches to catch up.
     wants_progress: bool,
     responses: mpsc::Sender<Result<Outgoing, Status>>,
@@ -126,11 +131,6 @@ impl StreamDriver {
         let until = self.service.until.clone();
         let (mut has_requests, mut leader_lost) = (true, std::pin::pin!(leader_lost));
         loop {
-            let progress_at = self
-                .watches
-                .iter()
-                .filter_map(|(_, _, options)| options.progress_at)
-                .min();
             let step = tokio::select! {
                 biased;
                 // This member is stopping. Send an error that makes etcd's client fail over to another member.
@@ -150,7 +150,7 @@ impl StreamDriver {
                     true => self.catch_up().await,
                     false => return,
                 },
-                () = reached(progress_at) => self.send_progress().await,
+                () = reached(self.progress_at) => self.send_progress().await,
                 why = &mut leader_lost => return self.end(why).await,
             };
             if step.is_err() {
@@ -242,7 +242,7 @@ impl StreamDriver {
         };
         let id = match request.watch_id {
             0 => {
-                while self.watches.get(self.next_id).is_some() {
+                while self.watches.cursor(self.next_id).is_some() {
                     self.next_id += 1;
                 }
                 self.next_id += 1;
@@ -255,6 +255,7 @@ impl StreamDriver {
             fragments: request.fragment,
             progress_at: request.progress_notify.then(|| now() + self.progress_interval),
         };
+        self.progress_at = self.progress_at.or(options.progress_at);
         self.watches.insert(id, cursor.clone(), options);
         let created = WatchResponse {
             created: true,
@@ -270,9 +271,7 @@ impl StreamDriver {
             }
             self.send_events(id, (&batch, 0..batch.events().len()), (revision, u64::MAX))
                 .await?;
-            if let Some((cursor, _)) = self.watches.get_mut(id) {
-                cursor.next += 1;
-            }
+            self.watches.skip_initial(id);
         }
         self.catch_up().await
     }
@@ -300,7 +299,7 @@ impl StreamDriver {
         if !self.grant.allows_span(Level::Read, &span) {
             return Err(Error::PermissionDenied.text());
         }
-        if request.watch_id != 0 && self.watches.get(request.watch_id).is_some() {
+        if request.watch_id != 0 && self.watches.cursor(request.watch_id).is_some() {
             return Err(DUPLICATE_ID);
         }
         if self.watches.len() >= WATCHES_MAX {
@@ -346,13 +345,7 @@ impl StreamDriver {
                 }
             }
             if self.watches.advance(&scan) {
-                if self.wants_progress
-                    && !self.watches.is_empty()
-                    && self
-                        .watches
-                        .iter()
-                        .all(|(_, cursor, _)| cursor.is_at(scan.revision))
-                {
+                if self.wants_progress && self.watches.is_at(scan.revision) {
                     self.wants_progress = false;
                     self.send(self.response(scan.revision, NO_WATCH)).await?;
                 }
@@ -371,7 +364,7 @@ impl StreamDriver {
         (batch, within): (&EventBatch, Range<usize>),
         (revision, previous_from): (u64, u64),
     ) -> Result<(), StreamClosed> {
-        let Some((cursor, options)) = self.watches.get_mut(id) else {
+        let Some((cursor, options)) = self.watches.cursor(id).zip(self.watches.data_mut(id)) else {
             return Ok(());
         };
         options.progress_at = options.progress_at.map(|_| now() + self.progress_interval);
@@ -381,7 +374,6 @@ impl StreamDriver {
         } else {
             usize::MAX
         };
-        let cursor = cursor.clone();
         let mut fragments = fragments(&cursor, &batch.events()[within.clone()], previous_from, bytes_max)
             .into_iter()
             .map(|part| within.start + part.start..within.start + part.end)
@@ -408,15 +400,24 @@ impl StreamDriver {
         // All events up to the reported revision must have been sent.
         self.catch_up().await?;
         let (revision, now) = (self.revision(), now());
-        let is_due = |(id, cursor, options): (i64, &WatchCursor, &mut WatchOptions)| {
-            let due = options.progress_at.filter(|at| *at <= now)?;
-            options.progress_at = Some(due.max(now) + self.progress_interval);
-            cursor.is_at(revision).then_some(id)
-        };
-        let due: Vec<i64> = self.watches.iter_mut().filter_map(is_due).collect();
-        for id in due {
-            self.send(self.response(revision, id)).await?;
+        let due = self
+            .watches
+            .data()
+            .filter(|(_, options)| options.progress_at.is_some_and(|at| at <= now));
+        for id in Vec::from_iter(due.map(|(id, _)| id)) {
+            if let Some((cursor, options)) = self.watches.cursor(id).zip(self.watches.data_mut(id)) {
+                options.progress_at = Some(now + self.progress_interval);
+                if cursor.is_at(revision) {
+                    self.send(self.response(revision, id)).await?;
+                }
+            }
         }
+        let first = self
+            .watches
+            .data()
+            .filter_map(|(_, options)| options.progress_at)
+            .min();
+        self.progress_at = first.map(|first| first.max(now + self.progress_interval / PROGRESS_ROUNDS_MAX));
         Ok(())
     }
 }

@@ -4,6 +4,7 @@
 //! not taken stay in the history. If they are compacted away first, the watch is cancelled.
 
 pub(crate) mod batch;
+mod cursors;
 mod index;
 mod set;
 mod span_map;
@@ -27,9 +28,10 @@ use crate::events::{EventStream, StreamEvent};
 use crate::reads::ReadBarrier;
 use batch::EventSource;
 pub use batch::{Changes, EventBatch};
+pub use cursors::WatchCursor;
 use index::WatchIndex;
 use set::ScanPolicy;
-pub use set::{WatchCursor, WatchScan, WatchSet};
+pub use set::{WatchScan, WatchSet};
 
 /// How long a watch stream may be idle before it sends its current revision as a heartbeat. The heartbeat lets both
 /// ends detect a dead connection. It also advances the client's resume point, which would otherwise be compacted if the
@@ -192,7 +194,7 @@ impl SingleWatch {
             // The scan has just moved the cursor past the revisions that concern other keys.
             if now() >= self.heartbeat_at {
                 self.heartbeat_at = now() + HEARTBEAT;
-                let (cursor, ()) = self.set.get(0)?;
+                let cursor = self.set.cursor(0)?;
                 return Some(StreamEvent::Watching { next: cursor.next });
             }
             tokio::select! {
