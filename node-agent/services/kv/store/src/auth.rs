@@ -37,6 +37,9 @@ pub struct Auth {
     pub roles: BTreeMap<Arc<str>, Vec<Permission>>,
     #[serde(skip)]
     by_token: BTreeMap<UserToken, Arc<str>>,
+    /// What counts towards [`AUTH_BYTES_MAX`].
+    #[serde(skip)]
+    bytes: usize,
 }
 
 /// One user.
@@ -144,13 +147,17 @@ pub enum AuthError {
 }
 
 impl Auth {
-    /// Recomputes the index of tokens, which is not stored.
+    /// Recomputes the index of tokens and the size, which are not stored.
     pub(crate) fn indexed(mut self) -> Self {
         let tokens = self
             .users
             .iter()
             .filter_map(|(name, user)| Some((user.token?, name.clone())));
         self.by_token = tokens.collect();
+        let users = self.users.keys().map(|name| self.user_bytes(name));
+        self.bytes = users
+            .chain(self.roles.keys().map(|name| self.role_bytes(name)))
+            .sum();
         self
     }
 
@@ -185,19 +192,73 @@ impl Auth {
             }
     }
 
-    fn bytes(&self) -> usize {
-        let hash_bytes = |user: &User| user.password.as_ref().map_or(0, |hash| hash.0.len());
-        let users = self.users.iter().flat_map(|(name, user)| {
+    fn user_bytes(&self, name: &str) -> usize {
+        self.users.get(name).map_or(0, |user| {
+            let own = name.len() + user.password.as_ref().map_or(0, |hash| hash.0.len());
             user.roles
                 .iter()
                 .map(|role| role.len())
-                .chain([name.len() + hash_bytes(user)])
-        });
-        let roles = self
-            .roles
-            .iter()
-            .flat_map(|(name, all)| all.iter().map(|one| one.span.bytes()).chain([name.len()]));
-        users.chain(roles).map(|bytes| bytes + ENTRY_COST).sum()
+                .chain([own])
+                .map(|bytes| bytes + ENTRY_COST)
+                .sum()
+        })
+    }
+
+    fn role_bytes(&self, name: &str) -> usize {
+        self.roles.get(name).map_or(0, |all| {
+            all.iter()
+                .map(|one| one.span.bytes())
+                .chain([name.len()])
+                .map(|bytes| bytes + ENTRY_COST)
+                .sum()
+        })
+    }
+
+    /// Makes a change, or none if it fails. It tries the change on a copy of only the users and the role that matter.
+    fn apply(&mut self, change: AuthChange) -> Result<(), AuthError> {
+        let (users, role) = match &change {
+            AuthChange::Enable | AuthChange::Disable => (vec![], None),
+            AuthChange::AddUser(user, _)
+            | AuthChange::DeleteUser(user)
+            | AuthChange::SetPassword(user, _)
+            | AuthChange::SetToken(user, ..)
+            | AuthChange::RevokeRole(user, _) => (vec![&**user], None),
+            AuthChange::GrantRole(user, role) => (vec![&**user], Some(role)),
+            AuthChange::AddRole(role)
+            | AuthChange::GrantPermission(role, _)
+            | AuthChange::RevokePermission(role, _) => (vec![], Some(role)),
+            AuthChange::DeleteRole(role) => (
+                self.users
+                    .iter()
+                    .filter(|(_, user)| user.roles.contains(role))
+                    .map(|(name, _)| &**name)
+                    .collect(),
+                Some(role),
+            ),
+        };
+        let users = users
+            .into_iter()
+            .chain([ROOT])
+            .filter_map(|name| self.users.get_key_value(name));
+        let before = Self {
+            users: users.map(|(name, user)| (name.clone(), user.clone())).collect(),
+            roles: BTreeMap::from_iter(
+                role.and_then(|role| Some((role.clone(), self.roles.get(role)?.clone()))),
+            ),
+            by_token: BTreeMap::new(),
+            ..*self
+        }
+        .indexed();
+        let after = before.clone().changed(change)?;
+        let bytes = self.bytes - before.bytes + after.bytes;
+        if bytes > self.bytes.max(AUTH_BYTES_MAX) {
+            return Err(AuthError::Full);
+        }
+        (self.is_enabled, self.revision, self.bytes) = (after.is_enabled, after.revision, bytes);
+        replace(&mut self.users, &before.users, after.users);
+        replace(&mut self.roles, &before.roles, after.roles);
+        replace(&mut self.by_token, &before.by_token, after.by_token);
+        Ok(())
     }
 
     fn user_mut(&mut self, name: &str) -> Result<&mut User, AuthError> {
@@ -211,7 +272,7 @@ impl Auth {
     /// The table after a change.
     fn changed(mut self, change: AuthChange) -> Result<Self, AuthError> {
         let ensure = |holds: bool, otherwise| if holds { Ok(()) } else { Err(otherwise) };
-        let (bytes, stamp) = (self.bytes(), self.revision + 1);
+        let stamp = self.revision + 1;
         // These two take no revision in etcd either.
         let keeps_revision = matches!(change, AuthChange::SetToken(..) | AuthChange::Enable);
         match change {
@@ -275,10 +336,16 @@ impl Auth {
             }
         }
         ensure(!self.is_enabled || self.is_root(ROOT), AuthError::RootNeeded)?;
-        ensure(self.bytes() <= bytes.max(AUTH_BYTES_MAX), AuthError::Full)?;
         self.revision += u64::from(!keeps_revision);
         Ok(self.indexed())
     }
+}
+
+fn replace<K: Ord, V>(all: &mut BTreeMap<K, V>, before: &BTreeMap<K, V>, after: BTreeMap<K, V>) {
+    for key in before.keys() {
+        all.remove(key);
+    }
+    all.extend(after);
 }
 
 /// Whether the permissions together contain every key of the span.
@@ -308,7 +375,7 @@ fn covers<'a>(permissions: impl Iterator<Item = &'a Permission>, span: &Span) ->
 }
 
 impl KvState {
-    /// The users and roles. Each change replaces the allocation, so [`Arc::ptr_eq`] shows that a copy is current.
+    /// The users and roles. A change replaces a shared allocation, so [`Arc::ptr_eq`] shows that a copy is current.
     #[must_use]
     pub const fn auth(&self) -> &Arc<Auth> {
         &self.auth
@@ -324,11 +391,8 @@ impl KvState {
 
     pub(crate) fn change_auth(&mut self, change: AuthChange) -> Outcome {
         self.upgrade();
-        match Auth::clone(&self.auth).changed(change) {
-            Ok(auth) => {
-                self.auth = Arc::new(auth);
-                self.done()
-            }
+        match Arc::make_mut(&mut self.auth).apply(change) {
+            Ok(()) => self.done(),
             Err(why) => Outcome::Declined(Declined::Auth(why)),
         }
     }
@@ -386,5 +450,50 @@ impl KvState {
         leases.into_iter().all(|lease| {
             !self.is_foreign_lease(lease, owner) && self.leases.keys(lease).is_none_or(may_write_all)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn change_of_a_part_gives_the_result_of_changing_the_whole_table() {
+        let (mut auth, mut seed) = (Auth::default(), 1_u32);
+        for _ in 0..5000 {
+            seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            let [kind, user, role, _] = seed.to_be_bytes();
+            let token = [user % 3; 32];
+            let [user, role] =
+                [user, role].map(|name| Arc::<str>::from([ROOT, "a", "b"][usize::from(name % 3)]));
+            let span = Span::of_prefix(user.as_bytes());
+            let change = match kind % 12 {
+                0 => AuthChange::Enable,
+                1 => AuthChange::Disable,
+                2 => AuthChange::AddUser(user, None),
+                3 => AuthChange::DeleteUser(user),
+                4 => AuthChange::SetPassword(user, PasswordHash(b"hash"[..].into())),
+                5 => AuthChange::GrantRole(user, role),
+                6 => AuthChange::RevokeRole(user, role),
+                7 => AuthChange::AddRole(role),
+                8 => AuthChange::DeleteRole(role),
+                9 => AuthChange::GrantPermission(
+                    role,
+                    Permission {
+                        span,
+                        access: Access::Read,
+                    },
+                ),
+                10 => AuthChange::RevokePermission(role, span),
+                _ => AuthChange::SetToken(
+                    user.clone(),
+                    auth.users.get(&user).map_or(0, |user| user.stamp),
+                    token,
+                ),
+            };
+            let (before, whole) = (auth.clone(), auth.clone().changed(change.clone()));
+            assert_eq!(auth.apply(change).err(), whole.clone().err());
+            assert_eq!(auth, whole.unwrap_or(before));
+        }
     }
 }
