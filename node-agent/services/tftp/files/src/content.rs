@@ -187,7 +187,8 @@ impl ContentStore {
     ) -> Result<BlobWriter, ContentError> {
         let known = likely
             .filter(|hash| self.size(hash) == Some(size))
-            .or_else(|| self.of_size(size));
+            // The search visits all content, which a second copy of one chunk is not worth.
+            .or_else(|| (size > CHUNK_BYTES).then(|| self.of_size(size)).flatten());
         BlobWriter::create(self.clone(), None, bytes_max, known).await
     }
 

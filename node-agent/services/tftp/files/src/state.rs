@@ -147,10 +147,10 @@ impl TftpState {
 
     /// The content for which running sessions need a netascii conversion.
     pub fn netascii_contents(&self) -> impl Iterator<Item = ContentHash> {
-        self.contents
-            .iter()
-            .filter(|(_, content)| content.netascii_sessions > 0)
-            .map(|(hash, _)| *hash)
+        let text = self
+            .sessions()
+            .filter(|record| record.fixed.mode == TransferMode::Netascii);
+        BTreeSet::from_iter(text.map(|record| record.fixed.content)).into_iter()
     }
 
     /// Bytes of all referenced content, each counted once.

@@ -19,6 +19,9 @@ const FETCHES_MAX: usize = 2;
 /// Log entries arrive in bursts, so the state is checked at most this often.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
+/// A search for missing content visits all content. This pause keeps searches to a few percent of a core.
+const PAUSE_PER_CONTENT: Duration = Duration::from_micros(4);
+
 /// How often to check for missing content even if the state is unchanged: a file may have disappeared from the disk.
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
 
@@ -121,6 +124,13 @@ impl<G: Group> FilesOf<G> {
                     }
                     sleep(DEBOUNCE).await;
                 }
+                let contents = self.inner.group.local(|state| state.referenced().len());
+                sleep(
+                    PAUSE_PER_CONTENT
+                        .saturating_mul(u32::try_from(contents).unwrap_or(u32::MAX))
+                        .min(RECHECK_EVERY),
+                )
+                .await;
             };
             tokio::select! {
                 () = changed => {}
