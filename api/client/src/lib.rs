@@ -278,6 +278,14 @@ impl AdminClient {
             .await
     }
 
+    /// `POST /v1/files`: stores all files of a tar archive of up to 4 MiB, or none. Safe to retry.
+    pub async fn put_files(&self, archive: Bytes) -> Result<(), ClientError> {
+        let request = self
+            .request(Method::POST, &["v1", "files"])?
+            .header(header::CONTENT_TYPE, "application/x-tar");
+        self.send(request, Body::new(archive)).await.map(drop)
+    }
+
     /// `GET /v1/files/{name}`: the response body is the file, and its `ETag` is the file's version.
     pub async fn get_file(&self, name: &str) -> Result<Response, ClientError> {
         let request = self.request(Method::GET, &file_path(name)?)?;

@@ -40,7 +40,7 @@ const ROUTES: &[(&str, Access, Access)] = &[
     ("/readyz", Public, Never),
     ("/metrics", Public, Never),
     ("/v1/status", Public, Never),
-    ("/v1/files", Rules(&[Read, Files, Backup]), Never),
+    ("/v1/files", Rules(&[Read, Files, Backup]), Token(&[Files])),
     ("/v1/files/", Rules(&[Read, Files]), Token(&[Files])),
     ("/v1/names", Rules(&[Read, Files]), Never),
     ("/v1/devices", Rules(&[Read, Files]), Never),
@@ -120,7 +120,7 @@ pub(super) async fn decide(State(admin): Shared, request: Request, next: Next) -
                     .0
                     .as_ref()
                     .map_or("the group's token", |token| &token.name);
-                let log = if parts.uri.path().contains("/v1/files/") {
+                let log = if parts.uri.path().contains("/v1/files") {
                     base::audit::file_change
                 } else {
                     base::audit::change

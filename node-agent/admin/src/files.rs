@@ -29,6 +29,9 @@ pub use super::file_error::FileError;
 use super::trash::Trash;
 use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
 
+/// Small files, each with its name.
+pub type Batch = Vec<(String, Bytes)>;
+
 /// Files that a group holds.
 pub trait FileStore: Send + Sync + 'static {
     /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
@@ -48,6 +51,11 @@ pub trait FileStore: Send + Sync + 'static {
         length: Option<u64>,
         body: ByteStream,
     ) -> BoxFuture<'_, Result<FileInfo, FileError>>;
+    /// Stores all of these files, or none.
+    fn put_all(&self, _files: Batch) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async { Err(FileError::Inapplicable("store the files one by one".to_owned())) })
+    }
+
     /// A file and its bytes.
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
     /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
@@ -90,7 +98,7 @@ fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
 /// Builds the routes of the file API. They return 404 if the service has no files.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
-        .route("/v1/files", get(list))
+        .route("/v1/files", get(list).post(super::file_batch::put_all))
         .route("/v1/files/{*path}", get(read).put(put).delete(remove))
         .route("/v1/content/{sha256}", get(read_content))
         .route("/v1/names", get(explain))

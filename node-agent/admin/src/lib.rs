@@ -11,6 +11,7 @@ mod body;
 mod changes;
 mod config;
 pub mod devices;
+mod file_batch;
 mod file_error;
 pub mod files;
 pub mod hub;

@@ -3,6 +3,8 @@
 //! Unchanged files are not uploaded again. A file that cannot be served or stored does not stop the import: the result
 //! lists it, with the reason.
 
+mod batch;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -95,9 +97,13 @@ pub(super) async fn import_into(
         .extend(left_out.map(|skipped| left_out_as(&skipped.source, &skipped.reason)));
     let (files, known) = (&found.files, &known);
     let only_adds = source == Some(LOCAL_ROOT) && is_first_contact(leader, dir).await?;
-    let mut outcomes = stream::iter(0..files.len())
+    let (small, mut single): (Vec<_>, Vec<_>) = files.iter().cloned().partition(|file| {
+        source.is_none() && file.size <= batch::FILE_BYTES_MAX && !known.contains_key(file.path.as_str())
+    });
+    single.extend(batch::upload(leader, small, &mut imported).await?);
+    let mut outcomes = stream::iter(0..single.len())
         .map(|index| {
-            let file = &files[index];
+            let file = &single[index];
             import_file(leader, file, known.get(file.path.as_str()), source, only_adds)
         })
         .buffer_unordered(FILES_AT_ONCE);

@@ -234,6 +234,19 @@ impl FileStore for Adapter {
         })
     }
 
+    fn put_all(&self, files: admin_server::files::Batch) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async move {
+            self.check_own()?;
+            let files = files
+                .into_iter()
+                .map(|(path, bytes)| Ok((checked(&path)?, bytes)));
+            self.files
+                .put_all(files.collect::<Result<_, FileError>>()?)
+                .await
+                .map_err(put_error)
+        })
+    }
+
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {
         Box::pin(async move {
             let path = checked(&path)?;

@@ -11,6 +11,7 @@
 //! Paths on disk are built from hashes only, never from client input. A file is renamed into place after it has been
 //! hashed and fsynced, so every file in `ab/` is complete. Each read from the disk is verified (`integrity.rs`).
 
+mod batch;
 mod cache;
 mod checksums;
 mod derive;

@@ -6,6 +6,7 @@
 //! the loss of any minority. Members outside that quorum fetch the content when they apply the entry.
 
 mod background;
+mod batch;
 mod cache;
 mod change;
 mod error;
@@ -112,6 +113,7 @@ struct Inner<G: Group> {
     received: Semaphore,
     puts: Semaphore,
     urgent: Semaphore,
+    batches: Arc<Semaphore>,
 }
 
 /// The size and hash that a sender declares for a file in advance. A put whose data differs fails.
@@ -190,6 +192,7 @@ impl<G: Group> FilesOf<G> {
             received: Semaphore::new(RECEIVED_MAX),
             puts: Semaphore::new(PUTS_MAX),
             urgent: Semaphore::new(URGENT_FETCHES_MAX),
+            batches: Arc::new(Semaphore::new(batch::WRITES_MAX)),
         };
         Self {
             inner: Arc::new(inner),

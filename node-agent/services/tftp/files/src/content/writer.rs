@@ -417,7 +417,7 @@ impl Drop for TempFile {
 }
 
 /// Fsyncs a directory, so that its entries survive a power loss.
-fn sync_dir(dir: &Path) -> Result<(), ContentError> {
+pub(super) fn sync_dir(dir: &Path) -> Result<(), ContentError> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())
         .map_err(|error| ContentError::io("sync", dir, error))

@@ -81,6 +81,8 @@ pub(super) enum Request {
     ChangeFrom(Change),
     /// Change what the group knows about this file source. Only the leader accepts it.
     Record(String, SourceChange),
+    /// Store these contents on disk. Members before log format 10 refuse it.
+    Store(Vec<Bytes>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -259,6 +261,7 @@ impl<G: Group> FilesOf<G> {
                 let files = self.clone();
                 with_keepalives(async move { files.handle_record(source, change).await })
             }
+            Ok(Request::Store(contents)) => with_keepalives(self.clone().handle_store(contents)),
             Err(reason) => refused(&reason),
         }
     }
@@ -375,6 +378,11 @@ impl<G: Group> FilesOf<G> {
             size,
             source: self.inner.group.id(),
         });
+        self.await_held(peer, request).await
+    }
+
+    /// Sends a `Hold` or a `Store`, and waits until the peer has the content.
+    pub(super) async fn await_held(&self, peer: NodeId, request: Bytes) -> Result<(), String> {
         let mut replies = self.ask(peer, request).await?;
         loop {
             match next_response(&mut replies).await? {

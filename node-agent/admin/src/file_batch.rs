@@ -1,0 +1,86 @@
+//! `POST /v1/files`: stores the files of a small tar archive in one step.
+
+use std::io::{self, Read as _};
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+
+use super::body::{drain, timed};
+use super::file_error::FileError;
+use super::{ErrorResponse, Shared};
+
+/// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.
+const ARCHIVE_BYTES_MAX: usize = 4 << 20;
+
+pub(super) async fn put_all(State(admin): Shared, body: Body) -> Result<StatusCode, ErrorResponse> {
+    let broken = |error: io::Error| {
+        admin.file_refusal(FileError::BodyBroken(format!(
+            "the tar archive cannot be read: {}",
+            base::printable(&error.to_string())
+        )))
+    };
+    let (mut body, mut archive) = (timed(body), Vec::new());
+    while let Some(chunk) = body.try_next().await.map_err(broken)? {
+        archive.extend_from_slice(&chunk);
+        if archive.len() > ARCHIVE_BYTES_MAX {
+            drain(body).await;
+            return Err(ErrorResponse::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "an archive may have at most 4 MiB",
+            ));
+        }
+    }
+    let stored = admin.files()?.put_all(unpack(&archive).map_err(broken)?).await;
+    stored
+        .map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| admin.file_refusal(error))
+}
+
+fn unpack(archive: &[u8]) -> io::Result<Vec<(String, Bytes)>> {
+    // The library takes an archive that is cut between two files for a complete one.
+    if !archive.ends_with(&[0; 1024]) {
+        return Err(io::Error::other("it is compressed, or lacks its end"));
+    }
+    let mut files = Vec::new();
+    for entry in tar::Archive::new(archive).entries()? {
+        let (mut entry, mut bytes) = (entry?, Vec::new());
+        let (name, kind) = (
+            base::bytes::escape(&entry.path_bytes()).into_owned(),
+            entry.header().entry_type(),
+        );
+        if kind.is_dir() || kind.is_pax_global_extensions() {
+            continue;
+        }
+        if !kind.is_file() || entry.read_to_end(&mut bytes)? as u64 != entry.size() {
+            return Err(io::Error::other(format!(
+                "{name} is not a complete, regular file"
+            )));
+        }
+        files.push((name, bytes.into()));
+    }
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archive_that_is_cut_or_has_a_link_is_refused_whole() {
+        let pack = |kind| {
+            let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+            header.set_entry_type(kind);
+            header.set_size(2048);
+            archive.append_data(&mut header, "a", &[0; 2048][..]).unwrap();
+            archive.into_inner().unwrap()
+        };
+        let whole = pack(tar::EntryType::Regular);
+        assert_eq!(unpack(&whole).unwrap(), [("a".to_owned(), vec![0; 2048].into())]);
+        for broken in [&[], &whole[..2048], &pack(tar::EntryType::Symlink)[..]] {
+            unpack(broken).unwrap_err();
+        }
+    }
+}
