@@ -116,15 +116,19 @@ impl Kv {
         until: Shutdown,
     ) -> BoxFuture<'static, Result<(), ServeError>> {
         Box::pin(async move {
-            let (tasks, first) = (TaskTracker::new(), live.borrow_and_update().clone());
-            let limit = ConnectionLimit::new(first.connections_max, 0);
-            let layers = Layers::start(
-                options.settings(first),
-                options.cache.clone(),
-                &replica,
-                until.clone(),
-                &tasks,
-            )?;
+            let tasks = TaskTracker::new();
+            // The borrow holds newer settings back until the handle through which their tokens take effect is filled.
+            let (limit, layers) = {
+                let first = live.borrow_and_update();
+                let layers = Layers::start(
+                    options.settings(first.clone()),
+                    options.cache.clone(),
+                    &replica,
+                    until.clone(),
+                    &tasks,
+                )?;
+                (ConnectionLimit::new(first.connections_max, 0), layers)
+            };
             let own = Listener::bind(options.member_listen)
                 .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
             replica.health().well(MEMBER_PORT);
@@ -132,7 +136,7 @@ impl Kv {
             let connections = Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone()));
             let reconfigure = async {
                 while live.changed().await.is_ok() {
-                    let live = live.borrow_and_update().clone();
+                    let live = live.borrow_and_update();
                     limit.set(live.connections_max, 0);
                     layers.handles.reconfigure(&live, &tasks);
                 }

@@ -185,7 +185,16 @@ impl StreamDriver {
     async fn cancel_forbidden(&mut self) -> Result<(), StreamClosed> {
         self.tokens.mark_unchanged();
         let renewed = self.service.handles.authenticator.renew(&self.grant);
-        self.grant = renewed.map_err(|_| StreamClosed)?;
+        self.grant = match renewed {
+            Ok(grant) => grant,
+            Err(refusal) => {
+                self.responses
+                    .send(Err(crate::errors::refused(refusal)))
+                    .await
+                    .ok();
+                return Err(StreamClosed);
+            }
+        };
         for id in self.watches.remove_forbidden(&self.grant) {
             let cancelled = WatchResponse {
                 canceled: true,

@@ -1,6 +1,7 @@
 //! Locks and elections, compatible with etcd's: contenders queue as keys with a common prefix, and the key with the
 //! lowest creation revision holds the lock or is the election's leader.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use kv_store::etcd::{
 use kv_store::{Change, Key, KvState, NewLease, Outcome, Value};
 use replication::{Replica, Shutdown};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use crate::access::{Authenticator, Grant, Level, ended_by};
@@ -39,6 +41,8 @@ pub struct Locks {
     tasks: TaskTracker,
     /// The service's runtime, for cleanups that start in a destructor.
     runtime: Handle,
+    /// One for each waiting request.
+    attempts: watch::Sender<BTreeSet<(Key, u64)>>,
 }
 
 /// A contender's key in a lock's queue.
@@ -72,10 +76,31 @@ pub enum LockError {
     Unexpected(Box<Outcome>),
 }
 
+/// One request's exclusive use of a lock name with a lease on this member. A retry thus cannot take over a key that the
+/// cleanup of its cancelled predecessor then deletes.
+struct Attempt(Arc<Locks>, (Key, u64));
+
+impl Attempt {
+    async fn begin(locks: &Arc<Locks>, id: (Key, u64)) -> Self {
+        let mut changes = locks.attempts.subscribe();
+        while !locks.attempts.send_if_modified(|all| all.insert(id.clone())) {
+            changes.changed().await.ok();
+        }
+        Self(locks.clone(), id)
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.0.attempts.send_if_modified(|all| all.remove(&self.1));
+    }
+}
+
 /// Removes a contender from the queue if its client disconnects while waiting.
 struct QueueGuard<'a> {
     locks: &'a Arc<Locks>,
     contender: Option<&'a Contender>,
+    attempt: Option<Attempt>,
 }
 
 impl Drop for QueueGuard<'_> {
@@ -83,7 +108,7 @@ impl Drop for QueueGuard<'_> {
         let Some(contender) = self.contender.cloned() else {
             return;
         };
-        let locks = self.locks.clone();
+        let (locks, attempt) = (self.locks.clone(), self.attempt.take());
         let cleanup = async move {
             let (terms, grant) = (RequestOptions::default(), Grant::of_member());
             let member = Requester {
@@ -94,6 +119,7 @@ impl Drop for QueueGuard<'_> {
             };
             // If the resignation fails, the contender's key is removed when its lease expires.
             locks.resign(&contender, member).await.ok();
+            drop(attempt);
         };
         self.locks.tasks.spawn_on(cleanup, &self.locks.runtime);
     }
@@ -115,6 +141,7 @@ impl Locks {
             limits,
             tasks,
             runtime: Handle::current(),
+            attempts: watch::Sender::default(),
         }
     }
 
@@ -139,13 +166,28 @@ impl Locks {
             0 => self.grant_lease(requester).await?,
             lease => lease,
         };
+        let mut revoked = pin!(self.authenticator.revoked(requester.grant, may_write));
+        let attempt = tokio::select! {
+            biased;
+            refusal = &mut revoked => return Err(RequestError::Denied(refusal).into()),
+            attempt = Attempt::begin(self, (name.into(), lease)) => attempt,
+        };
+        // The wait for an earlier attempt is part of the wait for the lock, which has no deadline.
+        let deadline = match requester.deadline.is_over() {
+            true => Deadline::new(CLEANUP_TIMEOUT, self.limits.doubt()),
+            false => requester.deadline,
+        };
+        let requester = Requester {
+            deadline,
+            ..requester
+        };
         let contender = self.join(&prefix, lease, value, requester).await?;
         let mut guard = QueueGuard {
             locks: self,
             contender: Some(&contender),
+            attempt: Some(attempt),
         };
         let earlier = last_before(&prefix, contender.created);
-        let mut revoked = pin!(self.authenticator.revoked(requester.grant, may_write));
         let mut applied = self.replica.applied();
         applied.mark_changed();
         // Every waiter wakes on every change of the store. To keep that cheap, a waiter searches the queue again only
@@ -345,7 +387,7 @@ impl Locks {
 struct Observer {
     locks: Arc<Locks>,
     prefix: Vec<u8>,
-    applied: tokio::sync::watch::Receiver<u64>,
+    applied: watch::Receiver<u64>,
     /// Modification revision of the holder that was sent last.
     last_modified: u64,
     until: Shutdown,

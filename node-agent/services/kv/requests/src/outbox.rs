@@ -206,28 +206,20 @@ impl Outbox {
             at
         });
         drop(slot);
-        match stored.await.unwrap_or_else(|_| Err(stopping())) {
-            Ok(()) => {
-                self.shared.changed.send_replace(());
-                Ok(at)
-            }
-            Err(reason) => {
-                let mut locked = self.shared.locked();
-                locked.writes.forget(at);
-                locked.numbers.retain(|(number, _)| *number != at);
-                Err(reason)
-            }
-        }
+        stored.await.unwrap_or_else(|_| Err(stopping())).map(|()| at)
     }
 
     /// Returns two views of a key: its item with the queued offline writes applied (`None` if none is queued), and its
     /// item in the replicated state.
     pub(crate) fn shows(&self, key: &str) -> (Option<PendingItem>, Option<Item>) {
-        self.replica.local(|state| {
-            let present = state.get(key);
-            let locked = self.shared.locked();
-            (locked.writes.shows(key, present, locked.synced), present.cloned())
-        })
+        self.replica
+            .local(|state| (self.shows_in(state, key), state.get(key).cloned()))
+    }
+
+    /// The first view of [`Outbox::shows`], for a caller that holds the state's lock.
+    pub(crate) fn shows_in(&self, state: &KvState, key: &str) -> Option<PendingItem> {
+        let locked = self.shared.locked();
+        locked.writes.shows(key, state.get(key), locked.synced)
     }
 
     /// The keys of the queued writes that match `is_wanted`.
@@ -408,7 +400,7 @@ async fn write(
         let outcome = match disk.take() {
             None => Err(shared.locked().failed.clone().unwrap_or_default()),
             Some(mut taken) => {
-                let rewrite_records = match shared.rewrite_records(clears, taken.wants_rewrite()) {
+                let rewrite_records = match shared.rewrite_records(clears, taken.wants_rewrite(), last) {
                     // Sync the Raft log before the outbox file is rewritten without the merged writes. After a restart
                     // without a quorum, this member can serve those writes only if its log records them as committed.
                     Some(all) if replica.keep_applied().await.is_ok() => Some(all),
@@ -433,10 +425,7 @@ async fn write(
                 }
             }
         };
-        if outcome.is_ok() {
-            let mut locked = shared.locked();
-            locked.synced = locked.synced.max(last);
-        }
+        shared.settle(last, outcome.is_ok());
         for done in waiting {
             // Fails if the client has disconnected.
             done.send(outcome.clone()).ok();
@@ -445,12 +434,34 @@ async fn write(
 }
 
 impl OutboxShared {
-    /// The records for a rewritten outbox file, that is, all queued writes; `None` if no rewrite is due.
-    fn rewrite_records(&self, clears: bool, wants_rewrite: bool) -> Option<Vec<OutboxRecord>> {
+    /// Releases the writes up to the number `last` for the merge, or drops them. Their clients may have disconnected.
+    fn settle(&self, last: u64, is_stored: bool) {
+        let mut locked = self.locked();
+        if is_stored {
+            locked.synced = locked.synced.max(last);
+        } else {
+            let failed = locked.synced + 1..=last;
+            let numbers = locked.writes.iter().map(|entry| entry.write.number);
+            for number in Vec::from_iter(numbers.filter(|number| failed.contains(number))) {
+                locked.writes.forget(number);
+            }
+            locked.numbers.retain(|(number, _)| !failed.contains(number));
+        }
+        drop(locked);
+        self.changed.send_replace(());
+    }
+
+    /// The records for a rewritten outbox file: the stored writes, and those up to `last`; `None` if no rewrite is due.
+    fn rewrite_records(&self, clears: bool, wants_rewrite: bool, last: u64) -> Option<Vec<OutboxRecord>> {
         let locked = self.locked();
         let is_due = wants_rewrite || (clears && locked.writes.is_empty());
         is_due.then(|| {
-            let writes = locked.writes.iter().cloned().map(OutboxRecord::from);
+            let writes = locked
+                .writes
+                .iter()
+                .take_while(|entry| entry.write.number <= last.max(locked.synced))
+                .cloned()
+                .map(OutboxRecord::from);
             std::iter::once(OutboxRecord::Last(locked.writes.last()))
                 .chain(writes)
                 .collect()

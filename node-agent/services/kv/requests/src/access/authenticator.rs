@@ -108,8 +108,9 @@ impl Authenticator {
     /// Replaces the tokens, and starts the task that reloads them. The task of the former ones ends by itself.
     pub(crate) fn set_tokens(&self, live: &LiveSettings, tasks: &TaskTracker) {
         if let Some(tokens) = &live.tokens {
-            let changed = self.changed.clone();
+            let (changed, generation) = (self.changed.clone(), self.generation.clone());
             tasks.spawn(tokens.watch(move |alarm| {
+                generation.fetch_add(1, Ordering::SeqCst);
                 changed.send_replace(());
                 log_change(alarm);
             }));
@@ -462,8 +463,10 @@ pub fn ended_by<T: Send + 'static>(
         let Some((items, last)) = &mut open else {
             return Poll::Ready(None);
         };
+        // In this order, no item passes that another thread wrote after `last`.
+        let item = items.poll_next_unpin(context);
         match last.poll_unpin(context) {
-            Poll::Pending => items.poll_next_unpin(context),
+            Poll::Pending => item,
             Poll::Ready(last) => {
                 open = None;
                 Poll::Ready(Some(last))

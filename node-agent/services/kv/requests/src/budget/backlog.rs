@@ -29,7 +29,8 @@ impl<T: Send + 'static> Backlog<T> {
             if let Some(queue) = queue.upgrade() {
                 let mut queue = locked(&queue);
                 queue.close();
-                while queue.try_recv().is_ok() {}
+                // A sender on another thread may be just about to add its entry.
+                while !matches!(queue.try_recv(), Err(mpsc::error::TryRecvError::Disconnected)) {}
             }
         });
         (BacklogSender { entries, transfer }, Self(receiver))

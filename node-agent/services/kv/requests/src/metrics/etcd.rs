@@ -221,6 +221,7 @@ impl EtcdMetrics {
         let (used, keys, revision) = replica.local(read);
         self.raft.retain(&replica.members());
         let mut families = self.registry.gather();
+        let applied = *replica.applied().borrow();
         let gauges = [
             (
                 "etcd_server_has_leader",
@@ -240,7 +241,7 @@ impl EtcdMetrics {
             (
                 "etcd_server_proposals_applied_total",
                 "The last applied log index.",
-                *replica.applied().borrow(),
+                applied,
             ),
             (
                 "etcd_server_quota_backend_bytes",

@@ -85,21 +85,21 @@ fn overlaid(
     queued: BTreeSet<Arc<str>>,
 ) -> (Vec<Pair>, u64) {
     let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
-    let (mut records, revision) = replica.local(|state| {
+    let (records, revision) = replica.local(|state| {
         let stored = state.find(&Range::now(span.clone())).unwrap_or_default();
         let is_unexpired = |pair: &Pair| !state.is_overdue(&pair.key, now, leaderless);
         let unexpired = stored.pairs.into_iter().filter(is_unexpired);
-        let records: BTreeMap<Key, Record> = unexpired.map(|pair| (pair.key, pair.record)).collect();
+        let mut records: BTreeMap<Key, Record> = unexpired.map(|pair| (pair.key, pair.record)).collect();
+        // The state's lock keeps a write from leaving the outbox between the two reads.
+        for key in queued {
+            match outbox.shows_in(state, &key) {
+                Some(PendingItem(Some(item))) => records.entry(key.into()).or_default().value = item.value,
+                Some(PendingItem(None)) => drop(records.remove(key.as_bytes())),
+                None => {}
+            }
+        }
         (records, state.revision())
     });
-    for key in queued {
-        match outbox.shows(&key) {
-            (Some(PendingItem(Some(item))), _) => records.entry(key.into()).or_default().value = item.value,
-            (Some(PendingItem(None)), _) => drop(records.remove(key.as_bytes())),
-            // The write was merged in the meantime.
-            (None, _) => {}
-        }
-    }
     let pairs = records.into_iter().map(|(key, record)| Pair { key, record });
     (pairs.collect(), revision)
 }
