@@ -63,6 +63,11 @@ pub(crate) enum Apply {
     /// The leader did not take the group's configuration.
     #[error("changing the group's configuration failed")]
     Config(#[source] StepError),
+    /// The resource names a file with tokens, users or rules that does not exist.
+    #[error(
+        "the {object} or its key `{key}` is missing: running members keep its last content, and new pods cannot start"
+    )]
+    MissingFile { object: String, key: String },
     /// The storage class does not let volumes grow.
     #[error(
         "the volume claim {claim} cannot grow to {size}: {why}; its storage class must have `allowVolumeExpansion`, or set \

@@ -23,6 +23,8 @@ use crate::members::Members;
 use crate::memory::ResourceStates;
 use crate::metrics::Metrics;
 use crate::observe::Stores;
+use crate::plan::failures::Failure;
+use crate::plan::requeue;
 use crate::status::events;
 use crate::validate::Settings;
 
@@ -132,6 +134,7 @@ struct ReconcileFailed {
     last_error: String,
     failures: u32,
     is_conflict: bool,
+    backoff_max: Duration,
 }
 
 async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<Action, ReconcileFailed> {
@@ -194,6 +197,11 @@ async fn complain<K: Group>(
         last_error,
         failures: memory.failures,
         is_conflict,
+        // No watch reports a changed Secret, and a revocation in it must not wait for the backoff.
+        backoff_max: match error.failure() {
+            Failure::ApiServer => BACKOFF_MAX,
+            _ => requeue::COMPLETE,
+        },
     }
 }
 
@@ -202,7 +210,7 @@ fn on_error<K: Group>(_: Arc<K>, error: &ReconcileFailed, _: Arc<Context>) -> Ac
         return Action::requeue(CONFLICT_RETRY);
     }
     let exponent = error.failures.min(BACKOFF_EXPONENT_MAX);
-    let full = (BACKOFF_MIN * (1 << exponent)).min(BACKOFF_MAX);
+    let full = (BACKOFF_MIN * (1 << exponent)).min(error.backoff_max);
     // Jitter of up to half the delay keeps many resources from being retried at the same moment.
     let part = rand::random_range(0.5..1.0);
     Action::requeue(full.mul_f64(part))
@@ -220,7 +228,7 @@ const CONFLICT_RETRY: Duration = Duration::from_millis(300);
 /// Minimum backoff after a failed reconcile.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-/// Maximum backoff after a failed reconcile.
+/// Maximum backoff after a failed request to the API server.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Maximum exponent of the backoff: 2^9 s already exceeds `BACKOFF_MAX`.

@@ -143,6 +143,13 @@ fn token_changes(space: &Namespace<'_>, client: &ClientPod<'_>) -> anyhow::Resul
     let load = RequestLoop::start(client, "put", &put("kept"))?;
     load.await_more(5)?;
     live(&store, || allow("new"))?;
+    // The mounted copies still have the old token, and must not come into force.
+    space.kubectl(&["delete", "secret", "access"])?;
+    eventually("the status names the Secret", DEADLINE, || {
+        let status = space.kubectl(&["get", "kvcluster", "store", "-o", "jsonpath={.status.conditions}"])?;
+        ensure!(status.contains("the Secret access or its key"), "{status}");
+        Ok(())
+    })?;
     client.run(&["sh", "-c", &put("new")])?;
     let refusal = client
         .run(&["sh", "-c", &put("old")])

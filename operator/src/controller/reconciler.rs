@@ -162,6 +162,13 @@ impl<K: Group> GroupReconciler<'_, K> {
         let slices_again = self.slices(memory).await?;
         // A configuration that the leader refuses must not hold up repairs, so its error is returned last.
         let configured = self.send_config(memory, &secret.token).await;
+        if matches!(
+            (&configured, &self.plan.action),
+            (Err(Apply::MissingFile { .. }), plan::Action::Replace { .. })
+        ) {
+            // The new pod could not start.
+            return configured.map(|()| slices_again);
+        }
         let mut executor = ActionExecutor {
             client,
             members: &self.context.shared.members,

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
 use operator_api::admin::config::ApplyConfig;
-use operator_api::config::group::GroupConfig;
+use operator_api::config::group::{GroupConfig, STORED};
 
 use super::GroupReconciler;
 use crate::apply::Apply;
@@ -14,8 +14,30 @@ use crate::validate::hash;
 use crate::{observe, plan};
 
 impl<K: Group> GroupReconciler<'_, K> {
-    /// Sends the configuration, unless the group is known to have it.
+    /// Sends the configuration. The group keeps its copy of a file whose object is missing, which is then the error.
     pub(super) async fn send_config(&self, memory: &mut ResourceState, token: &str) -> Result<(), Apply> {
+        if self.plan.is_hibernation() {
+            return Ok(());
+        }
+        let (mut config, mut found) = (GroupConfig::of_member(&self.group.agent, true), Ok(()));
+        for file in self.resource.stored_files() {
+            if let Some(content) = self.read(file).await? {
+                config.store(file.option, content);
+                continue;
+            }
+            // The copies that the kubelet has mounted may hold a revoked password.
+            config.options.insert(file.option.to_owned(), STORED.into());
+            let kind = if file.is_secret { "Secret" } else { "ConfigMap" };
+            found = Err(Apply::MissingFile {
+                object: format!("{kind} {}", file.object),
+                key: file.key.to_owned(),
+            });
+        }
+        found.and(self.send(config, memory, token).await)
+    }
+
+    /// Sends the configuration, unless the group is known to have it.
+    async fn send(&self, config: GroupConfig, memory: &mut ResourceState, token: &str) -> Result<(), Apply> {
         let Some(leader) = self
             .observed
             .leader()
@@ -23,13 +45,6 @@ impl<K: Group> GroupReconciler<'_, K> {
         else {
             return Ok(());
         };
-        let mut config = GroupConfig::of_member(&self.group.agent, true);
-        for file in self.resource.stored_files() {
-            // If the object is gone, members keep the copy that the kubelet has mounted.
-            if let Some(content) = self.read(file).await? {
-                config.store(file.option, content);
-            }
-        }
         let detail = leader.detail.as_ref();
         let (group_id, content) = (
             detail.and_then(|detail| detail.group_id.as_ref()),
@@ -90,9 +105,12 @@ impl<K: Group> GroupReconciler<'_, K> {
                 .get_opt(file.object)
                 .await
                 .map_err(failed)?;
-            map.and_then(|map| map.data?.remove(file.key))
-                .map(String::into_bytes)
+            map.and_then(|map| {
+                let text = map.data.and_then(|mut data| data.remove(file.key));
+                text.map(String::into_bytes)
+                    .or_else(|| Some(map.binary_data?.remove(file.key)?.0))
+            })
         };
-        Ok(bytes.and_then(|bytes| String::from_utf8(base::strip_bom(bytes)).ok()))
+        Ok(bytes.map(|bytes| base::bytes::escape(&base::strip_bom(bytes)).into_owned()))
     }
 }
