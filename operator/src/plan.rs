@@ -283,6 +283,12 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     let upgrade = upgrade::next(group, observed, &step);
     let upgrading = upgrade.as_ref().and_then(|upgrade| upgrade.pod.clone());
     let (action, progress) = match (membership_action(observed, &step), upgrade) {
+        // A group starts with its current options: a restore may have refused the former ones.
+        (Some(Action::Membership(Step::Initialize { .. })), Some(upgrade))
+            if upgrade.action != Action::Nothing =>
+        {
+            (upgrade.action, upgrade.progress)
+        }
         // Membership changes take priority over upgrades. But if the membership step can only wait, the upgrade
         // proceeds: the members may be waiting because their current version does not run at all.
         (Some(action), _) => (action, membership_progress(group, observed, &step)),

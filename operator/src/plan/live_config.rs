@@ -13,7 +13,13 @@ pub(crate) fn keep_config_maps(
     observed: &Observed,
     restart_hash: fn(&Validated) -> String,
 ) {
-    let is_supported = is_supported(observed);
+    // Before the bootstrap there is no log, and a restore checks the rules in the file.
+    let is_supported = is_supported(observed)
+        && observed
+            .answers
+            .values()
+            .flatten()
+            .any(|status| status.node_id.is_some());
     let keep = |pods: &mut Validated, standing: Option<&StatefulSet>| {
         let standing =
             standing.filter(|standing| standing.config_hash.as_ref() != Some(&pods.config_hash))?;

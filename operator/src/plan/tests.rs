@@ -238,6 +238,15 @@ fn group_that_is_as_wanted_is_left_alone() {
 }
 
 #[test]
+fn changed_options_reach_the_pods_before_the_bootstrap() {
+    let mut world = World::new(1);
+    world.observed.initialization = Initialization::Never;
+    world.add_empty(0);
+    world.upgrade(&[]);
+    world.check("replace boot-0 (uid-0), 1 pods, moving Upgrading");
+}
+
+#[test]
 fn bootstrap_waits_for_a_majority_of_empty_disks() {
     let mut world = World::new(3);
     world.observed.initialization = Initialization::Never;

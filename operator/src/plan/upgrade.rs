@@ -31,6 +31,12 @@ pub(super) fn next(group: &Validated, observed: &Observed, step: &Step) -> Optio
     if group.upgrade.type_ == UpgradeType::OnDelete {
         return Some(rollout.by_hand());
     }
+    if matches!(step, Step::Initialize { .. }) {
+        return Some(rollout.replace(
+            rollout.outdated().last()?,
+            "the pod is outdated, and the group does not exist yet",
+        ));
+    }
     Some(rollout.next())
 }
 
