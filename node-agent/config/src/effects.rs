@@ -36,7 +36,7 @@ pub(super) fn restricts_access(config: &GroupConfig) -> bool {
     !restrictions(config).is_empty()
 }
 
-/// Names each option and rule that keeps some clients from some data.
+/// Names each option and rule that keeps some clients from some data. Backups store these texts, so they must not change.
 pub(super) fn restrictions(config: &GroupConfig) -> BTreeSet<String> {
     let options = [TOKENS, REGISTERED_ONLY, MAP_FILE]
         .into_iter()

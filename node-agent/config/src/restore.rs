@@ -16,11 +16,15 @@ pub(super) fn export(keys: &Keys, bytes: &[u8], to: ExportTo) -> Option<Vec<u8>>
     match Version::open(&keys.of_config()?, bytes) {
         Ok(version) if !version.is_exported() => exported.clear(),
         Ok(version) if to == ExportTo::Backup && version.restricts_access() => {
-            keys::mark_restricted(&mut exported)
+            exported = keys::with_restrictions(&exported, &names(&version));
         }
         _ => {}
     }
     Some(exported)
+}
+
+fn names(version: &Version) -> Vec<String> {
+    version.config.iter().flat_map(restrictions).collect()
 }
 
 /// Whether the group keeps the configuration. An error stops the restore.
@@ -34,13 +38,18 @@ pub(super) fn keeps_config(
         Version::open(&keys, &newest.bytes)
     });
     let kept = restrictions(&GroupConfig::of_member(own, false));
-    let former = opened.as_ref().ok().and_then(|version| version.config.as_ref());
-    let lost = Vec::from_iter(&former.map(restrictions).unwrap_or_default() - &kept);
     // A restore trial has neither the secret nor the rules, and only its own machine can reach it.
     let is_private = own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback();
-    let was_closed = opened.as_ref().map_or(
-        keys::is_restricted(&newest.bytes) && !is_private,
-        Version::restricts_access,
+    let former = match &opened {
+        Ok(version) => version.restricts_access().then(|| names(version)),
+        Err(_) => keys::restrictions_of(&newest.bytes).filter(|_| !is_private),
+    };
+    let lost = Vec::from_iter(
+        former
+            .iter()
+            .flatten()
+            .filter(|name| !kept.contains(*name))
+            .cloned(),
     );
     match opened {
         Ok(_) if restores_config => Ok(true),
@@ -48,14 +57,14 @@ pub(super) fn keeps_config(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
              --restore-without-config"
         )),
-        _ if kept.is_empty() && was_closed => Err(
-            "the backup's group had access rules, and the new group would have none: add them to its options"
-                .to_owned(),
-        ),
         _ if !lost.is_empty() => Err(format!(
             "the new group would lack {}, which the backup's group had: add that to its options",
             lost.join(" and ")
         )),
+        _ if kept.is_empty() && former.is_some() => Err(
+            "the backup's group had access rules, and the new group would have none: add them to its options"
+                .to_owned(),
+        ),
         _ => {
             warn!(
                 "the group's configuration in the backup is not restored: only the new group's own access rules apply"

@@ -13,6 +13,8 @@ pub(crate) type Key = [u8; 32];
 const FORMAT: u8 = 1;
 /// The same layout, for a backup's configuration that has access rules. A restore without the key can tell that much.
 const FORMAT_RESTRICTED: u8 = 2;
+/// Names those rules too: a line for each, a zero byte, and then all of [`FORMAT`].
+const FORMAT_LABELLED: u8 = 3;
 /// HKDF salt, which separates these keys from other uses of the token. Stored configurations depend on it.
 const SALT: &[u8] = b"quorate group configuration 1";
 /// Length of a digest. It only has to tell a few values apart.
@@ -62,21 +64,35 @@ pub(super) fn seal(key: &Key, mut bytes: Vec<u8>) -> Vec<u8> {
     [&[FORMAT], &nonce[..], &bytes].concat()
 }
 
-/// Marks an encrypted configuration as one with access rules. Commit 693aa96 cannot read the result.
-pub fn mark_restricted(sealed: &mut [u8]) {
-    if let [format @ FORMAT, ..] = sealed {
-        *format = FORMAT_RESTRICTED;
-    }
+/// Adds the unencrypted names of its access rules to an encrypted configuration. They must have no control characters.
+/// Commit 693aa96 cannot read the result.
+pub fn with_restrictions(sealed: &[u8], names: &[String]) -> Vec<u8> {
+    [
+        &[FORMAT_LABELLED],
+        names.join("\n").as_bytes(),
+        &[0],
+        split_label(sealed).1,
+    ]
+    .concat()
 }
 
-/// Whether [`mark_restricted`] has marked these bytes.
-pub fn is_restricted(sealed: &[u8]) -> bool {
-    sealed.starts_with(&[FORMAT_RESTRICTED])
+/// The names that [`with_restrictions`] has added; `None` if no access rules are known. Older backups have no names.
+pub fn restrictions_of(sealed: &[u8]) -> Option<Vec<String>> {
+    let names = String::from_utf8_lossy(split_label(sealed).0);
+    matches!(sealed, [FORMAT_RESTRICTED | FORMAT_LABELLED, ..])
+        .then(|| names.lines().map(str::to_owned).collect())
+}
+
+fn split_label(bytes: &[u8]) -> (&[u8], &[u8]) {
+    match (bytes, bytes.iter().position(|byte| *byte == 0)) {
+        ([FORMAT_LABELLED, ..], Some(end)) => (&bytes[1..end], &bytes[end + 1..]),
+        _ => (&[], bytes),
+    }
 }
 
 /// Decrypts with the first of `keys` that fits.
 pub(super) fn open(keys: &[Key], bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
-    let [FORMAT | FORMAT_RESTRICTED, sealed @ ..] = bytes else {
+    let [FORMAT | FORMAT_RESTRICTED, sealed @ ..] = split_label(bytes).1 else {
         return Err(Unreadable::Newer);
     };
     let (nonce, sealed) = sealed.split_first_chunk().ok_or(Unreadable::OtherKey)?;
@@ -92,6 +108,24 @@ pub(super) fn open(keys: &[Key], bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn configuration_of_each_format_opens_and_names_its_rules_without_the_key() {
+        let (key, names) = ([7; 32], vec!["a".to_owned(), "b".to_owned()]);
+        let plain = seal(&key, b"options".to_vec());
+        let labelled = with_restrictions(&plain, &names);
+        assert!(labelled.starts_with(b"\x03a\nb\0\x01"));
+        for (bytes, names) in [
+            ([&[2], &plain[1..]].concat(), Some(vec![])),
+            (plain, None),
+            (labelled, Some(names)),
+        ] {
+            assert_eq!(
+                (open(&[key], &bytes).unwrap(), restrictions_of(&bytes)),
+                (b"options".to_vec(), names)
+            );
+        }
+    }
 
     #[test]
     fn stored_configuration_opens_only_with_its_token() {

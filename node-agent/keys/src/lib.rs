@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 pub use agreement::{KeyReport, PeerKeys};
 use cipher::Key;
-pub use cipher::{Unreadable, is_restricted, mark_restricted};
+pub use cipher::{Unreadable, restrictions_of, with_restrictions};
 pub use credentials::CredentialFiles;
 use credentials::{Credentials, InFiles};
 pub use keyring::DataKeys;

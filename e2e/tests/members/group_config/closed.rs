@@ -171,14 +171,16 @@ fn restore_without_the_former_secret_needs_access_rules() {
             )
         };
         let unrelated = json!({"kind": "tftp", "names": [{"pattern": "^key/", "refuse": true}]});
-        for (service, why) in [
-            (unrelated, "would lack the access rule for `^keys/`"),
-            (json!({"kind": "tftp"}), "the new group would have none"),
-        ] {
+        // The second round has another secret.
+        for _ in 0..2 {
             fs::remove_dir_all(machines.disk(1).join("tftp"))?;
-            let open = restore(&service)?;
+            let open = restore(&unrelated)?;
             eventually("the restore stops", DEADLINE, || {
-                ensure!(open.output().contains(why), "{}", open.output());
+                ensure!(
+                    open.output().contains("would lack the access rule for `^keys/`"),
+                    "{}",
+                    open.output()
+                );
                 Ok(())
             })?;
             drop(open);
