@@ -307,29 +307,22 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     async fn poll_list(&self) -> Result<(), String> {
         let mut list = List::clone(&self.inner.list.borrow());
         let parts = list::parts(list.len());
-        let mut known = list::digests(&list, parts);
-        if list.is_empty() && !lock(&self.inner.cache).has_connected {
-            // Force an immediate response. If the upstream group is empty too, the first poll would otherwise wait a
-            // minute.
-            known.fill(NO_DIGEST);
-        }
-        let request = encode_request(&Request::List {
-            prefixes: self.inner.options.prefixes.clone(),
-            known,
-        });
-        let request = self.inner.files.marked(request);
-        let lacks = self
-            .plan(&list, &self.own_list())
-            .fetch
-            .iter()
-            .map(|(_, size)| size)
-            .sum();
-        let asked = self.inner.link.ask(0, request, Some(lacks)).await;
+        let (mut sharing, knows_rules) = (
+            self.inner.files.inner.sharing.subscribe(),
+            self.inner.files.inner.group.is_current(),
+        );
+        let request = self.list_request(&list, parts);
+        let asked = self
+            .inner
+            .link
+            .ask(0, request, Some(self.bytes_to_fetch(&list)))
+            .await;
         let mut replies = asked.map_err(|error| error.to_string())?;
         let first = tokio::select! {
             first = replies.next() => first,
             // Restart the long poll, so that its next request tells the upstream member that this cache is complete.
             () = self.inner.complete.notified() => return Ok(()),
+            Ok(()) = sharing.changed() => return Ok(()),
         };
         let (index, group) = match first {
             Some(Ok(message)) => decode_listed(&message)?,
@@ -346,12 +339,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let is_suspect = !list.is_empty() && self.is_unrelated(index, group);
         let (mut heard, mut has_files) = (Ok(()), false);
         while let Some(message) = replies.next().await {
-            let part = message.map_err(|error| error.to_string());
-            let part = part.and_then(|part| {
-                postcard::from_bytes::<Part>(&part)
-                    .map_err(|error| format!("could not decode the file list: {error}"))
-            });
-            match part {
+            match decode_part(message) {
                 Ok(part) => {
                     has_files |= !part.files.is_empty();
                     list::replace(&mut list, part, parts);
@@ -369,9 +357,43 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 return Err(self.inner.link.refuse_empty_group());
             }
         }
+        // The group withholds protected files from a cache without rules, which does not mean that they are gone.
+        if !knows_rules
+            && self
+                .inner
+                .list
+                .borrow()
+                .keys()
+                .any(|path| !list.contains_key(path))
+        {
+            self.inner.link.accept_group(group);
+            return Err("this edge cache removes no file until it has its group's rules".to_owned());
+        }
         self.take_list(list, index, group);
         lock(&self.inner.cache).has_list |= heard.is_ok();
         heard
+    }
+
+    fn list_request(&self, list: &List, parts: usize) -> Bytes {
+        let mut known = list::digests(list, parts);
+        if list.is_empty() && !lock(&self.inner.cache).has_connected {
+            // Force an immediate response. If the upstream group is empty too, the first poll would otherwise wait a
+            // minute.
+            known.fill(NO_DIGEST);
+        }
+        let request = encode_request(&Request::List {
+            prefixes: self.inner.options.prefixes.clone(),
+            known,
+        });
+        self.inner.files.marked(request)
+    }
+
+    fn bytes_to_fetch(&self, list: &List) -> u64 {
+        self.plan(list, &self.own_list())
+            .fetch
+            .iter()
+            .map(|(_, size)| size)
+            .sum()
     }
 
     /// Accepts the file list of `group` as of its log index `index`.
@@ -711,4 +733,9 @@ impl<G: Group, L> Clone for Cache<G, L> {
             inner: Arc::clone(&self.inner),
         }
     }
+}
+
+fn decode_part(message: Result<Bytes, AskError>) -> Result<Part, String> {
+    postcard::from_bytes(&message.map_err(|error| error.to_string())?)
+        .map_err(|error| format!("could not decode the file list: {error}"))
 }

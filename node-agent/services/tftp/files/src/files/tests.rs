@@ -38,6 +38,7 @@ struct Net {
     index: Mutex<u64>,
     asked: Mutex<Vec<NodeId>>,
     format: Mutex<u32>,
+    lacks_rules: Mutex<bool>,
 }
 
 struct Member {
@@ -77,6 +78,7 @@ impl Net {
             index: Mutex::new(0),
             asked: Mutex::default(),
             format: Mutex::new(replication::LOG_FORMAT),
+            lacks_rules: Mutex::default(),
         })
     }
 
@@ -146,7 +148,7 @@ impl Group for TestGroup {
         self.member().leadership.subscribe()
     }
     fn is_current(&self) -> bool {
-        true
+        !*lock(&self.net.lacks_rules)
     }
     fn format(&self) -> u32 {
         *lock(&self.net.format)

@@ -275,3 +275,25 @@ async fn nonsense_is_refused() {
         assert!(response.unwrap_err().0.contains("1 to 256 bucket digests"));
     }
 }
+
+#[tokio::test]
+async fn cache_without_its_rules_removes_no_file() {
+    let (group, link, edge) = connected().await;
+    group.put("secret", b"x").await.unwrap();
+    let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
+    let has_it = || edge.net.members[&1].has("secret").is_some();
+    run_until(&cache, has_it).await;
+    *lock(&edge.net.lacks_rules) = true;
+    group.files[&1].remove(path("secret")).await.unwrap();
+    run_until(&cache, || {
+        !has_it()
+            || cache
+                .progress()
+                .trouble
+                .is_some_and(|(_, why)| why.contains("rules"))
+    })
+    .await;
+    assert!(has_it());
+    *lock(&edge.net.lacks_rules) = false;
+    run_until(&cache, || !has_it()).await;
+}
