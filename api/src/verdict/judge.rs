@@ -78,7 +78,7 @@ impl View<'_> {
             Finding::new(
                 NO_LEADER,
                 problem,
-                "if that lasts, check the network between them",
+                "if that lasts, check their disks and the network between them",
             )
         } else {
             let advice = format!(

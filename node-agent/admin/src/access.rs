@@ -150,6 +150,10 @@ async fn admit(admin: &Admin, parts: &Parts) -> Result<Option<Authorized>, Error
     match (access, authenticate(admin, parts).await) {
         (Never, _) => Err(wrong_method()),
         (Rules(scopes) | Token(scopes), Ok(Authorized(Some(token)))) if !scopes.contains(&token.scope) => {
+            base::audit::failed_login(
+                &format!("{}, outside its scope", token.name),
+                &client(parts).to_string(),
+            );
             Err(out_of_scope(&token))
         }
         (_, Ok(authorized)) => Ok(Some(authorized)),

@@ -458,7 +458,7 @@ fn render(files: &[FileInfo]) -> String {
 }
 
 /// The hint for the user when access rules may have hidden files from a listing.
-const FILTERED: &str = "access rules may hide files from you: pass the group's token with --token-file";
+const FILTERED: &str = "access rules may hide files from you, because your token is missing or not valid: pass the group's token with --token-file";
 
 /// Buffer size for reading a local file.
 const CHUNK_BYTES: usize = 256 << 10;
