@@ -198,16 +198,13 @@ async fn start_node<S: Service>(setup: &Setup) -> anyhow::Result<(Node, Replica<
     Ok((node, replica, live))
 }
 
-/// Runs a service in its own runtime, so that its clients cannot delay the admin port or the health reports.
-///
-/// A service with one event loop takes a current-thread runtime, in which the thread that receives a packet also answers it.
+/// Runs a service on a dedicated thread, so that the thread that receives a packet also answers it. In a shared
+/// runtime, each packet would wake a second thread.
 fn serve(
-    mut runtime: tokio::runtime::Builder,
     service: impl Future<Output = Result<(), ServeError>> + Send + 'static,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     Box::pin(async move {
-        let runtime = runtime
-            .thread_name("service-worker")
+        let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|error| ServeError(format!("starting the service's runtime: {error}")))?;

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use replication::State;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
+use crate::threads::Threads;
 use crate::{ConnectionLimit, LeaderPort, Listener, Turn};
 
 /// How long a new connection waits for a free slot when the limit is reached.
@@ -30,6 +32,7 @@ pub struct Connections<P> {
     protocol: P,
     limit: ConnectionLimit,
     tasks: TaskTracker,
+    threads: Option<Threads>,
 }
 
 impl<P: Serve> Connections<P> {
@@ -39,6 +42,17 @@ impl<P: Serve> Connections<P> {
             protocol,
             limit,
             tasks: TaskTracker::new(),
+            threads: None,
+        }
+    }
+
+    /// Spreads the connections over the current thread and one more for each further core. The environment variable
+    /// `QUORATE_THREADS` sets another number, up to 256.
+    #[must_use]
+    pub fn on_all_cores(self) -> Self {
+        Self {
+            threads: Some(Threads::new()),
+            ..self
         }
     }
 
@@ -51,7 +65,17 @@ impl<P: Serve> Connections<P> {
             let waits = waits.expect("the semaphore is never closed");
             let (stream, address) = listener.accept_present().await;
             let (protocol, limit) = (self.protocol.clone(), self.limit.clone());
-            self.tasks.spawn(async move {
+            let runtime = self
+                .threads
+                .as_ref()
+                .map_or_else(|| Arc::new(Handle::current()), Threads::pick);
+            // A socket wakes the runtime in which it is registered.
+            let (counted, stream) = (runtime.clone(), stream.into_std());
+            let connection = async move {
+                let _counted = counted;
+                let Ok(stream) = stream.and_then(TcpStream::from_std) else {
+                    return;
+                };
                 if let Some(_permit) = limit.permit_within(WAIT_MAX, address).await {
                     drop(waits);
                     protocol.serve(stream, false).await;
@@ -59,7 +83,8 @@ impl<P: Serve> Connections<P> {
                     let rejection = protocol.serve(stream, true);
                     tokio::time::timeout(REJECT_TIMEOUT, rejection).await.ok();
                 }
-            });
+            };
+            self.tasks.spawn_on(connection, &runtime);
         }
     }
 

@@ -15,6 +15,7 @@ mod limit;
 mod listener;
 mod peers;
 mod port;
+mod threads;
 
 pub use certificate::{Certificate, common_name};
 pub use connections::{Connections, Serve};
@@ -22,3 +23,4 @@ pub use limit::{ConnectionLimit, Permit};
 pub use listener::Listener;
 pub use peers::{Leader, Peers, refused};
 pub use port::{LEADER_PORT, LeaderPort, MEMBER_PORT, Port, Turn};
+pub use threads::PerThread;

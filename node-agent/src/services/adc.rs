@@ -19,7 +19,6 @@ use base::TextInput;
 use member_config::Effective;
 use operator_api::Bytes;
 use operator_api::config::{AdcClass, AdcFloodLimits, AdcFrontends, AdcRate, AdcSettings, ServiceSettings};
-use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
@@ -59,10 +58,13 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     extras.policy = policy.subscribe();
     (extras.configure, extras.vault) = (Some(set::configure(config.clone())), vault);
     let (own_certificate, ports) = (extras.own_certificate.subscribe(), options.ports());
-    let served = serve(
-        Builder::new_current_thread(),
-        Adc::serve_with_extras(options, live.clone(), extras, replica.clone(), member.until),
-    );
+    let served = serve(Adc::serve_with_extras(
+        options,
+        live.clone(),
+        extras,
+        replica.clone(),
+        member.until,
+    ));
     let (member_address, shown) = (adc.member_listen, StatusCounters::new(metrics));
     Ok(Started {
         node,

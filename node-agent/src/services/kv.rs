@@ -15,7 +15,6 @@ use kv::{AccessFiles, Kv, Metrics, Options};
 use member_config::{Effective, LiveConfig};
 use operator_api::Bytes;
 use operator_api::config::{KV_STORAGE_BYTES_MAX, KvConflictPolicy, KvSettings, ServiceSettings};
-use tokio::runtime::Builder;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -55,10 +54,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         .register(Box::new(gauges))
         .context("registering metrics")?;
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
-    let served = serve(
-        Builder::new_multi_thread(),
-        Kv::serve_with(options, live, replica.clone(), member.until),
-    );
+    let served = serve(Kv::serve_with(options, live, replica.clone(), member.until));
     let (running, checked) = (shown.clone(), check_tokens_file(config.clone(), shown.clone()));
     let started = Started {
         node,

@@ -26,7 +26,6 @@ use tftp::files::{ContentRestorer, Files};
 use tftp::sources::{PendingSources, Sources};
 use tftp::state::TftpState;
 use tftp::{Controls, HttpOptions, HttpServer, LiveSettings, Metrics, MovingAddress, Options, Tftp};
-use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use super::{Checked, Inputs, Member, Started, serve, start_node};
@@ -68,10 +67,12 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (shown, lacking, pending) = (replica.clone(), files.clone(), sources.pending());
     let web = web(tftp, member.sockets, &options, &replica)?.map(|web| web.with_controls(controls.clone()));
     let web = serve_web(web, member.until.clone());
-    let served = serve(
-        Builder::new_current_thread(),
-        Tftp::serve_with(options, controls.clone(), replica.clone(), member.until),
-    );
+    let served = serve(Tftp::serve_with(
+        options,
+        controls.clone(),
+        replica.clone(),
+        member.until,
+    ));
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let admin = Adapter::new(
         files.clone(),

@@ -133,7 +133,8 @@ impl Kv {
                 .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
             replica.health().well(MEMBER_PORT);
             let port = LeaderPort::tcp(options.listen, replica);
-            let connections = Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone()));
+            let connections =
+                Connections::new(limit.clone(), ClientConnection::new(&layers, until.clone())).on_all_cores();
             let reconfigure = async {
                 while live.changed().await.is_ok() {
                     let live = live.borrow_and_update();

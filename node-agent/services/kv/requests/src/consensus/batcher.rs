@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use front::PerThread;
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use kv_store::{Caller, Change, Command, OfflineWrite, Outcome, Owner, Request};
@@ -20,7 +21,7 @@ const QUEUE_MAX: usize = 4096;
 const BATCH_REQUESTS_MAX: usize = 1024;
 /// A log entry takes no more requests once its keys and values reach this size.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of log entries in flight. With more, each entry would hold fewer requests, and every entry has a
+/// Maximum number of a thread's log entries in flight. With more, each entry would hold fewer requests, and every entry has a
 /// fixed cost.
 const IN_FLIGHT_MAX: usize = 3;
 
@@ -98,9 +99,9 @@ impl PendingRequest {
     }
 }
 
-/// The handle of the batcher's task, which runs until all clones are dropped.
+/// The handle of the batcher's tasks, one for each thread, which run until all clones are dropped.
 #[derive(Clone)]
-pub(crate) struct Batcher(mpsc::Sender<Proposal>);
+pub(crate) struct Batcher(Arc<PerThread<mpsc::Sender<Proposal>>>);
 
 impl Batcher {
     pub(crate) fn start(
@@ -108,19 +109,22 @@ impl Batcher {
         numbers: Arc<SequenceTracker>,
         tasks: &TaskTracker,
     ) -> Self {
-        let (sender, proposals) = mpsc::channel(QUEUE_MAX);
-        let queue = ProposalQueue {
-            proposals,
-            next: None,
-        };
-        tasks.spawn(run(queue, leader, numbers));
-        Self(sender)
+        let tasks = tasks.clone();
+        Self(Arc::new(PerThread::new(move || {
+            let (sender, proposals) = mpsc::channel(QUEUE_MAX);
+            let queue = ProposalQueue {
+                proposals,
+                next: None,
+            };
+            tasks.spawn(run(queue, leader.clone(), numbers.clone()));
+            sender
+        })))
     }
 
     /// Queues a proposal; waits while the queue is full.
     pub(crate) async fn enqueue(&self, proposal: Proposal) {
         // Sending fails only at shutdown. The caller then gets no outcome.
-        self.0.send(proposal).await.ok();
+        self.0.get().send(proposal).await.ok();
     }
 
     /// Proposes a request once, and waits for its outcome without a timeout.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use front::PerThread;
 use kv_store::{Change, KvState};
 use replication::Replica;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -55,7 +56,7 @@ impl<T, E> Fetched<Result<T, E>> {
 /// Runs closures on the store once it satisfies a consistency level.
 pub struct ReadBarrier {
     pub(crate) replica: Replica<KvState>,
-    queue: mpsc::Sender<Reader>,
+    queue: PerThread<mpsc::Sender<Reader>>,
     batcher: Batcher,
     outbox: Outbox,
     pub(super) responses: Budget,
@@ -64,7 +65,7 @@ pub struct ReadBarrier {
 }
 
 impl ReadBarrier {
-    /// Starts the task that sends read-index requests. It runs until the barrier is dropped.
+    /// Starts the tasks that send each thread's read-index requests. They run until the barrier is dropped.
     pub(crate) fn start(
         leader: Arc<LeaderClient>,
         batcher: Batcher,
@@ -72,9 +73,12 @@ impl ReadBarrier {
         responses: Budget,
         tasks: &TaskTracker,
     ) -> Arc<Self> {
-        let (queue, readers) = mpsc::channel(QUEUE_MAX);
-        let replica = leader.replica.clone();
-        tasks.spawn(request_read_indexes(leader, readers, tasks.clone()));
+        let (replica, tasks) = (leader.replica.clone(), tasks.clone());
+        let queue = PerThread::new(move || {
+            let (queue, readers) = mpsc::channel(QUEUE_MAX);
+            tasks.spawn(request_read_indexes(leader.clone(), readers, tasks.clone()));
+            queue
+        });
         Arc::new(Self {
             replica,
             queue,
@@ -225,7 +229,11 @@ impl ReadBarrier {
     async fn read_index(&self) -> Result<u64, NotOrdered> {
         let (reader, index) = oneshot::channel();
         // Fails only at shutdown.
-        self.queue.send(reader).await.map_err(|_| NotOrdered::Stopping)?;
+        self.queue
+            .get()
+            .send(reader)
+            .await
+            .map_err(|_| NotOrdered::Stopping)?;
         index.await.unwrap_or(Err(NotOrdered::Stopping))
     }
 }
