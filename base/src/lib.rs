@@ -14,6 +14,7 @@ pub mod progress;
 mod reload;
 pub mod small_file;
 mod text;
+mod tick;
 mod token;
 
 use std::io;
@@ -22,6 +23,7 @@ pub use error::{append_causes, error_chain, is_disk_full, port_refused};
 pub use input::TextInput;
 pub use reload::Reloadable;
 pub use text::{printable, read_text, strip_bom};
+pub use tick::next_tick;
 pub use token::{parse_token, read_token};
 
 /// Runs blocking work, such as disk I/O, on Tokio's blocking thread pool. With `--cfg simulation` it runs on the calling

@@ -14,7 +14,6 @@ use operator_api::config::group::differing_options;
 use operator_api::{MemberConfig, ServiceKind};
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use tokio::sync::watch;
-use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::baseline::OwnFiles;
@@ -239,7 +238,7 @@ impl LiveConfig {
             tokio::select! {
                 Ok(()) = history.changed() => {}
                 Ok(()) = own.changed() => is_due = true,
-                () = sleep(CHECK_INTERVAL) => {}
+                () = base::next_tick(CHECK_INTERVAL) => {}
             }
         }
     }

@@ -130,7 +130,10 @@ impl Discovery {
                     changed = others.changed() => changed,
                 }
             };
-            if matches!(timeout(LOOK_EVERY, changed).await, Ok(Err(_))) {
+            if matches!(
+                tokio::time::timeout_at(base::next_tick(LOOK_EVERY).deadline(), changed).await,
+                Ok(Err(_))
+            ) {
                 return;
             }
         }
@@ -366,8 +369,8 @@ const BEGIN_AGAIN: Duration = Duration::from_secs(30);
 /// Minimum interval between two status updates.
 const SAY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often the status is published while no role changes. Readiness and lost contact notify nobody.
-const LOOK_EVERY: Duration = Duration::from_millis(400);
+/// How often the status is published while no role changes. Readiness and lost contact wake no task.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Timeout for announcing a leave, which usually takes less than 100 ms.
 const LEAVE_MAX: Duration = Duration::from_millis(500);

@@ -22,7 +22,6 @@ use operator_api::config::Deployment;
 use operator_api::verdict::{MemberReport, Verdict};
 use replication::{Node, NodeId, ReportError};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::discovery::Discovery;
 pub use backups::Backups;
@@ -243,7 +242,7 @@ impl Monitor {
             observed
                 .node
                 .publish_report(serde_json::to_vec(&report).unwrap_or_default().into());
-            sleep(REPORT_INTERVAL).await;
+            base::next_tick(REPORT_INTERVAL).await;
         }
     }
 
@@ -262,7 +261,7 @@ impl Monitor {
             let fetches = others
                 .iter()
                 .map(async |id| self.record(*id, node.fetch_report(*id).await));
-            tokio::join!(join_all(fetches), sleep(REPORT_INTERVAL));
+            tokio::join!(join_all(fetches), base::next_tick(REPORT_INTERVAL));
         }
     }
 

@@ -94,7 +94,7 @@ pub async fn follow(keys: Keys, around: Surroundings) {
         rotation.step().await;
         tokio::select! {
             Ok(()) = history.changed() => {}
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = base::next_tick(CHECK_INTERVAL) => {}
         }
     }
 }

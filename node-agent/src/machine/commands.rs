@@ -5,7 +5,6 @@ use std::time::Duration;
 use member_config::machine::Hooks;
 use replication::Health;
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use super::shell::run;
 
@@ -26,7 +25,7 @@ pub(super) async fn watch_check(command: String, health: Health) {
                 }
             }
         }
-        sleep(CHECK_INTERVAL).await;
+        base::next_tick(CHECK_INTERVAL).await;
     }
 }
 

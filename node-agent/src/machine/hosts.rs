@@ -14,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn remember(node: Node, discovery: Discovery, data_dir: PathBuf) {
     let mut stored = known_hosts::read(&data_dir);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        base::next_tick(CHECK_INTERVAL).await;
         let (view, members) = (discovery.view().unwrap_or_default(), node.status().members);
         let named = members
             .into_iter()

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use replication::{MemberInfo, Node, NodeId};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// While this member leads, removes members that stay unreachable. The time restarts with each new leader. Never returns.
 pub(super) async fn follow(node: Node, after: Option<Duration>) {
     let (mut voters, mut refused) = (Voters::default(), String::new());
     loop {
-        sleep(CHECK_INTERVAL).await;
+        base::next_tick(CHECK_INTERVAL).await;
         let (status, now) = (node.status(), Instant::now());
         voters.update(&status.members, now);
         let Some((gone, because)) = voters

@@ -34,7 +34,7 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
     let is_local = live.effective().config.deployment() == Deployment::Local;
     let mut unready_at = Instant::now();
     loop {
-        sleep(CHECK_INTERVAL).await;
+        base::next_tick(CHECK_INTERVAL).await;
         if !live.node().status().ready {
             unready_at = Instant::now();
         } else if unready_at.elapsed() >= START_WAIT {
@@ -127,7 +127,7 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> O
 async fn roll_back(live: &LiveConfig, monitor: &Monitor) {
     let (mut served_at, mut version) = (Instant::now(), 0);
     loop {
-        sleep(2 * CHECK_INTERVAL).await;
+        base::next_tick(2 * CHECK_INTERVAL).await;
         let outage = monitor.verdict().locks_clients_out();
         live.note_outage(outage.is_some());
         if std::mem::replace(&mut version, live.status().version) != version || outage.is_none() {

@@ -24,7 +24,7 @@ const SILENT_PROBES: usize = 4;
 /// How long a probe's result permits holding the address. A process that was paused therefore does not announce it.
 const PERMIT: Duration = Duration::from_secs(2);
 /// How often a member checks whether it has lost its quorum.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state of a member that may be the last one running.
 pub(super) struct LastMember {
@@ -70,7 +70,7 @@ impl LastMember {
     /// Never returns.
     pub(super) async fn run(&self) {
         loop {
-            sleep(CHECK_INTERVAL).await;
+            base::next_tick(CHECK_INTERVAL).await;
             if !self.node.status().cut_off {
                 continue;
             }
@@ -157,7 +157,7 @@ impl LastMember {
             }
             tokio::select! {
                 Ok(()) = changed.changed() => {}
-                () = sleep(CHECK_INTERVAL) => {}
+                () = base::next_tick(CHECK_INTERVAL) => {}
             }
         }
     }

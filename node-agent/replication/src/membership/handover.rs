@@ -16,6 +16,8 @@ use crate::raft::running::Running;
 
 /// How often a leader compares its rank with those of the other voters.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The same for a leader that can serve.
+const SERVING_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a voter with a higher priority must have been up to date before a leader that serves makes way for it. A
 /// machine that keeps failing thus does not cause one transfer after the other.
 const PREEMPT_DELAY: Duration = Duration::from_secs(10);
@@ -69,7 +71,12 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             }
             timer = HandoverTimer::default();
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(if own.is_able() {
+            SERVING_CHECK_INTERVAL
+        } else {
+            CHECK_INTERVAL
+        })
+        .await;
     }
 }
 

@@ -190,8 +190,14 @@ fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
     );
     keep(member, campaign);
     let (peers, floor, promise) = (running.peers.clone(), running.floor.clone(), running.promise);
-    let early =
-        elections::replace_dead_leader(raft.clone(), peers, floor, timers, member.eligibility.clone());
+    let early = elections::replace_dead_leader(
+        raft.clone(),
+        peers,
+        detector.clone(),
+        floor,
+        timers,
+        member.eligibility.clone(),
+    );
     keep(member, async move {
         promise.is_over().await;
         early.await

@@ -20,7 +20,7 @@ use crate::member::requests::{ReplyStreamOf, answer};
 use crate::member::state_check;
 use crate::membership::bootstrap::note_foreign_call;
 use crate::membership::changes::promote;
-use crate::raft::elections::caught_up;
+use crate::raft::elections::{StreamGuard, caught_up};
 use crate::raft::running::Running;
 use crate::storage::snapshot::{IncomingSnapshot, Snapshot, SnapshotFile};
 use crate::storage::types::Vote;
@@ -191,7 +191,9 @@ impl peer_server::Peer for PeerServer {
     ) -> Reply<Self::HeartbeatsStream> {
         let (running, leader) = self.accept(&request)?;
         let (server, shared) = (self.clone(), Arc::new(running.clone()));
+        let guard = StreamGuard(running.detector.clone());
         let replies = self.accept_each(request).and_then(move |heartbeat| {
+            let _held = &guard;
             let (server, running) = (server.clone(), shared.clone());
             async move {
                 running.capabilities.read_formats(leader, &heartbeat.formats);

@@ -15,6 +15,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::contract::eligibility::{Eligibility, Rank};
@@ -38,6 +39,9 @@ const TURNS: usize = 8;
 /// ever.
 const UNHEARD_MAX: u32 = 5;
 
+/// How long after the end of its heartbeat stream a leader's port is probed.
+const PORT_CLOSE_DELAY: Duration = Duration::from_millis(10);
+
 /// A log counts as idle when it has not grown for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -51,7 +55,16 @@ pub(crate) async fn caught_up() {
 
 /// A phi accrual failure detector: it extends the election timeout when the leader's heartbeats arrive irregularly.
 #[derive(Debug, Clone)]
-pub(crate) struct FailureDetector(Arc<Mutex<Intervals>>);
+pub(crate) struct FailureDetector(Arc<Mutex<Intervals>>, Arc<Notify>);
+
+/// Belongs to a stream of heartbeats. Dropping it makes [`replace_dead_leader`] probe the leader.
+pub(crate) struct StreamGuard(pub(crate) FailureDetector);
+
+impl Drop for StreamGuard {
+    fn drop(&mut self) {
+        self.0.1.notify_one();
+    }
+}
 
 /// Exponential moving averages of the intervals between heartbeats, in seconds. Each new interval has the weight
 /// [`Intervals::SHARE`].
@@ -90,12 +103,15 @@ impl FailureDetector {
     /// Creates a detector that initially assumes regular heartbeats.
     pub(crate) fn new(timers: &Timers) -> Self {
         let regular = timers.heartbeat().as_secs_f64();
-        Self(Arc::new(Mutex::new(Intervals {
-            last: None,
-            mean: regular,
-            mean_square: regular * regular,
-            longest: timers.patience_max().as_secs_f64(),
-        })))
+        Self(
+            Arc::new(Mutex::new(Intervals {
+                last: None,
+                mean: regular,
+                mean_square: regular * regular,
+                longest: timers.patience_max().as_secs_f64(),
+            })),
+            Arc::default(),
+        )
     }
 
     fn gaps(&self) -> MutexGuard<'_, Intervals> {
@@ -183,6 +199,7 @@ pub(crate) async fn campaign(
 pub(crate) async fn replace_dead_leader(
     raft: Core,
     peers: Arc<Peers>,
+    detector: FailureDetector,
     floor: LogFloor,
     timers: Timers,
     eligibility: Eligibility,
@@ -204,28 +221,20 @@ pub(crate) async fn replace_dead_leader(
             ))
         })
     };
-    let probe_after = timers.promise() - timers.heartbeat().min(timers.promise() / 4);
     loop {
+        detector.1.notified().await;
+        // The kernel closes a process's sockets one by one.
+        sleep(PORT_CLOSE_DELAY).await;
         let contact = last_contact().await?;
-        let Some((at, leader, address, last)) = contact
-            .as_ref()
-            .filter(|(at, ..)| at.elapsed() < timers.promise())
-        else {
-            sleep(probe_after).await;
+        let Some((at, leader, address, last)) = &contact else {
             continue;
         };
-        if let Some(left) = probe_after
-            .checked_sub(at.elapsed())
-            .filter(|left| !left.is_zero())
-        {
-            sleep(left).await;
+        if timeout(timers.promise(), peers.is_port_closed(*leader, address)).await != Ok(true) {
             continue;
         }
-        let is_dead = timeout(timers.heartbeat(), peers.is_port_closed(*leader, address)).await == Ok(true);
         // The other voters may have heard the leader a little later.
         sleep((timers.promise() + timers.pause() / 20).saturating_sub(at.elapsed())).await;
-        if is_dead && eligibility.rank().is_able() && floor.admits(*last) && last_contact().await? == contact
-        {
+        if eligibility.rank().is_able() && floor.admits(*last) && last_contact().await? == contact {
             raft.trigger().elect(true).await?;
         }
     }
