@@ -64,6 +64,7 @@ mod tftp_leader_loss;
 mod tftp_names;
 mod tftp_phones;
 mod tftp_planned_transfer;
+mod tftp_small_files;
 mod tftp_sources;
 mod tftp_templates;
 mod tftp_trash;
