@@ -56,6 +56,8 @@ pub(crate) struct HubPlan {
     pub(crate) swarm_cores: String,
     /// Number of threads of each Quorate member.
     pub(crate) threads: u16,
+    /// Whether users connect with TLS.
+    pub(crate) tls: bool,
 }
 
 /// Measurements of one hub with one number of users. A field is `None` if the run failed before reaching it.
@@ -112,7 +114,12 @@ impl Hub {
     /// Starts uhub.
     pub(crate) fn uhub(plan: &HubPlan) -> anyhow::Result<Self> {
         pin_self(&plan.swarm_cores)?;
-        Ok(Self::Uhub(Uhub::start_on(Some(&plan.hub_cores))?))
+        let mut uhub = Uhub::start_on(Some(&plan.hub_cores))?;
+        if plan.tls {
+            let made = rcgen::generate_simple_self_signed(["hub".to_owned()])?;
+            uhub.enable_tls(&(made.cert.pem() + &made.signing_key.serialize_pem()))?;
+        }
+        Ok(Self::Uhub(uhub))
     }
 
     /// The name of the hub in tables.
@@ -173,7 +180,7 @@ impl Hub {
 /// Runs all cases, and stops at the first one that fails.
 pub(crate) fn measure(hub: &mut Hub, users: usize, plan: &HubPlan) -> HubMeasurement {
     let mut measured = HubMeasurement {
-        hub: hub.name(),
+        hub: hub.name() + if plan.tls { ", TLS" } else { "" },
         users,
         ..HubMeasurement::default()
     };
@@ -186,6 +193,7 @@ pub(crate) fn measure(hub: &mut Hub, users: usize, plan: &HubPlan) -> HubMeasure
 fn cases(hub: &mut Hub, plan: &HubPlan, measured: &mut HubMeasurement) -> anyhow::Result<()> {
     let users = measured.users;
     let mut swarm = Swarm::new(hub.ports(), users)?;
+    swarm.tls = plan.tls.then(|| e2e::adc::tls::client_config(None)).transpose()?;
     let within = Duration::from_secs(plan.wave_seconds_max);
     let lasts = Duration::from_secs(plan.seconds);
     let pids = hub.pids()?;

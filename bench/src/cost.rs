@@ -1,5 +1,6 @@
 //! Resource usage of processes: CPU time, memory and disk writes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -162,4 +163,49 @@ pub(crate) fn program_mb(path: &PathBuf) -> anyhow::Result<f64> {
         .with_context(|| format!("looking at {}", path.display()))?
         .len();
     Ok(bytes as f64 / 1e6)
+}
+
+/// The name and the CPU time of each thread of a process, by its directory in `/proc`.
+pub(crate) type ThreadTimes = BTreeMap<PathBuf, (String, Duration)>;
+
+/// Reads the threads of each process.
+pub(crate) fn thread_times(pids: &[u32]) -> anyhow::Result<Vec<ThreadTimes>> {
+    let read = |thread: PathBuf| {
+        let nanos = fs::read_to_string(thread.join("schedstat"))
+            .ok()?
+            .split(' ')
+            .next()?
+            .parse()
+            .ok()?;
+        let name = fs::read_to_string(thread.join("comm")).ok()?.trim().to_owned();
+        Some((thread, (name, Duration::from_nanos(nanos))))
+    };
+    pids.iter()
+        .map(|pid| {
+            Ok(fs::read_dir(format!("/proc/{pid}/task"))?
+                .filter_map(|thread| read(thread.ok()?.path()))
+                .collect())
+        })
+        .collect()
+}
+
+/// The share of the busiest member's CPU time that its busiest serial thread used; `None` for another server.
+pub(crate) fn serial_percent(before: &[ThreadTimes], after: &[ThreadTimes]) -> Option<f64> {
+    let members = before.iter().zip(after).map(|(before, after)| {
+        let used = after.iter().map(|(id, (name, time))| {
+            (
+                name,
+                time.saturating_sub(before.get(id).map_or(Duration::ZERO, |(_, time)| *time)),
+            )
+        });
+        let serial = used
+            .clone()
+            .filter(|(name, _)| matches!(name.as_str(), "raft" | "wal-writer"));
+        (
+            used.map(|(_, time)| time).sum::<Duration>(),
+            serial.map(|(_, time)| time).max(),
+        )
+    });
+    let (total, serial) = members.max()?;
+    Some(100.0 * serial?.div_duration_f64(total))
 }

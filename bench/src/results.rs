@@ -10,10 +10,12 @@ pub(crate) mod elections;
 pub(crate) mod etcd;
 pub(crate) mod failover;
 pub(crate) mod figures;
+pub(crate) mod growth;
 pub(crate) mod http_throughput;
 pub(crate) mod kubernetes;
 pub(crate) mod kv;
 pub(crate) mod operator;
+pub(crate) mod small_files;
 pub(crate) mod suspicion;
 pub(crate) mod tftp_failover;
 pub(crate) mod tftp_throughput;
@@ -135,7 +137,9 @@ impl std::fmt::Display for Section {
 type Read = fn(&Path) -> anyhow::Result<Section>;
 
 /// All benchmarks.
-const BENCHMARKS: [(&str, Read); 12] = [
+const BENCHMARKS: [(&str, Read); 14] = [
+    benchmark::<small_files::Results>(),
+    benchmark::<Vec<growth::Case>>(),
     benchmark::<Vec<tftp_failover::Trial>>(),
     benchmark::<tftp_throughput::Results>(),
     benchmark::<boot_storm::Storm>(),

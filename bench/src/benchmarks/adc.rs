@@ -24,8 +24,8 @@ pub(crate) struct Arguments {
     /// Timeout of a login wave, in seconds.
     #[arg(long, default_value_t = 600)]
     wave_seconds_max: u64,
-    /// The hubs to measure: `uhub`, or the number of members of a Quorate hub.
-    #[arg(long, value_delimiter = ',', default_value = "uhub,1,3")]
+    /// The hubs to measure: `uhub`, or the number of members of a Quorate hub. With `+tls`, users connect with TLS.
+    #[arg(long, value_delimiter = ',', default_value = "uhub,1,3,uhub+tls,1+tls")]
     hubs: Vec<String>,
     /// CPUs of the hub, in the syntax of `taskset -c`. Default: all but the last one.
     #[arg(long)]
@@ -45,14 +45,15 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
         arguments.users = vec![300];
         arguments.seconds = 2;
     }
-    let plan = plan(&arguments)?;
+    let mut plan = plan(&arguments)?;
     // Raise the limit before starting the hubs, which inherit it.
     raise_limit_of_files(arguments.users.iter().copied().max().unwrap_or(0))?;
     println!("hubs on CPUs {}, users on {}", plan.hub_cores, plan.swarm_cores);
     let mut all = Vec::new();
     for users in &arguments.users {
         for name in &arguments.hubs {
-            let mut hub = match name.as_str() {
+            plan.tls = name.ends_with("+tls");
+            let mut hub = match name.trim_end_matches("+tls") {
                 "uhub" => Hub::uhub(&plan)?,
                 members => {
                     let members = members.parse().with_context(|| {
@@ -82,6 +83,7 @@ fn plan(arguments: &Arguments) -> anyhow::Result<HubPlan> {
         (None, hubs) => format!("0-{}", hubs - 1),
     };
     Ok(HubPlan {
+        tls: false,
         seconds: arguments.seconds,
         wave_seconds_max: arguments.wave_seconds_max,
         hub_cores,

@@ -13,6 +13,7 @@ use e2e::process::cpu_time;
 use serde::Deserialize;
 
 use crate::cost::{allow_many_files, largest_resident_mib};
+use crate::cost::{serial_percent, thread_times};
 use crate::results::ResultWriter;
 use crate::results::etcd::{EtcdMeasurement, Pair, Results};
 
@@ -57,9 +58,9 @@ struct Tools(PathBuf);
 const IDLE_WATCHERS: usize = 5000;
 
 /// Many clients that share connections to the leader.
-const MANY: [&str; 3] = ["--clients=1000", "--conns=100", "--target-leader"];
+const MANY: [&str; 2] = ["--clients=1000", "--conns=100"];
 /// One client at the leader.
-const ONE: [&str; 1] = ["--target-leader"];
+const ONE: [&str; 1] = ["--clients=1"];
 /// One client per watch stream.
 const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
 
@@ -214,14 +215,21 @@ impl Tools {
         clients: &[&str],
         load: &[String],
     ) -> anyhow::Result<EtcdMeasurement> {
-        let mut benchmark = self.command("benchmark", store);
+        let mut benchmark = if clients == WATCHERS {
+            self.command("benchmark", store)
+        } else {
+            let mut benchmark = self.program("benchmark");
+            benchmark.arg(format!("--endpoints=127.0.0.1:{}", store.leader));
+            benchmark
+        };
         benchmark.arg("--precise").args(clients).args(load);
         let cpu = || -> anyhow::Result<Duration> { store.pids.iter().copied().map(cpu_time).sum() };
-        let before = cpu()?;
+        let (before, threads) = (cpu()?, thread_times(&store.pids)?);
         let output = stdout_of(benchmark)?;
         let spent = cpu()? - before;
-        let measured =
+        let mut measured =
             EtcdMeasurement::of_report(&output, spent).with_context(|| format!("no figures in {output}"))?;
+        measured.serial_percent = serial_percent(&threads, &thread_times(&store.pids)?);
         println!("{} {}: {measured:?}", store.kind.name(), load.join(" "));
         Ok(measured)
     }

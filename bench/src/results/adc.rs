@@ -33,6 +33,22 @@ impl Summary for Vec<HubMeasurement> {
         pair("leader killed: all reconnected, ms", |of| {
             Some(of.loss.as_ref()?.all_back_ms)
         });
+        for (name, ours, uhub) in [
+            ("1 member", "quorate, 1 member", "uhub"),
+            ("1 member, TLS", "quorate, 1 member, TLS", "uhub, TLS"),
+        ] {
+            let mut pair = |what, read: fn(&HubMeasurement) -> Option<f64>| {
+                figures.pair(
+                    format!("{name}: {what}"),
+                    find(ours).and_then(read),
+                    find(uhub).and_then(read),
+                )
+            };
+            pair("initial login, s", |of| of.wave_seconds);
+            pair("chat messages/s", |of| Some(of.broadcast.as_ref()?.per_second));
+            pair("private messages/s", |of| Some(of.relay.as_ref()?.per_second));
+            pair("memory per idle user, KiB", |of| of.idle_kib_per_user);
+        }
         figures
     }
 

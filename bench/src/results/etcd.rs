@@ -20,6 +20,8 @@ pub(crate) struct EtcdMeasurement {
     /// CPU time of all members per request or event, in microseconds.
     #[serde(rename = "processorUs")]
     pub(crate) cpu_us: f64,
+    /// See [`serial_percent`](crate::cost::serial_percent).
+    pub(crate) serial_percent: Option<f64>,
 }
 
 impl EtcdMeasurement {
@@ -35,6 +37,7 @@ impl EtcdMeasurement {
         let per_second = number("Requests/sec:")?;
         Some(Self {
             per_second,
+            serial_percent: None,
             p50_ms: number("50% in")? * 1e3,
             p99_ms: number("99% in")? * 1e3,
             cpu_us: cpu.as_secs_f64() * 1e6 / (per_second * number("Total:")?),
@@ -87,6 +90,8 @@ pub(crate) struct LargeStore {
     pub(crate) written_gb: f64,
     /// The longest put of one client during `etcdctl snapshot save` at the leader, in milliseconds.
     pub(crate) longest_put_ms: f64,
+    /// The same during a paged list of all keys and values.
+    pub(crate) longest_put_listing_ms: Option<f64>,
     /// Seconds from the start of all killed members until each has served a linearizable read.
     pub(crate) restart_seconds: f64,
 }
@@ -116,6 +121,7 @@ impl Summary for Results {
             ),
             ("CPU time per put, all members, us", &self.many_puts, cpu),
             ("put latency, 1 client, median, ms", &self.lone_puts, p50),
+            ("CPU time per put, 1 client, us", &self.lone_puts, cpu),
             ("reads/s, 1,000 clients", &self.reads, rate),
             ("CPU time per read, all members, us", &self.reads, cpu),
             (
@@ -127,6 +133,20 @@ impl Summary for Results {
         ] {
             figures.pair(name, Some(read(&pair.quorate)), Some(read(&pair.etcd)));
         }
+        for (what, pair) in [("puts", self.many_puts), ("reads", self.reads)] {
+            figures.pair(
+                format!("leader's CPU time on its busiest serial thread, {what}, %"),
+                pair.quorate.serial_percent,
+                None,
+            );
+        }
+        self.add_scale(&mut figures);
+        figures
+    }
+}
+
+impl Results {
+    fn add_scale(&self, figures: &mut Figures) {
         let large = |read: fn(LargeStore) -> f64| self.large.map(|large| large.map(read));
         for (name, pair) in [
             (
@@ -155,7 +175,13 @@ impl Summary for Results {
         ] {
             figures.pair(name, pair.map(|pair| pair.quorate), pair.map(|pair| pair.etcd));
         }
-        figures
+        if let Some(Pair { quorate, etcd }) = self.large {
+            figures.pair(
+                "the same: longest put during a paged list, ms",
+                quorate.longest_put_listing_ms,
+                etcd.longest_put_listing_ms,
+            );
+        }
     }
 }
 

@@ -34,6 +34,8 @@ pub struct Swarm {
     epoll: OwnedFd,
     users: Vec<User>,
     ports: Vec<u16>,
+    /// How users connect with TLS; `None` for plain ADC.
+    pub tls: Option<std::sync::Arc<rustls::ClientConfig>>,
     chunk: Box<[u8]>,
     began: Instant,
     /// Users that are connecting or logging in.
@@ -62,6 +64,7 @@ impl Swarm {
                 .map(|number| User::new(Identity::of("swarm", number), number))
                 .collect(),
             ports,
+            tls: None,
             chunk: vec![0; CHUNK].into_boxed_slice(),
             began: now(),
             in_flight: 0,
@@ -144,6 +147,12 @@ impl Swarm {
         let port = self.ports[user % self.ports.len()];
         let to = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
         let epoll = &self.epoll;
+        if let Some(config) = &self.tls {
+            self.users[user].tls = Some(Box::new(rustls::ClientConnection::new(
+                config.clone(),
+                to.ip().into(),
+            )?));
+        }
         self.users[user].connect(to, epoll, user)?;
         self.in_flight += 1;
         Ok(())

@@ -51,6 +51,18 @@ impl Uhub {
         Ok(hub)
     }
 
+    /// Restarts uhub with TLS. The certificate and its key are in PEM.
+    pub fn enable_tls(&mut self, certificate_and_key: &str) -> anyhow::Result<()> {
+        let (pem, path) = (self.file("tls.pem"), self.file("uhub.conf"));
+        fs::write(&pem, certificate_and_key)?;
+        let tls = format!(
+            "tls_enable=1\ntls_certificate={0}\ntls_private_key={0}\n",
+            pem.display()
+        );
+        fs::write(&path, fs::read_to_string(&path)? + &tls)?;
+        self.launch()
+    }
+
     /// Where clients connect.
     #[must_use]
     pub fn url(&self) -> String {

@@ -24,7 +24,7 @@ const IDLE: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(10)];
 /// The keys of one page of a list.
 const PAGE_KEYS: i64 = 500;
 /// Clients that fill a store. With more, etcd refuses large values because it falls behind in applying them.
-const FILLERS: [&str; 3] = ["--clients=100", "--conns=10", "--target-leader"];
+const FILLERS: [&str; 2] = ["--clients=100", "--conns=10"];
 /// How long a large store may take to serve again.
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
@@ -85,8 +85,12 @@ fn fill(keys: usize, value_bytes: usize) -> Vec<String> {
 pub(super) fn paged_list(tools: &Tools, kind: Store, keys: usize) -> anyhow::Result<f64> {
     let store = kind.start(3)?;
     tools.load(&store, &super::MANY, &fill(keys, 100))?;
+    list(store.leader, keys)
+}
+
+fn list(port: u16, keys: usize) -> anyhow::Result<f64> {
     runtime()?.block_on(async {
-        let (mut client, mut listed) = (client(store.leader).await?, 0);
+        let (mut client, mut listed) = (client(port).await?.max_decoding_message_size(usize::MAX), 0);
         let mut request = RangeRequest {
             key: vec![0].into(),
             range_end: vec![0].into(),
@@ -126,6 +130,10 @@ pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Re
         .map(|pid| written_bytes(*pid))
         .sum::<anyhow::Result<_>>()?;
     drop(file);
+    // The writer has added one key.
+    let listing = std::thread::spawn(move || list(store.leader, keys + 1));
+    let beside_list = runtime.block_on(longest_put(store.leader, || listing.is_finished()))?;
+    listing.join().ok().context("listing")??;
 
     store.kill()?;
     let began = now();
@@ -139,6 +147,7 @@ pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Re
         put_cpu_us: filled.cpu_us,
         written_gb: written as f64 / 1e9,
         longest_put_ms: longest.as_secs_f64() * 1e3,
+        longest_put_listing_ms: Some(beside_list.as_secs_f64() * 1e3),
         restart_seconds: began.elapsed().as_secs_f64(),
     })
 }

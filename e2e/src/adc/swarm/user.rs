@@ -42,6 +42,7 @@ pub(super) struct User {
     identity: Identity,
     number: usize,
     socket: Option<TcpStream>,
+    pub(super) tls: Option<Box<rustls::ClientConnection>>,
     pub(super) phase: Phase,
     sid: String,
     /// The incomplete last line.
@@ -57,6 +58,7 @@ impl User {
             identity,
             number,
             socket: None,
+            tls: None,
             phase: Phase::Away,
             sid: String::new(),
             rest: Vec::new(),
@@ -90,7 +92,8 @@ impl User {
         self.retry_at = None;
         self.reads = true;
         self.rest = Vec::new();
-        self.unsent = b"HSUP ADBAS0 ADBASE ADTIGR\n".to_vec();
+        self.unsent.clear();
+        self.queue(b"HSUP ADBAS0 ADBASE ADTIGR\n")?;
         epoll::add(
             epoll,
             &socket,
@@ -128,7 +131,7 @@ impl User {
             return Ok(());
         }
         let was_idle = self.unsent.is_empty();
-        self.unsent.extend_from_slice(line);
+        self.queue(line)?;
         if was_idle {
             self.flush()?;
             if !self.unsent.is_empty() {
@@ -152,10 +155,22 @@ impl User {
         Ok(())
     }
 
+    fn queue(&mut self, line: &[u8]) -> std::io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => tls.writer().write_all(line),
+            None => self.unsent.write_all(line),
+        }
+    }
+
     fn flush(&mut self) -> std::io::Result<()> {
         let Some(socket) = &mut self.socket else {
             return Ok(());
         };
+        if let Some(tls) = &mut self.tls {
+            while tls.wants_write() {
+                tls.write_tls(&mut self.unsent)?;
+            }
+        }
         while !self.unsent.is_empty() {
             match socket.write(&self.unsent) {
                 Ok(count) => drop(self.unsent.drain(..count)),
@@ -169,10 +184,17 @@ impl User {
     }
 
     pub(super) fn read(&mut self, chunk: &mut [u8]) -> std::io::Result<usize> {
-        match &mut self.socket {
-            Some(socket) => socket.read(chunk),
-            None => Err(std::io::ErrorKind::WouldBlock.into()),
+        let socket = self.socket.as_mut().ok_or(std::io::ErrorKind::WouldBlock)?;
+        let Some(tls) = &mut self.tls else {
+            return socket.read(chunk);
+        };
+        tls.read_tls(socket)?;
+        tls.process_new_packets().map_err(std::io::Error::other)?;
+        let read = tls.reader().read(chunk);
+        if tls.wants_write() {
+            self.flush()?;
         }
+        read
     }
 
     /// Handles received data. `each` is called for every line, and replies are appended to `answers`.

@@ -285,7 +285,7 @@ fn no_leader_and_a_deposed_leader() {
               PROBLEM  leader    there is no leader with a quorum: consistent requests fail
                                  -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect a leader
               PROBLEM  verdict   down: there is no leader
-                                 -> boot-2 reaches 3 of 3 voters, which is a quorum, but no leader is elected; if that lasts, check the network between them
+                                 -> boot-2 reaches 3 of 3 voters, which is a quorum, but no leader is elected; if that lasts, check their disks and the network between them
             15 checks, 1 group: 2 problems, 0 warnings, 0 unknown
         "#]],
     );
