@@ -50,7 +50,7 @@ const POLL_MAX: Duration = Duration::from_micros(150);
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// Under load, the interval for publishing download positions grows by this much per active client. With more clients
 /// each one reads more slowly, so a published position lags by no more blocks than before.
-const PUBLISH_INTERVAL_PER_CLIENT: Duration = Duration::from_micros(20);
+const PUBLISH_INTERVAL_PER_CLIENT: Duration = Duration::from_micros(100);
 /// Upper bound of the interval at which download positions are sent to the other members.
 const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Delay before a failed proposal to close sessions is retried.
