@@ -131,13 +131,14 @@ async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result
 
 /// Makes the member use a Raft that has started.
 fn publish(member: &Arc<Member>, running: Running) -> Result<(), StartError> {
-    spawn_watchers(member, &running);
     announce(member, &running);
     member.trust_disk();
     member
         .running
-        .set(running)
+        .set(running.clone())
         .map_err(|_| StartError("the member is already running".to_owned()))?;
+    // Only now may the service learn that it leads: its first calls need `running`.
+    spawn_watchers(member, &running);
     member.changed.send_replace(());
     member.roles_changed.send_replace(());
     Ok(())

@@ -106,6 +106,8 @@ impl VolatileDownloads {
             return Some(id);
         }
         self.replica.volatile().remove(term, id.0);
+        // The client's retry then goes through the log.
+        self.set_log_unsettled(true);
         None
     }
 
