@@ -137,9 +137,9 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     let content = random_bytes(1, 8 * MIB);
     group.put("image.bin", &content).unwrap();
     group.put("other.bin", &random_bytes(2, MIB)).unwrap();
-    // Sessions of a file with a long name fill the log fast.
+    // Sessions of a large file with a long name fill the log fast.
     let long = format!("{}end", "directory/".repeat(24));
-    group.put(&long, b"short").unwrap();
+    group.put(&long, &content[..MIB]).unwrap();
     let before = pids(&group);
     let running = group.scratch().join("running");
     let mut running_download = Client::TftpHpa
@@ -185,7 +185,7 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     })
     .unwrap();
     fetch_all(&group, &Client::USUAL, "image.bin", &content);
-    assert_eq!(group.get(&long).unwrap(), b"short");
+    assert_eq!(group.get(&long).unwrap(), content[..MIB]);
     eventually("no member asks for space any more", DEADLINE, || {
         for status in group.statuses().iter().flatten() {
             ensure!(detail(status)?.alarm.is_none(), "{:?}", detail(status)?.alarm);

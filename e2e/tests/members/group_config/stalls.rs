@@ -12,9 +12,12 @@ fn leader_with_a_stalled_disk_hands_over_and_downloads_outlast_a_stalled_quorum(
             .try_for_each(|number| machines.start_configured(number))?;
         machines.leader(&ALL, 3)?;
         machines.put(1, "menu", b"menu")?;
+        // Only the download of a large file needs the log.
+        machines.put(1, "kernel", &b"kernel".repeat(50_000))?;
         let download = || {
             eventually("a download", DEADLINE, || {
                 ensure!(curl(&["-m", "5", "tftp://10.0.0.100/menu"])?.starts_with("menu"));
+                ensure!(curl(&["-m", "5", "tftp://10.0.0.100/kernel"])?.starts_with("kernel"));
                 Ok(())
             })
         };

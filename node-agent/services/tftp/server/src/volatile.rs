@@ -12,7 +12,7 @@ use replication::{Feature, Replica};
 use tftp_files::state::{NewSession, SessionId, SessionKey, SessionRecord, TftpState};
 
 /// The largest file whose download bypasses the log.
-pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 256 << 10;
 /// The largest rendered template that travels with its download, instead of being stored as content.
 pub(crate) const RENDERED_BYTES_MAX: usize = 64 << 10;
 /// The IDs of these downloads have this bit, which no log index has. The term and a counter follow, so they ascend.
