@@ -13,6 +13,17 @@ pub fn give_back() {
     }
 }
 
+/// Makes each freed block of 256 KiB or more go back at once. glibc otherwise keeps blocks of up to 32 MiB for the thread
+/// that allocated them, so that each thread would hold a memory budget of its own. Does nothing without glibc.
+pub fn give_large_blocks_back() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `mallopt` takes no pointer, and glibc changes these two thresholds itself while other threads allocate.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 256 << 10);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+    }
+}
+
 #[cfg(all(test, target_env = "gnu"))]
 mod tests {
     use super::*;
