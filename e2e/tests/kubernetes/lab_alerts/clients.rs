@@ -75,7 +75,8 @@ fn alerts_fire_on_downloads_that_fail_or_begin_late() {
         "spec": {"timing": "Edge"},
     });
     let boot = TftpCluster::apply(&space, "boot", &manifest.to_string()).unwrap();
-    boot.put("image", &[7; 5000]).unwrap();
+    // Slow disks delay only the download of a large file.
+    boot.put("image", &vec![7; 300_000]).unwrap();
     boot.await_settled().unwrap();
     let prometheus = Prometheus::start(&space, &operator).unwrap();
 
