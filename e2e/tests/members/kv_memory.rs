@@ -301,12 +301,12 @@ fn members_with_300_mib_survive_the_largest_requests_of_100_slow_clients() {
 
 /// Makes allocations fail beyond [`MEMORY_BYTES`], and returns the members' process ids.
 fn limit_memory(group: &Group) -> Vec<u32> {
-    // The limit counts the untouched stacks of the two threads that a member starts for each CPU.
+    // The limit counts the untouched stacks of the threads that a member starts for each CPU.
     let stacks = (std::thread::available_parallelism()
         .unwrap()
         .get()
         .saturating_sub(2) as u64)
-        * (4 << 20);
+        * (2 << 20);
     let bytes = Some(MEMORY_BYTES + stacks);
     let members = group
         .statuses()
