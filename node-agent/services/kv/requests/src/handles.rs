@@ -164,8 +164,9 @@ pub fn start(
     ));
     let bus = Bus::new(leader.clone(), responses.clone());
 
+    let watches = Watches::new(barrier.clone(), responses.clone(), tasks.clone());
     let locks = Locks::new(
-        barrier.clone(),
+        (barrier.clone(), watches.index.clone()),
         writes.clone(),
         authenticator.clone(),
         limits.clone(),
@@ -183,7 +184,7 @@ pub fn start(
     };
     let handles = Handles {
         reads: Reads::new(barrier.clone(), outbox, authenticator.clone()),
-        watches: Watches::new(barrier.clone(), responses.clone(), tasks.clone()),
+        watches,
         leases: Leases::new(barrier.clone(), renewals),
         users,
         locks: Arc::new(locks),

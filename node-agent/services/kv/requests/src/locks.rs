@@ -21,6 +21,8 @@ use tokio_util::task::TaskTracker;
 use crate::access::{Authenticator, Grant, Level, ended_by};
 use crate::deadline::Deadline;
 use crate::reads::{Fetched, ReadBarrier};
+use crate::watches::index::WatchIndex;
+use crate::watches::signal::ChangeSignal;
 use crate::writes::Writes;
 use crate::{RequestError, RequestLimits, Requester};
 
@@ -35,6 +37,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(7);
 pub struct Locks {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
+    index: Arc<WatchIndex>,
     writes: Arc<Writes>,
     authenticator: Authenticator,
     limits: RequestLimits,
@@ -127,7 +130,7 @@ impl Drop for QueueGuard<'_> {
 
 impl Locks {
     pub(crate) fn new(
-        barrier: Arc<ReadBarrier>,
+        (barrier, index): (Arc<ReadBarrier>, Arc<WatchIndex>),
         writes: Arc<Writes>,
         authenticator: Authenticator,
         limits: RequestLimits,
@@ -136,6 +139,7 @@ impl Locks {
         Self {
             replica: barrier.replica.clone(),
             barrier,
+            index,
             writes,
             authenticator,
             limits,
@@ -187,44 +191,52 @@ impl Locks {
             contender: Some(&contender),
             attempt: Some(attempt),
         };
-        let earlier = last_before(&prefix, contender.created);
-        let mut applied = self.replica.applied();
-        applied.mark_changed();
-        // Every waiter wakes on every change of the store. To keep that cheap, a waiter searches the queue again only
-        // when the contender directly ahead of it is gone.
-        let mut predecessor: Option<Pair> = None;
-        let acquired = loop {
-            tokio::select! {
-                biased;
-                refusal = &mut revoked => return Err(RequestError::Denied(refusal).into()),
-                () = until.requested() => return Err(LockError::Stopping),
-                changed = applied.changed() => changed.map_err(|_| LockError::Stopping)?,
-            }
-            let decided = self.replica.local(|state| {
-                let exists =
-                    |key: &Key, created| state.record(key).is_some_and(|record| record.created == created);
-                if !predecessor
-                    .as_ref()
-                    .is_some_and(|pair| exists(&pair.key, pair.record.created))
-                {
-                    // A read at the current revision cannot fail.
-                    predecessor = state.find(&earlier).unwrap_or_default().pairs.pop();
-                }
-                if state.revision() < contender.created {
-                    // This member has not yet applied the write that created the contender's key.
-                    None
-                } else if exists(&contender.key, contender.created) {
-                    predecessor.is_none().then(|| Ok(state.revision()))
-                } else {
-                    Some(Err(LockError::LeaseExpired))
-                }
-            });
-            if let Some(acquired) = decided {
-                break acquired;
-            }
+        let acquired = tokio::select! {
+            biased;
+            refusal = revoked => return Err(RequestError::Denied(refusal).into()),
+            () = until.requested() => return Err(LockError::Stopping),
+            acquired = self.await_turn(&prefix, &contender) => acquired,
         };
         guard.contender = None;
         Ok((contender.clone(), acquired?))
+    }
+
+    /// Waits until no earlier contender is left, and returns the store's revision. Only the contender's own key and the
+    /// one directly ahead of it wake this task.
+    async fn await_turn(&self, prefix: &[u8], contender: &Contender) -> Result<u64, LockError> {
+        let signal = |ahead: Option<&Key>| {
+            ChangeSignal::new(
+                &self.index,
+                ahead.into_iter().chain([&contender.key]).cloned().map(Span::one),
+            )
+        };
+        let (mut ahead, mut changes) = (None::<(Key, u64)>, signal(None));
+        loop {
+            changes.changed().await;
+            let watched = ahead.as_ref().map(|(key, _)| key.clone());
+            let decided = self.replica.local(|state| {
+                let exists =
+                    |key: &Key, created| state.record(key).is_some_and(|record| record.created == created);
+                if state.revision() < contender.created {
+                    // This member has not yet applied the write that created the contender's key.
+                    return None;
+                }
+                if !exists(&contender.key, contender.created) {
+                    return Some(Err(LockError::LeaseExpired));
+                }
+                if !ahead.as_ref().is_some_and(|(key, created)| exists(key, *created)) {
+                    ahead = last_before(state, prefix, contender.created);
+                }
+                ahead.is_none().then(|| Ok(state.revision()))
+            });
+            if let Some(decided) = decided {
+                return decided;
+            }
+            let key = ahead.as_ref().map(|(key, _)| key);
+            if key != watched.as_ref() {
+                changes = signal(key);
+            }
+        }
     }
 
     /// Deletes a contender's key, whichever client created it. Returns the store's revision.
@@ -301,12 +313,10 @@ impl Locks {
         may_read(requester.grant).map_err(RequestError::Denied)?;
         // The first item must reflect every write acknowledged before this call.
         self.barrier.current(requester.deadline, |_| ()).await?;
-        let mut applied = self.replica.applied();
-        applied.mark_changed();
         let observer = Observer {
             locks: self.clone(),
+            changes: ChangeSignal::new(&self.index, [Span::of_prefix(&prefix)]),
             prefix,
-            applied,
             last_modified: 0,
             until,
         };
@@ -387,7 +397,7 @@ impl Locks {
 struct Observer {
     locks: Arc<Locks>,
     prefix: Vec<u8>,
-    applied: watch::Receiver<u64>,
+    changes: ChangeSignal,
     /// Modification revision of the holder that was sent last.
     last_modified: u64,
     until: Shutdown,
@@ -397,7 +407,7 @@ impl Observer {
     async fn next(&mut self) -> Option<Fetched<Pair>> {
         loop {
             tokio::select! {
-                changed = self.applied.changed() => changed.ok()?,
+                () = self.changes.changed() => {}
                 () = self.until.requested() => return None,
             }
             let read = |state: &KvState| (first(state, &self.prefix), state.revision());
@@ -464,18 +474,14 @@ fn may_use(level: Level, prefix: &[u8]) -> impl Fn(&Grant) -> Result<(), Refusal
     move |grant| grant.check_span(level, &span)
 }
 
-/// The query for the newest key with a prefix that was created before the revision `created`.
-fn last_before(prefix: &[u8], created: u64) -> Range {
-    Range {
-        created: (0, created - 1),
-        order: Some(Order {
-            by: Field::Created,
-            falls: true,
-        }),
-        limit: 1,
-        keys_only: true,
-        ..Range::now(Span::of_prefix(prefix))
-    }
+/// The newest key with a prefix that was created before the revision `created`, and its creation revision.
+fn last_before(state: &KvState, prefix: &[u8], created: u64) -> Option<(Key, u64)> {
+    let queue = Span::of_prefix(prefix);
+    let last = state
+        .scan(&queue)
+        .filter(|pair| pair.created() < created)
+        .max_by_key(|pair| pair.created())?;
+    Some((last.key().clone(), last.created()))
 }
 
 /// The oldest key with a prefix.

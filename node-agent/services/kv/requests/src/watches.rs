@@ -5,8 +5,9 @@
 
 pub(crate) mod batch;
 mod cursors;
-mod index;
+pub(crate) mod index;
 mod set;
+pub(crate) mod signal;
 mod span_map;
 
 use std::sync::Arc;
@@ -56,7 +57,7 @@ pub struct Watches {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
     source: Arc<EventSource>,
-    index: Arc<WatchIndex>,
+    pub(crate) index: Arc<WatchIndex>,
     tasks: TaskTracker,
 }
 
@@ -139,7 +140,7 @@ impl Watches {
         }
     }
 
-    /// The number of open watches of both APIs.
+    /// The number of open watches of both APIs, and those of lock waiters.
     pub(crate) fn count(&self) -> usize {
         self.index.watches()
     }

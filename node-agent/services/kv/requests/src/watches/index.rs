@@ -21,7 +21,7 @@ const STEPS_MAX: usize = 1 << 16;
 type WatchId = (u64, i64);
 
 /// The watched spans of all streams of a member.
-pub(super) struct WatchIndex {
+pub(crate) struct WatchIndex {
     replica: Replica<KvState>,
     spans: Mutex<Spans>,
     has_streams: watch::Sender<bool>,
