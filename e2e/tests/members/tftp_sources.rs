@@ -69,3 +69,35 @@ fn release_replaces_the_previous_one_at_once_or_not_at_all() {
     release(root.path(), 3).unwrap();
     await_change(&group, second, "menu=3 vmlinuz-3=300").unwrap();
 }
+
+#[test]
+fn many_small_files_of_a_source_are_imported_up_to_the_limit() {
+    let root = tempfile::tempdir().unwrap();
+    for number in 0..1100 {
+        fs::write(root.path().join(format!("{number:04}")), number.to_string()).unwrap();
+    }
+    let source = json!({"type": "directory", "name": "phones", "directory": root.path()});
+    let group = Group::start_with(GroupOptions {
+        tftp_options: Some(json!({"sources": [source], "filesMax": 1000})),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let expected =
+        Vec::from_iter((0..1000).map(|number| format!("{number:04}={}", number.to_string().len()))).join(" ");
+    eventually(
+        "the files that fit are imported, and an alarm counts the others",
+        DEADLINE,
+        || {
+            let alarm = e2e::group::detail(&group.leader()?)?
+                .alarm
+                .clone()
+                .unwrap_or_default();
+            ensure!(
+                files(&group)? == expected && alarm.contains("100 of its files"),
+                "{alarm}"
+            );
+            Ok(())
+        },
+    )
+    .unwrap();
+}

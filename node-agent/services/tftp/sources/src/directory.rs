@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use sha2::{Digest, Sha256};
@@ -248,6 +249,26 @@ impl Directory {
             size: Some(found.stamp.size),
         })
     }
+
+    /// Reads those of the files that are small. It leaves out unreadable ones, whose error [`Directory::open`] returns.
+    pub(super) async fn read_small(&self, paths: &[&FilePath]) -> Vec<Bytes> {
+        let small = paths
+            .iter()
+            .filter_map(|path| self.found.get(*path))
+            .filter(|found| found.stamp.size <= SMALL_BYTES_MAX);
+        let (directory, sources) = (
+            self.directory.clone(),
+            Vec::from_iter(small.map(|found| found.source.clone())),
+        );
+        let read = move |source: PathBuf| {
+            let (file, mut bytes) = (open_beneath(&directory, &source).ok()?, Vec::new());
+            file.take(SMALL_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+            Some(Bytes::from(bytes))
+        };
+        base::blocking(|| sources.into_iter().filter_map(read).collect())
+            .await
+            .unwrap_or_default()
+    }
 }
 
 /// Lists the files, and hashes each changed file whose metadata has been stable since the previous scan. Does blocking
@@ -397,6 +418,9 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
     }
     Ok(file)
 }
+
+/// The largest file that is imported in a batch.
+const SMALL_BYTES_MAX: u64 = 16 << 10;
 
 /// How often a directory is scanned when inotify cannot be used.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

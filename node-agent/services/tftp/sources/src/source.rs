@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use outbound::Proxies;
 use tftp_files::path::FilePath;
 
@@ -120,6 +121,14 @@ impl Source {
             Kind::Directory(directory) => directory.changed().await,
             // An HTTP source never changes, because the configuration fixes its hash. Only the group's copy can change.
             Kind::Http(_) => std::future::pending().await,
+        }
+    }
+
+    /// Reads those of the files that are small and on this machine.
+    pub(super) async fn read_small(&self, paths: &[&FilePath]) -> Vec<Bytes> {
+        match &self.kind {
+            Kind::Directory(directory) => directory.read_small(paths).await,
+            Kind::Http(_) => Vec::new(),
         }
     }
 

@@ -242,7 +242,15 @@ impl SourceSync {
         let (mut change, mut remove) = (StagedChange::new(&files, &self.name), plan.remove.as_slice());
         // How often each file that is missing from the change has failed.
         let mut failed = Vec::new();
-        for (path, content) in &plan.put {
+        // After a failure, a batch could write files that the group has no room for.
+        let mut batches = Some(plan.put.chunks(BATCH_FILES_MAX)).filter(|_| self.failures.is_empty());
+        for (number, (path, content)) in plan.put.iter().enumerate() {
+            if number % BATCH_FILES_MAX == 0
+                && let Some(batch) = batches.as_mut().and_then(Iterator::next)
+                && !(failed.is_empty() && preload(&mut change, source, batch).await)
+            {
+                batches = None;
+            }
             if !self.is_backing_off(path, *content) {
                 match stage(&mut change, source, path, *content).await {
                     Ok(()) => continue,
@@ -436,6 +444,18 @@ fn outdated<'a>(mut files: impl ExactSizeIterator<Item = &'a FilePath>) -> Optio
     ))
 }
 
+/// Stores the small files of `batch` together, which saves two disk flushes for each. Returns false if that fails.
+async fn preload(change: &mut Change<'_>, source: &Source, batch: &[(FilePath, ContentHash)]) -> bool {
+    let new = Vec::from_iter(
+        batch
+            .iter()
+            .filter(|(_, content)| change.lacks(content))
+            .map(|(path, _)| path),
+    );
+    let contents = source.read_small(&new).await;
+    contents.len() < BATCH_FILES_MIN || change.preload(contents).await
+}
+
 /// Adds a file of `source` to `change`.
 async fn stage(
     change: &mut Change<'_>,
@@ -457,6 +477,10 @@ async fn stage(
         added => Ok(added?),
     }
 }
+
+/// The size of a batch of small files. A batch flushes the whole file system, which a few files do not justify.
+const BATCH_FILES_MIN: usize = 16;
+const BATCH_FILES_MAX: usize = 512;
 
 /// Consecutive failures of one file before the source is reported as unhealthy. A single failure is normal: a file
 /// changes while it is read, or a server restarts.

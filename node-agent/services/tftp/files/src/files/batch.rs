@@ -73,7 +73,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Returns whether the peers that have stored the contents form a quorum with this member.
-    async fn send_all(&self, contents: Vec<Bytes>) -> bool {
+    pub(super) async fn send_all(&self, contents: Vec<Bytes>) -> bool {
         let (group, began) = (&self.inner.group, Instant::now());
         let request = &encode_request(&Request::Store(contents));
         let send = |peer| async move { self.await_held(peer, request.clone()).await.ok().map(|()| peer) };
@@ -100,7 +100,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Writes the contents to this member's disk, and returns their pins in the same order.
-    async fn store_all(&self, contents: Vec<Bytes>) -> Result<Vec<Pin<G>>, ContentError> {
+    pub(super) async fn store_all(&self, contents: Vec<Bytes>) -> Result<Vec<Pin<G>>, ContentError> {
         let (files, permit) = (self.clone(), self.inner.batches.clone().acquire_owned().await);
         self.make_room(contents.iter().map(|bytes| bytes.len() as u64).sum())
             .await;

@@ -29,6 +29,8 @@ pub struct StagedChange<'a, G: Group> {
     added: Vec<NewFile>,
     replaced: Vec<NewFile>,
     pins: BTreeMap<ContentHash, Pin<G>>,
+    /// The content of the last [`StagedChange::preload`].
+    preloaded: Vec<Pin<G>>,
     /// Bytes of the staged content that the group does not have yet.
     new_bytes: u64,
 }
@@ -52,8 +54,31 @@ impl<'a, G: Group> StagedChange<'a, G> {
             added: Vec::new(),
             replaced: Vec::new(),
             pins: BTreeMap::new(),
+            preloaded: Vec::new(),
             new_bytes: 0,
         }
+    }
+
+    /// Whether this member's disk lacks the content.
+    #[must_use]
+    pub fn lacks(&self, content: &ContentHash) -> bool {
+        !self.files.inner.store.contains(content)
+    }
+
+    /// Writes a few MiB of small contents to the members' disks in one batch, so that [`StagedChange::add_known`] and the
+    /// commit find them there. Returns whether a quorum has them; if not, [`StagedChange::add`] or the commit tells why.
+    pub async fn preload(&mut self, contents: Vec<Bytes>) -> bool {
+        if self
+            .check_bytes(contents.iter().map(|bytes| bytes.len() as u64).sum())
+            .is_err()
+        {
+            return false;
+        }
+        let (pins, is_replicated) = tokio::join!(
+            self.files.store_all(contents.clone()),
+            self.files.send_all(contents)
+        );
+        pins.map(|pins| self.preloaded = pins).is_ok() && is_replicated
     }
 
     /// Adds a file if its content is on this member's disk already, as after a rename. Returns whether it is.
