@@ -208,7 +208,7 @@ impl Directory {
                     scan.unread.len()
                 )
             }),
-            unread: scan.unread,
+            unread: scan.unread.into_iter().collect(),
             uncertainty,
             location: Some(scan.location),
             succeeds: previous.map(|(_, location)| location),

@@ -1,6 +1,6 @@
 //! Decides which files to put and remove so that the group matches a source. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tftp_files::path::FilePath;
 use tftp_files::state::ContentHash;
@@ -11,7 +11,7 @@ pub(super) struct SourceListing {
     /// Each file with its hash, or `None` while the hash is not known.
     pub files: BTreeMap<FilePath, Option<ContentHash>>,
     /// Paths that could not be read. A directory's path covers everything below it.
-    pub unread: Vec<FilePath>,
+    pub unread: BTreeSet<FilePath>,
     /// Why the source, or a part of it, could not be read.
     pub trouble: Option<String>,
     /// Why files may be missing from `files` although the source still has them, for example because its file
@@ -30,7 +30,7 @@ impl SourceListing {
         match self.files.get(path) {
             Some(content) => content.map(Some),
             None if self.uncertainty.is_some()
-                || self.unread.iter().any(|unread| is_within(path, unread)) =>
+                || with_ancestors(path).any(|path| self.unread.contains(path)) =>
             {
                 None
             }
@@ -43,7 +43,7 @@ impl SourceListing {
 pub(super) struct Plan {
     pub put: Vec<(FilePath, ContentHash)>,
     pub remove: Vec<FilePath>,
-    /// Files of the source that are skipped because a client or another source owns a file of the same name.
+    /// Files of the source that are skipped because a client or another source owns a file of the same name. Sorted.
     pub conflicts: Vec<FilePath>,
     /// Number of imported files that are kept because it is unknown whether the source still has them.
     pub unverified: usize,
@@ -80,10 +80,10 @@ pub(super) fn plan(
     plan
 }
 
-/// Whether `path` equals `parent` or lies below it.
-fn is_within(path: &FilePath, parent: &FilePath) -> bool {
-    let rest = path.as_str().strip_prefix(parent.as_str());
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+/// The directories that contain `path`, and `path` itself.
+fn with_ancestors(path: &FilePath) -> impl Iterator<Item = &str> {
+    let path = path.as_str();
+    path.match_indices('/').map(|(end, _)| &path[..end]).chain([path])
 }
 
 #[cfg(test)]
@@ -152,7 +152,7 @@ mod tests {
             .map(|name| (path(name), hash(1)))
             .into();
         let unread = SourceListing {
-            unread: vec![path("boot")],
+            unread: [path("boot")].into(),
             ..SourceListing::default()
         };
         let found = plan(&unread, &own, |_| false);

@@ -166,7 +166,9 @@ impl SourceSync {
         }
         plan.put.retain(|(path, _)| !drift.holds(path));
         plan.remove.retain(|path| !drift.holds(path));
-        let held = drift.held().filter(|path| !plan.conflicts.contains(path));
+        let held = drift
+            .held()
+            .filter(|path| plan.conflicts.binary_search(path).is_err());
         let alarm = outdated(Vec::from_iter(held).into_iter());
         self.differs_since = alarm
             .as_ref()

@@ -142,7 +142,10 @@ impl<G: Group> FilesOf<G> {
 
     /// Raises an alarm about damaged or missing files that could not be replaced.
     fn report_damage(&self, retries: &BTreeMap<ContentHash, Retry>) {
-        let (mut damaged, health) = (self.inner.store.damaged(), self.inner.group.health());
+        let (mut damaged, health) = (
+            BTreeSet::from_iter(self.inner.store.damaged()),
+            self.inner.group.health(),
+        );
         let overdue = retries
             .iter()
             .filter(|(_, retry)| retry.pause >= ALARM_AT_BACKOFF);
