@@ -40,10 +40,11 @@ pub(super) async fn put_all(State(admin): Shared, body: Body) -> Result<StatusCo
 }
 
 fn unpack(archive: &[u8]) -> io::Result<Vec<(String, Bytes)>> {
-    // The library takes an archive that is cut between two files for a complete one.
-    if !archive.ends_with(&[0; 1024]) {
-        return Err(io::Error::other("it is compressed, or lacks its end"));
-    }
+    // The library takes an archive that is cut between two files for a complete one. If these zeros are a file's
+    // content instead of the end marker, that file is now incomplete.
+    let archive = archive
+        .strip_suffix(&[0; 1024])
+        .ok_or_else(|| io::Error::other("it is compressed, or lacks its end"))?;
     let mut files = Vec::new();
     for entry in tar::Archive::new(archive).entries()? {
         let (mut entry, mut bytes) = (entry?, Vec::new());
@@ -79,7 +80,12 @@ mod tests {
         };
         let whole = pack(tar::EntryType::Regular);
         assert_eq!(unpack(&whole).unwrap(), [("a".to_owned(), vec![0; 2048].into())]);
-        for broken in [&[], &whole[..2048], &pack(tar::EntryType::Symlink)[..]] {
+        for broken in [
+            &[],
+            &whole[..2048],
+            &whole[..2560],
+            &pack(tar::EntryType::Symlink)[..],
+        ] {
             unpack(broken).unwrap_err();
         }
     }
