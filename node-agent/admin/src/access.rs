@@ -77,6 +77,13 @@ fn access(method: &Method, path: &str) -> Option<Access> {
 #[derive(Clone)]
 pub(super) struct Authorized(pub(super) Option<AdminToken>);
 
+impl Authorized {
+    /// The caller's name in the audit log.
+    pub(super) fn who(&self) -> &str {
+        self.0.as_ref().map_or("the group's token", |token| &token.name)
+    }
+}
+
 /// The caller of a request for which the token is optional.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Reader {
@@ -105,7 +112,7 @@ impl FromRequestParts<Arc<Admin>> for Reader {
     }
 }
 
-fn client(parts: &Parts) -> IpAddr {
+pub(super) fn client(parts: &Parts) -> IpAddr {
     let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
     peer.map_or(Ipv6Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }
@@ -116,10 +123,6 @@ pub(super) async fn decide(State(admin): Shared, request: Request, next: Next) -
     match admit(&admin, &parts).await {
         Ok(Some(authorized)) => {
             if !parts.method.is_safe() {
-                let who = authorized
-                    .0
-                    .as_ref()
-                    .map_or("the group's token", |token| &token.name);
                 let log = if parts.uri.path().contains("/v1/files") {
                     base::audit::file_change
                 } else {
@@ -127,7 +130,7 @@ pub(super) async fn decide(State(admin): Shared, request: Request, next: Next) -
                 };
                 log(
                     &format!("{} {}", parts.method, parts.uri.path()),
-                    who,
+                    authorized.who(),
                     &client(&parts).to_string(),
                 );
             }

@@ -5,9 +5,11 @@ use std::io::{self, Read as _};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 
+use super::access::{Authorized, client};
 use super::body::{drain, timed};
 use super::file_error::FileError;
 use super::{ErrorResponse, Shared};
@@ -15,7 +17,12 @@ use super::{ErrorResponse, Shared};
 /// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.
 const ARCHIVE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) async fn put_all(State(admin): Shared, body: Body) -> Result<StatusCode, ErrorResponse> {
+pub(super) async fn put_all(
+    State(admin): Shared,
+    authorized: Authorized,
+    parts: Parts,
+    body: Body,
+) -> Result<StatusCode, ErrorResponse> {
     let broken = |error: io::Error| {
         admin.file_refusal(FileError::BodyBroken(format!(
             "the tar archive cannot be read: {}",
@@ -33,7 +40,11 @@ pub(super) async fn put_all(State(admin): Shared, body: Body) -> Result<StatusCo
             ));
         }
     }
-    let stored = admin.files()?.put_all(unpack(&archive).map_err(broken)?).await;
+    let (files, from) = (unpack(&archive).map_err(broken)?, client(&parts).to_string());
+    for (name, _) in &files {
+        base::audit::file_change(&format!("POST /v1/files: {name}"), authorized.who(), &from);
+    }
+    let stored = admin.files()?.put_all(files).await;
     stored
         .map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
