@@ -1,6 +1,6 @@
 //! A thread for each core, each with its own connections.
 //!
-//! A work-stealing runtime took about a third more CPU time for each request, and woke a second thread for a lone client.
+//! A work-stealing runtime takes about a third more CPU time for each request, and wakes a second thread for a lone client.
 
 use std::cell::Cell;
 use std::num::NonZero;

@@ -34,6 +34,7 @@ use crate::raft::state_machine::{Applied, Machine as _};
 use crate::storage::backup::BackupHook;
 use crate::storage::codec;
 use crate::storage::log_store::stored;
+use crate::storage::types::is_quorum;
 use crate::transport::proto::Message;
 
 /// Maximum size of an encoded command. A larger one is a bug in the service.
@@ -427,11 +428,7 @@ impl<S: State> Replica<S> {
         };
         let metrics = running.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        !configs.is_empty()
-            && configs
-                .iter()
-                .all(|voters| 2 * voters.intersection(ids).count() > voters.len())
+        is_quorum(&metrics.membership_config, |id| ids.contains(id))
     }
 
     /// Broadcasts a message to all other members, outside the log. Best effort: it is dropped for a peer that is slow

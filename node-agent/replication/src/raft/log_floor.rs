@@ -24,7 +24,7 @@ use crate::transport::proto;
 
 /// How long a restarted member waits for voters that do not respond. They may be starting too.
 const SILENT_WAIT: Duration = Duration::from_secs(2);
-/// When the log names a voter that has the newest log and does not win. It may have a stalled disk, or reach no quorum.
+/// How long the voter with the newest log may fail to win before this member warns. Its disk may have stalled.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 /// Longer than the [`Promise`](super::promise::Promise) for which a restarted voter delays its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@
 
 mod copy;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use tonic::Status;
 use crate::contract::group::NodeId;
 use crate::raft::pacing::DELAY_MAX;
 use crate::raft::running::Running;
-use crate::storage::types::StoredMembership;
+use crate::storage::types::{StoredMembership, is_quorum};
 use crate::transport::dial::Lane;
 use crate::transport::exchange::exchange;
 use crate::transport::proto::{Empty, VolatileChange, VolatileRow};
@@ -62,12 +62,6 @@ impl Shared {
             .then_some(Empty {})
             .ok_or_else(|| Status::aborted("the change does not follow this member's copy"))
     }
-}
-
-fn is_quorum(members: &StoredMembership, counts: impl Fn(&NodeId) -> bool) -> bool {
-    let is_majority =
-        |voters: &BTreeSet<NodeId>| 2 * voters.iter().filter(|id| counts(id)).count() > voters.len();
-    members.membership().get_joint_config().iter().all(is_majority)
 }
 
 /// The rows of the newest copy in a quorum; `None` if a newer copy may exist.

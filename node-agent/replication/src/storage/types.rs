@@ -82,3 +82,12 @@ impl fmt::Debug for Reply {
         })
     }
 }
+
+/// Whether the members that count are a majority of the voters; during a change, of both the old and the new voters.
+pub(crate) fn is_quorum(members: &StoredMembership, counts: impl Fn(&NodeId) -> bool) -> bool {
+    let sets = members.membership().get_joint_config();
+    !sets.is_empty()
+        && sets
+            .iter()
+            .all(|voters| 2 * voters.iter().filter(|id| counts(id)).count() > voters.len())
+}

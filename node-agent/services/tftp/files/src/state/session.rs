@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::ContentHash;
 use crate::path::FilePath;
 
-/// A session's id: the index of the log entry that opened it, never used again.
+/// A session's ID, never used again. It is the index of the log entry that opened the session, or has the highest bit set
+/// if the session is only in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
