@@ -48,7 +48,10 @@ impl VolatileTable {
                     .await
                     .ok()
                     .flatten()
-                    .unwrap_or_default();
+                    .unwrap_or_else(|| {
+                        warn_of_loss(shared.copy().rows.len());
+                        Vec::new()
+                    });
                 shared.copy().apply(VolatileChange {
                     term,
                     rows,
@@ -65,6 +68,7 @@ impl VolatileTable {
             if rows.is_empty() || self.is_stored((term, version)).await {
                 return rows;
             }
+            warn_of_loss(rows.len());
             rows.keys().for_each(|key| self.remove(term, *key));
             BTreeMap::new()
         })
@@ -94,5 +98,14 @@ impl VolatileTable {
     async fn is_stored(&self, version: Version) -> bool {
         let mut stored = self.0.volatile.stored.subscribe();
         matches!(timeout(QUORUM_TIMEOUT, stored.wait_for(|stored| *stored >= version)).await, Ok(Ok(stored)) if stored.0 == version.0)
+    }
+}
+
+fn warn_of_loss(sessions: usize) {
+    if sessions > 0 {
+        tracing::warn!(
+            sessions,
+            "no quorum confirms the sessions that were kept in memory, so their clients must start again"
+        );
     }
 }
