@@ -11,6 +11,7 @@
 mod accounts;
 mod activity;
 mod ban_links;
+mod bans;
 mod claims;
 mod command;
 mod describe;
@@ -47,6 +48,7 @@ pub use visits::Visit;
 
 use crate::message::{Cid, Sid, SidBlock, fold_nick};
 use activity::Activities;
+use bans::{Bans, UserAddresses};
 use effects::Effects;
 use extension::Extension;
 
@@ -77,7 +79,7 @@ pub struct AdcState {
     accounts: BTreeMap<String, Account>,
     /// Normalized nicks of the accounts that come from the file of registered users.
     listed: BTreeSet<String>,
-    bans: BTreeMap<u64, Ban>,
+    bans: Bans,
     /// For each ban from an [`Order::LinkedBan`]: the folded nick that it belongs to, if any.
     ban_links: BTreeMap<u64, Option<String>>,
     last_ban: u64,
@@ -91,9 +93,10 @@ pub struct AdcState {
     now_ms: u64,
     /// Recent events for bots: not in snapshots.
     activities: Activities,
-    /// Derived from `users`, as are `by_cid` and `orphans`: not in snapshots.
+    /// Derived from `users`, as are `by_cid`, `by_address` and `orphans`: not in snapshots.
     by_nick: BTreeMap<String, Sid>,
     by_cid: BTreeMap<Cid, Sid>,
+    by_address: UserAddresses,
     orphans: u32,
     /// Number of account changes since this directory was created or restored.
     account_changes: u64,
@@ -449,7 +452,7 @@ impl AdcState {
         for sid in ended {
             self.depart(sid, Departure::Lost);
         }
-        self.bans.retain(|_, ban| !over(ban.until_unix_ms));
+        self.bans.expire(at.unix_ms);
         self.ban_links.retain(|id, _| self.bans.contains_key(id));
         self.mutes.retain(|_, mute| !over(mute.until_unix_ms));
         self.forget_lifted_mutes();
@@ -459,6 +462,7 @@ impl AdcState {
     fn admit(&mut self, user: User) {
         self.by_nick.insert(user.folded_nick.clone(), user.sid);
         self.by_cid.insert(user.cid, user.sid);
+        self.by_address.insert(&user);
         self.orphans += u32::from(user.orphan_until().is_some());
         self.users.insert(user.sid, Box::new(user));
     }
@@ -467,6 +471,7 @@ impl AdcState {
         let user = *self.users.remove(&sid)?;
         self.by_nick.remove(&user.folded_nick);
         self.by_cid.remove(&user.cid);
+        self.by_address.remove(&user);
         self.orphans -= u32::from(user.orphan_until().is_some());
         Some(user)
     }
@@ -581,7 +586,6 @@ impl State for AdcState {
             next_sid: snapshot.next_sid,
             accounts: snapshot.accounts,
             listed,
-            bans: snapshot.bans,
             ban_links,
             last_ban: snapshot.last_ban,
             mutes: snapshot.mutes,
@@ -592,6 +596,9 @@ impl State for AdcState {
             effects: Effects::starting_at(snapshot.effects),
             ..Self::default()
         };
+        for (id, ban) in snapshot.bans {
+            state.bans.insert(id, ban);
+        }
         for user in snapshot.users {
             state.admit(user);
         }

@@ -119,11 +119,7 @@ impl AdcState {
         // When a member registers a connected user again, the user may already have a validated second IP address.
         // Check that address too.
         addresses.extend(second_address(claim.address, &claim.inf));
-        let ban = self
-            .bans
-            .values()
-            .find(|ban| ban.is_in_force(at.unix_ms) && ban.target.hits(nick, &claim.cid, &addresses));
-        match ban {
+        match self.bans.find(at.unix_ms, Some((nick, claim.cid)), &addresses) {
             None => Ok(()),
             Some(ban) => Err(Refusal::Banned {
                 reason: ban.reason.clone(),
@@ -138,9 +134,7 @@ impl AdcState {
     pub fn ban_of_second(&self, unix_ms: u64, sid: Sid, second: IpAddr) -> Option<&Ban> {
         // Bans do not hit owners, as in `admissible`.
         self.users.get(&sid).filter(|user| user.class < Class::Owner)?;
-        self.bans
-            .values()
-            .find(|ban| ban.is_in_force(unix_ms) && ban.target.holds(second))
+        self.bans.find(unix_ms, None, &[second])
     }
 
     fn enter(&mut self, at: LogTime, front: NodeId, claim: Claim, folded_nick: String, class: Class) {
@@ -228,7 +222,9 @@ impl AdcState {
         let Some(changes) = difference(&user.inf, &merged) else {
             return;
         };
+        self.by_address.remove(user);
         user.inf = merged.into();
+        self.by_address.insert(user);
         self.effects.push(Effect::Updated {
             sid,
             changes: changes.into(),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::accounts::summary;
 use super::{
     Account, Activity, AdcState, Ban, BanTarget, Class, Departure, Effect, FileChange, Limits, Mute,
-    SealedPassword, User, folded,
+    SealedPassword, folded,
 };
 use crate::message::Sid;
 
@@ -288,7 +288,7 @@ impl AdcState {
                     .insert(self.last_ban, nick.map(|nick| folded(&nick, &limits)));
                 what
             }
-            Order::Unban { id } => match self.bans.remove(&id) {
+            Order::Unban { id } => match self.bans.remove(id) {
                 Some(ban) => {
                     self.ban_links.remove(&id);
                     format!("lifted ban {id} of {}", ban.target)
@@ -458,14 +458,8 @@ impl AdcState {
         if u32::try_from(self.bans.len()).unwrap_or(u32::MAX) >= limits.bans_max {
             return Err(OrderError::TooMany("bans"));
         }
-        let is_hit = |user: &&User| {
-            let second = user.second_address();
-            let addresses: Vec<_> = [user.address].into_iter().chain(second).collect();
-            target.hits(&user.folded_nick, &user.cid, &addresses)
-        };
         let hit: Vec<_> = self
-            .users()
-            .filter(is_hit)
+            .users_hit_by(&target)
             .map(|user| (user.sid, user.class))
             .collect();
         if let BanTarget::Nick(nick) = &target

@@ -1077,3 +1077,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn ban_of_a_network_hits_an_address_that_was_added_after_the_login() {
+    let mut log = Log::new();
+    log.claim(1, 1, 0, 1, "Alice");
+    log.claim(1, 2, 1, 2, "Bob");
+    log.event(
+        1,
+        Event::Update {
+            sid: sid(0),
+            fields: "I62001:db8::ffff".into(),
+        },
+    );
+    let target = BanTarget::Network {
+        address: "2001:db8::1".parse().unwrap(),
+        prefix: 112,
+    };
+    log.order(Order::Ban {
+        target,
+        for_ms: None,
+        reason: String::new(),
+    })
+    .unwrap();
+    assert_eq!(Vec::from_iter(log.state.users().map(|user| &*user.nick)), ["Bob"]);
+}
