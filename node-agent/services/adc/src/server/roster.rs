@@ -43,6 +43,8 @@ struct Ready {
     ends: Vec<usize>,
     /// The same lines, compressed on first use.
     packed: Option<Packed>,
+    /// The bytes and the files that these users share, summed on first use.
+    shares: Option<[u64; 2]>,
 }
 
 /// A list of users, most of it compressed.
@@ -129,6 +131,25 @@ impl Roster {
         Some(entry)
     }
 
+    /// The bytes and the files that all users share. A field that is not a number counts as 0.
+    pub(super) fn shares(&mut self) -> [u64; 2] {
+        let add = |sum: [u64; 2], more: [u64; 2]| [0, 1].map(|place| sum[place].saturating_add(more[place]));
+        let number = |sid, name| {
+            fields(&self.users.get(&sid)?.inf)
+                .find_map(|field| field.strip_prefix(name))?
+                .parse()
+                .ok()
+        };
+        let of_user = |sid: &Sid| ["SS", "SF"].map(|name| number(*sid, name).unwrap_or(0));
+        let of_segment = |Segment { sids, ready }: &mut Segment| {
+            let ready = ready.get_or_insert_with(|| Ready::of(sids, &self.users));
+            *ready
+                .shares
+                .get_or_insert_with(|| sids.iter().map(of_user).fold([0; 2], add))
+        };
+        self.segments.iter_mut().map(of_segment).fold([0; 2], add)
+    }
+
     /// The user list for the login of user `own`: the `INF` lines of all other users. Logins share these bytes until a
     /// user changes.
     pub(super) fn list_without(&mut self, own: Sid) -> Vec<Bytes> {
@@ -201,6 +222,7 @@ impl Ready {
             lines: lines.freeze(),
             ends,
             packed: None,
+            shares: None,
         }
     }
 
@@ -307,5 +329,17 @@ mod tests {
         // A short list is not compressed.
         assert!(roster.packed_list_without(sid(1)).is_none());
         assert_eq!(features("NIx SUTCP4,SEGA"), Some("TCP4,SEGA"));
+    }
+
+    #[test]
+    fn shares_follow_updates_and_departures() {
+        let (mut roster, sid) = (Roster::default(), Sid::from_number);
+        for number in 0..600 {
+            roster.put(sid(number), "SS10 SF1".into(), None);
+        }
+        assert_eq!(roster.shares(), [6000, 600]);
+        roster.update(sid(0), "SS15 SFmany");
+        roster.remove(sid(599));
+        assert_eq!(roster.shares(), [5995, 598]);
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::super::events::{ToHub, ToWorker};
 use super::{Client, Hub};
-use crate::message::{Sid, fields, is_hubs_to_say, without_tags};
+use crate::message::{Sid, is_hubs_to_say, without_tags};
 use crate::peer::Relayed;
 use crate::session::{Census, Login, Reach};
 use crate::state::{AdcState, Claim, Class, Departure, Event, LinkId, Refusal, User};
@@ -74,22 +74,14 @@ impl Hub {
         }
     }
 
-    fn census(&self) -> Census {
-        let mut census = Census {
+    fn census(&mut self) -> Census {
+        let [share_bytes, files] = self.roster.shares();
+        Census {
             users: self.roster.len() as u64,
+            share_bytes,
+            files,
             uptime_s: self.started.elapsed().as_secs(),
-            ..Census::default()
-        };
-        for (_, entry) in self.roster.iter() {
-            // A non-numeric field counts as 0.
-            let number = |name: &str| {
-                let field = fields(&entry.inf).find_map(|field| field.strip_prefix(name));
-                field.and_then(|value| value.parse::<u64>().ok()).unwrap_or(0)
-            };
-            census.share_bytes = census.share_bytes.saturating_add(number("SS"));
-            census.files = census.files.saturating_add(number("SF"));
         }
-        census
     }
 
     /// Assigns newly allocated SIDs to the clients that wait for one.
