@@ -112,6 +112,8 @@ pub(crate) struct Leader {
     close_runs: bool,
     /// The earliest time for the next proposal to close sessions, after one has failed.
     close_at: Duration,
+    /// The earliest time for the next search of all sessions for idle ones.
+    evict_at: Duration,
     checkpoints: BTreeMap<SessionId, u64>,
     checkpoint_runs: bool,
     unpublished: Vec<SessionKey>,
@@ -149,6 +151,7 @@ impl Leader {
             closing: Vec::new(),
             close_runs: false,
             close_at: Duration::ZERO,
+            evict_at: Duration::ZERO,
             checkpoints: BTreeMap::new(),
             checkpoint_runs: false,
             unpublished: Vec::new(),

@@ -24,6 +24,8 @@ const EVICTION_IDLE_DIVISOR: u32 = 8;
 /// Maximum number of sessions evicted at once. Eviction is batched because clients arrive in bursts and each search
 /// scans all sessions.
 const EVICTED_MAX: usize = 64;
+/// The pause after a search of all sessions that found no idle one. A full server would otherwise search for each request.
+const EVICTION_PAUSE: Duration = Duration::from_millis(20);
 
 /// A read request whose session is being opened.
 pub(super) struct PendingOpen {
@@ -163,12 +165,22 @@ impl Leader {
     /// session IDs, which the caller must still close.
     fn evict_idle(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
         let now = self.now();
-        let idle = self.sessions.iter().filter_map(|(other, session)| {
-            let counts = !of_client || other.client() == key.client();
-            counts.then(|| (session.silent_for(now), *other))
-        });
+        let silence = |(other, session): (&SessionKey, &Session)| (session.silent_for(now), *other);
+        let idle = if of_client {
+            let own = self.sessions.range(SessionKey::first_of(key.client())..);
+            own.take_while(|(other, _)| other.client() == key.client())
+                .map(silence)
+                .collect()
+        } else if now < self.evict_at {
+            return Vec::new();
+        } else {
+            self.sessions.iter().map(silence).collect()
+        };
         let idle_min = self.context.settings().limits.idle_max / EVICTION_IDLE_DIVISOR;
-        let evicted = longest_idle(idle.collect(), idle_min);
+        let evicted = longest_idle(idle, idle_min);
+        if evicted.is_empty() && !of_client {
+            self.evict_at = now + EVICTION_PAUSE;
+        }
         evicted
             .into_iter()
             .filter_map(|other| self.forget(other, End::Idle))
