@@ -21,6 +21,7 @@ mod partial;
 mod peer;
 mod pins;
 mod quorum;
+mod recent_lists;
 mod rendered;
 mod restore;
 mod review;
@@ -114,6 +115,7 @@ struct Inner<G: Group> {
     puts: Semaphore,
     urgent: Semaphore,
     batches: Arc<Semaphore>,
+    recent_lists: Mutex<recent_lists::RecentLists>,
 }
 
 /// The size and hash that a sender declares for a file in advance. A put whose data differs fails.
@@ -192,6 +194,7 @@ impl<G: Group> FilesOf<G> {
             received: Semaphore::new(RECEIVED_MAX),
             puts: Semaphore::new(PUTS_MAX),
             urgent: Semaphore::new(URGENT_FETCHES_MAX),
+            recent_lists: Mutex::default(),
             batches: Arc::new(Semaphore::new(batch::WRITES_MAX)),
         };
         Self {

@@ -26,6 +26,7 @@ use uuid::Uuid;
 use super::change::Change;
 use super::forward::{Declined, ForwardedPut};
 use super::list::{self, List, Listed};
+use super::recent_lists::Query;
 use super::{FilesOf, Group, Inner, Pin, partial, sharing};
 use crate::content::{BlobKey, BlobWriter, CHUNK_BYTES, ContentError};
 use crate::path::FilePath;
@@ -325,7 +326,12 @@ impl<G: Group> FilesOf<G> {
                 return outdated();
             }
             let (index, seen) = (*applied.borrow_and_update(), files_changed());
-            let parts = list::differing(&self.shared(prefixes, has_rules), known);
+            let parts = self.differing(Query {
+                version: (index, seen),
+                prefixes: prefixes.to_vec(),
+                known: known.to_vec(),
+                has_rules,
+            });
             if !parts.is_empty() || wait.is_elapsed() {
                 let parts = parts.iter().map(|part| {
                     let part = postcard::to_stdvec(part);
@@ -353,11 +359,16 @@ impl<G: Group> FilesOf<G> {
 
     /// Lists the files that match one of the `prefixes`, or all files if there are none.
     pub(super) fn listed(&self, prefixes: &[String]) -> List {
-        let is_asked_for = |path: &FilePath| {
-            prefixes.is_empty() || prefixes.iter().any(|prefix| path.as_str().starts_with(prefix))
-        };
+        let mut prefixes = Vec::from_iter(
+            prefixes
+                .iter()
+                .map(String::as_str)
+                .chain(prefixes.is_empty().then_some("")),
+        );
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
         self.inner.group.local(|state| {
-            let files = state.files().filter(|(path, _)| is_asked_for(path));
+            let files = prefixes.iter().flat_map(|prefix| state.files_with(prefix));
             let file = |(path, version): (&FilePath, &FileVersion)| {
                 let FileVersion { content, size, .. } = *version;
                 (path.clone(), Listed { content, size })

@@ -135,6 +135,25 @@ async fn cache_gets_no_file_that_it_must_not_serve() {
 }
 
 #[tokio::test]
+async fn kept_comparison_of_the_list_ends_with_a_new_rule() {
+    let (group, ..) = connected().await;
+    group.put("key", b"secret").await.unwrap();
+    let query = || recent_lists::Query {
+        version: (1, 1),
+        prefixes: Vec::new(),
+        known: vec![0],
+        has_rules: false,
+    };
+    let files = &group.files[&1];
+    assert_eq!(files.differing(query()).len(), 1);
+    files.share(Sharing {
+        has_rules: true,
+        withholds: Box::new(|_, _| true),
+    });
+    assert_eq!(files.differing(query()), []);
+}
+
+#[tokio::test]
 async fn cache_of_a_group_without_files_is_ready() {
     let (_group, link, edge) = connected().await;
     let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
