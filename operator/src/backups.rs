@@ -1,12 +1,13 @@
 //! The backup controller: runs each `QuorateBackup`, one at a time per group, and creates them on schedule. Does I/O.
 
+mod index;
 mod reconciler;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::error_chain;
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt as _};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams};
@@ -30,17 +31,13 @@ use crate::validate::Validated;
 
 /// Watch caches of all `QuorateBackup` objects. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Backups(Arc<Mutex<Vec<Store<QuorateBackup>>>>);
+pub(crate) struct Backups(Arc<Mutex<Vec<index::ByGroup>>>);
 
 impl Backups {
     /// The backups of a group; `None` until the API server has listed them.
     fn of(&self, namespace: &str, of: &BackupOf) -> Option<Vec<Arc<QuorateBackup>>> {
         let stores = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let all = stores.iter().flat_map(Store::state);
-        (!stores.is_empty()).then(|| {
-            all.filter(|backup| backup.spec.of == *of && backup.namespace().as_deref() == Some(namespace))
-                .collect()
-        })
+        (!stores.is_empty()).then(|| stores.iter().flat_map(|store| store.of(namespace, of)).collect())
     }
 
     /// Creates a `QuorateBackup` if the schedule is due, and summarizes the state of the group's backups.
@@ -115,11 +112,14 @@ pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
     let api = api_in::<QuorateBackup>(&client, namespace.as_deref());
     wait_for_crd(&api).await;
     let (store, writer) = reflector::store();
+    let by_group = index::ByGroup::new(store.clone());
+    let index = by_group.clone();
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
     let backups = watcher(api, config.clone())
         .default_backoff()
         .modify(|backup| backup.managed_fields_mut().clear())
         .reflect(writer)
+        .inspect_ok(move |event| index.follow(event))
         .touched_objects();
     let (job_store, job_writer) = reflector::store();
     let jobs = watcher(
@@ -137,7 +137,10 @@ pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
         let (store, all) = (store.clone(), shared.backups.clone());
         async move {
             store.wait_until_ready().await.ok();
-            all.0.lock().unwrap_or_else(PoisonError::into_inner).push(store);
+            all.0
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(by_group);
             std::future::pending::<()>().await;
         }
     };
