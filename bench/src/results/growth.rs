@@ -10,7 +10,7 @@ use super::figures::Figures;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Case {
     pub(crate) name: String,
-    /// The member's CPU time in milliseconds, at the usual size and with each number ten times as large.
+    /// The members' CPU time in milliseconds, at the usual size and with each number ten times as large.
     pub(crate) cpu_ms: [f64; 2],
 }
 
@@ -18,7 +18,7 @@ impl Summary for Vec<Case> {
     const NAME: &'static str = "growth";
 
     fn figures(&self) -> Figures {
-        let mut figures = Figures::new(&["CPU time of one member, ms", "usual", "ten times", "ratio"]);
+        let mut figures = Figures::new(&["CPU time, ms", "usual", "ten times", "ratio"]);
         for Case {
             name,
             cpu_ms: [usual, large],
