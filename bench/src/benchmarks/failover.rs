@@ -184,6 +184,7 @@ impl<'a> Bench<'a> {
 
     fn trial(&self, fault: Fault, operator: bool) -> anyhow::Result<Trial> {
         self.resource.await_settled()?;
+        self.await_idle_proxies()?;
         let leader = self.resource.leader()?;
         let uid = self.resource.uid(&leader)?;
         let uid = uid.as_str().context("the leader's pod has no UID")?;
@@ -204,6 +205,22 @@ impl<'a> Bench<'a> {
         drop(election);
         undo.undo(self.resource.space())?;
         Ok(self.judge(fault, operator, &requests, (commanded, won, moved)))
+    }
+
+    /// Waits until kube-proxy has processed the recovery from the previous trial. It rests for a second after each change.
+    fn await_idle_proxies(&self) -> anyhow::Result<()> {
+        let slices = || {
+            self.resource
+                .space()
+                .kubectl(&["get", "endpointslices", "-o", "json"])
+        };
+        e2e::eventually("no EndpointSlice changes", DEADLINE, || {
+            let before = slices()?;
+            std::thread::sleep(ROUTES_SETTLE);
+            ensure!(slices()? == before, "one has changed");
+            ensure!(!before.contains(r#""serving": false"#), "a pod is not ready");
+            Ok(())
+        })
     }
 
     fn judge(
