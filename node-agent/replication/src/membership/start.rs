@@ -67,7 +67,13 @@ async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result
     let identity = stored.identity;
     let committed_at_start = wal.committed().map_or(0, |position| position.index);
     let (tasks, stop) = (member.tasks.clone(), member.stop.clone());
-    let peers = Peers::new(identity, member.certificates.clone(), tasks, stop);
+    let peers = Peers::new(
+        identity,
+        member.certificates.clone(),
+        member.runtime.clone(),
+        tasks,
+        stop,
+    );
     let timers = timers(member.options.timing);
     let eligibility = member.eligibility.clone();
     let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));

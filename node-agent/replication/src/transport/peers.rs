@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -88,6 +89,8 @@ pub(crate) struct Peers {
     /// The peers whose last call failed.
     failures: Mutex<BTreeMap<NodeId, PeerFailure>>,
     address_book: Arc<AddressBook>,
+    /// Raft's runtime, on which its connections run.
+    runtime: Handle,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -109,6 +112,7 @@ impl Peers {
     pub(crate) fn new(
         identity: Identity,
         tls: Option<Certificates>,
+        runtime: Handle,
         tasks: TaskTracker,
         stop: CancellationToken,
     ) -> Arc<Self> {
@@ -118,6 +122,7 @@ impl Peers {
             links: Mutex::default(),
             failures: Mutex::default(),
             address_book: Arc::default(),
+            runtime,
             tasks,
             stop,
         })
@@ -163,6 +168,8 @@ impl Peers {
     }
 
     fn channel(&self, address: &str, lane: Lane, to: NodeId) -> Result<Channel, tonic::transport::Error> {
+        // A channel runs where it was created. On the thread of its first caller, a busy service could delay heartbeats.
+        let _entered = (lane != Lane::Bulk).then(|| self.runtime.enter());
         channel(address, lane, to, self.address_book.clone(), self.tls.clone())
     }
 
@@ -488,7 +495,13 @@ mod tests {
             group_id: Uuid::from_u128(1),
             node_id: 1,
         };
-        let peers = Peers::new(identity, None, TaskTracker::new(), CancellationToken::new());
+        let peers = Peers::new(
+            identity,
+            None,
+            Handle::current(),
+            TaskTracker::new(),
+            CancellationToken::new(),
+        );
         let sending = || peers.links.lock().unwrap()[&PEER].sending.clone();
         let breaks = || {
             peers.note_failure(PEER, true, "no answer");
@@ -504,5 +517,32 @@ mod tests {
         breaks();
         assert!(young.is_cancelled() && !sending().is_cancelled());
         peers.tell(PEER, &address, Message::default());
+    }
+
+    #[tokio::test]
+    async fn connection_that_another_thread_first_used_does_not_depend_on_that_thread() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let identity = Identity {
+            group_id: Uuid::nil(),
+            node_id: 1,
+        };
+        let peers = Peers::new(
+            identity,
+            None,
+            Handle::current(),
+            TaskTracker::new(),
+            CancellationToken::new(),
+        );
+        let service = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let mut client = {
+            let _entered = service.enter();
+            peers.client(2, &address, Lane::Heartbeat).unwrap()
+        };
+        service.shutdown_background();
+        tokio::select! {
+            accepted = listener.accept() => drop(accepted.unwrap()),
+            failed = client.hello(proto::Empty {}) => panic!("the call did not connect: {failed:?}"),
+        }
     }
 }

@@ -94,7 +94,13 @@ async fn a_restarted_voter_does_not_vote_before_its_promise_expires() {
         group_id: group.group_id,
         node_id: candidate,
     };
-    let peers = Peers::new(identity, None, TaskTracker::new(), CancellationToken::new());
+    let peers = Peers::new(
+        identity,
+        None,
+        tokio::runtime::Handle::current(),
+        TaskTracker::new(),
+        CancellationToken::new(),
+    );
     let leader_id = LeaderId {
         term: 1_000,
         node_id: candidate,
