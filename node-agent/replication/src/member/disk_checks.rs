@@ -14,7 +14,7 @@ use crate::member::Member;
 use crate::member::remains::{Cause, Disk, Remains};
 use crate::storage::data_dir::{DataDir, StoredIdentity};
 use crate::storage::replacement::{MEMBER_FILES, QUARANTINED_DIR, SET_ASIDE_DIR};
-use crate::storage::snapshot::{SnapshotFile, describe_damage};
+use crate::storage::snapshot::{SnapshotData, SnapshotFile, describe_damage};
 
 /// Refuses a directory that holds the state of another service.
 pub(crate) fn check_service(data: &DataDir, service: &str) -> Result<(), StartError> {
@@ -33,6 +33,9 @@ pub(crate) fn check_service(data: &DataDir, service: &str) -> Result<(), StartEr
         _ => Ok(()),
     }
 }
+
+/// The open log, and the snapshot if it has just been verified.
+pub(crate) type Checked = (Wal, Option<SnapshotData>);
 
 impl Member {
     /// Records the service's name in the data directory, after its state was read successfully. This is best effort:
@@ -62,12 +65,12 @@ impl Member {
         StartError(format!("Raft did not start: {error}{other}"))
     }
 
-    /// Returns the stored identity and the open log, if the disk can be trusted. Returns `None` for an empty disk, and
+    /// Returns the stored identity and the open files, if the disk can be trusted. Returns `None` for an empty disk, and
     /// for one that is now in quarantine.
-    pub(crate) async fn check_disk(&self) -> Result<Option<(StoredIdentity, Wal)>, StartError> {
+    pub(crate) async fn check_disk(&self) -> Result<Option<(StoredIdentity, Checked)>, StartError> {
         let (identity, cause) = match self.stored_identity()? {
             Some(stored) => match self.trusted_log(stored).await? {
-                Ok(wal) => return Ok(Some((stored, wal))),
+                Ok(checked) => return Ok(Some((stored, checked))),
                 Err(cause) => (stored.identity, cause),
             },
             None if self.has_trace_of_group() => (
@@ -139,7 +142,7 @@ impl Member {
         }
     }
 
-    async fn trusted_log(&self, stored: StoredIdentity) -> Result<Result<Wal, Cause>, StartError> {
+    async fn trusted_log(&self, stored: StoredIdentity) -> Result<Result<Checked, Cause>, StartError> {
         self.data
             .forget_bootstrap_plan()
             .map_err(start_error("cannot remove founding.json"))?;
@@ -151,13 +154,14 @@ impl Member {
             return Ok(Err(Cause::Unsynced));
         }
         let file = SnapshotFile::new(self.data.path());
-        let snapshot = match blocking(move || file.open()).await.flatten() {
-            Ok(found) => found.and_then(|found| found.position()),
+        let verified = match blocking(move || file.open()).await.flatten() {
+            Ok(found) => found,
             Err(error) if is_damage(&error) => {
                 return Ok(Err(Cause::Damaged(Repaired::Snapshot, describe_damage(&error))));
             }
             Err(error) => return Err(start_error("cannot read the snapshot")(error)),
         };
+        let snapshot = verified.as_ref().and_then(SnapshotData::position);
         let options = wal::Options {
             must_exist: !stored.is_bootstrapping,
             ..self.log_checks(stored.identity)
@@ -174,7 +178,9 @@ impl Member {
                     format!("the snapshot is {state}"),
                 ))
             }
-            opened => opened.map_err(|damage| Cause::Damaged(Repaired::Log, damage)),
+            opened => opened
+                .map(|wal| (wal, verified))
+                .map_err(|damage| Cause::Damaged(Repaired::Log, damage)),
         })
     }
 

@@ -11,7 +11,6 @@ use openraft::error::Fatal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::info;
-use wal::Wal;
 
 use crate::contract::errors::{StartError, start_error};
 use crate::contract::group::{Identity, NodeId};
@@ -19,6 +18,7 @@ use crate::contract::observer::Observation;
 use crate::member::Member;
 use crate::member::caught_up::release_former_data;
 use crate::member::clones::watch_for_original;
+use crate::member::disk_checks::Checked;
 use crate::member::scrub::{keep_recording, keep_scrubbing};
 use crate::membership::handover;
 use crate::membership::joint::finish_changes;
@@ -35,7 +35,7 @@ use crate::raft::timers::{Timers, config, timers};
 use crate::storage::compaction::Compaction;
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::log_store::LogStore;
-use crate::storage::snapshot::SnapshotFile;
+use crate::storage::snapshot::{SnapshotData, SnapshotFile};
 use crate::storage::space::DiskSpace;
 use crate::storage::types::TypeConfig;
 use crate::transport::peers::Peers;
@@ -46,7 +46,7 @@ pub(crate) async fn start_replaced(member: &Arc<Member>, stored: StoredIdentity)
         .open_log(wal::Options::default())
         .await?
         .map_err(StartError)?;
-    start_raft(member, stored, wal).await?;
+    start_raft(member, stored, (wal, None)).await?;
     *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
     Ok(())
 }
@@ -58,22 +58,20 @@ pub(crate) async fn start_replaced(member: &Arc<Member>, stored: StoredIdentity)
 pub(crate) fn start_raft(
     member: &Arc<Member>,
     stored: StoredIdentity,
-    wal: Wal,
+    checked: Checked,
 ) -> BoxFuture<'_, Result<(), StartError>> {
-    Box::pin(start(member, stored, wal))
+    Box::pin(start(member, stored, checked))
 }
 
-async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result<(), StartError> {
+async fn start(
+    member: &Arc<Member>,
+    stored: StoredIdentity,
+    (wal, verified): Checked,
+) -> Result<(), StartError> {
     let identity = stored.identity;
     let committed_at_start = wal.committed().map_or(0, |position| position.index);
-    let (tasks, stop) = (member.tasks.clone(), member.stop.clone());
-    let peers = Peers::new(
-        identity,
-        member.certificates.clone(),
-        member.runtime.clone(),
-        tasks,
-        stop,
-    );
+    let (runtime, tasks, stop) = (member.runtime.clone(), member.tasks.clone(), member.stop.clone());
+    let peers = Peers::new(identity, member.certificates.clone(), runtime, tasks, stop);
     let timers = timers(member.options.timing);
     let eligibility = member.eligibility.clone();
     let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));
@@ -90,7 +88,7 @@ async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
     let mut log_store = LogStore::new(wal.clone());
     log_store.progress = member.faults.progress.clone();
-    let (snapshots, damage) = (open_snapshots(member)?, log_store.damage.clone());
+    let (snapshots, damage) = (open_snapshots(member, verified)?, log_store.damage.clone());
     let platform = member.platform.clone();
     let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
     let (observer, repairs) = (member.hooks.observer.clone(), member.faults.repairs.clone());
@@ -98,6 +96,7 @@ async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result
     let config = Arc::new(config(member.options.timing, &identity.group_id)?);
     let promise = Promise::of_former_run();
     let failed = |error: &dyn std::fmt::Display| StartError(format!("Raft did not start: {error}"));
+
     let start = Raft::new(node_id, config, network, log_store, state_machine);
     let raft = member
         .runtime
@@ -105,6 +104,7 @@ async fn start(member: &Arc<Member>, stored: StoredIdentity, wal: Wal) -> Result
         .await
         .map_err(|error| failed(&error))?
         .map_err(|error| member.unreadable(&error))?;
+    snapshots.assume_intact(None);
     member.note_service();
     let promise = promise.to_others(&raft).await.map_err(|error| failed(&error))?;
     refuse_copy(member, identity, &raft).await?;
@@ -150,11 +150,12 @@ fn publish(member: &Arc<Member>, running: Running) -> Result<(), StartError> {
     Ok(())
 }
 
-fn open_snapshots(member: &Member) -> Result<SnapshotFile, StartError> {
+fn open_snapshots(member: &Member, verified: Option<SnapshotData>) -> Result<SnapshotFile, StartError> {
     let snapshots = SnapshotFile::new(member.data.path());
     snapshots
         .clear()
         .map_err(start_error("cannot clear the data directory"))?;
+    snapshots.assume_intact(verified);
     Ok(snapshots)
 }
 

@@ -73,8 +73,8 @@ pub(crate) async fn start(
 fn begin(member: &Arc<Member>) -> BoxFuture<'_, Result<(), StartError>> {
     Box::pin(async move {
         serve_peers(member).await?;
-        if let Some((stored, wal)) = member.check_disk().await? {
-            return start_raft(member, stored, wal).await;
+        if let Some((stored, checked)) = member.check_disk().await? {
+            return start_raft(member, stored, checked).await;
         }
         member.tasks.spawn(
             member

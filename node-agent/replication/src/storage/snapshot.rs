@@ -253,6 +253,8 @@ pub(crate) struct SnapshotFile {
     /// Locked while the file is being replaced.
     newest: Arc<Mutex<Option<wal::Position>>>,
     lacks_space: Arc<AtomicBool>,
+    /// See [`SnapshotFile::assume_intact`].
+    verified: Arc<Mutex<Option<SnapshotData>>>,
 }
 
 impl SnapshotFile {
@@ -261,6 +263,7 @@ impl SnapshotFile {
             directory: directory.into(),
             newest: Arc::default(),
             lacks_space: Arc::default(),
+            verified: Arc::default(),
         }
     }
 
@@ -297,14 +300,30 @@ impl SnapshotFile {
         fs::metadata(self.path()).map_or(0, |metadata| metadata.len())
     }
 
+    /// Makes [`SnapshotFile::open`] return `verified` without a check, until this is called with `None` or the file is
+    /// replaced. A starting Raft opens the snapshot twice, right after the member has checked it.
+    pub(crate) fn assume_intact(&self, verified: Option<SnapshotData>) {
+        *self.verified.lock().unwrap_or_else(PoisonError::into_inner) = verified;
+    }
+
     /// The current snapshot; none before the first. The whole file is read, to check it.
     pub(crate) fn open(&self) -> io::Result<Option<SnapshotData>> {
         let Some(file) = self.open_unchecked()? else {
             return Ok(None);
         };
-        let mut check = ChecksumVerifier::default();
-        check.take_file(&file)?;
-        let data = SnapshotData::new(file, &check, None)?;
+        let verified = self
+            .verified
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        let data = match verified {
+            Some(data) => data,
+            None => {
+                let mut check = ChecksumVerifier::default();
+                check.take_file(&file)?;
+                SnapshotData::new(file, &check, None)?
+            }
+        };
         self.newest().get_or_insert(data.position().unwrap_or_default());
         Ok(Some(data))
     }
@@ -384,6 +403,9 @@ impl SnapshotFile {
         if Some(data.last_index()) < present {
             info!("discarding a snapshot, because a newer one exists");
             return Ok(());
+        }
+        if Some(data.last_index()) != present {
+            self.assume_intact(None);
         }
         match data.take_staged() {
             Some(staged) => staged.commit(&self.path(), Fsync::Yes),
@@ -526,5 +548,14 @@ mod tests {
         bytes[7] = b'9';
         let error = send(&bytes, &file).err().unwrap();
         assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+    }
+
+    #[test]
+    fn verified_snapshot_is_forgotten_when_a_newer_one_is_written() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SnapshotFile::new(directory.path());
+        file.assume_intact(Some(file.write(&view(1)).unwrap()));
+        file.write(&view(2)).unwrap();
+        assert_eq!(file.open().unwrap().unwrap().last_index(), 2);
     }
 }
