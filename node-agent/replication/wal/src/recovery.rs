@@ -203,7 +203,8 @@ fn scan(
     })?;
     let mut end = usize::try_from(SEGMENT_HEAD).expect("small");
     let mut batches = 0;
-    while let Some((batch, next)) = whole_batch(&bytes, end, seed) {
+    let mut records = Vec::new();
+    while let Some((batch, next)) = visit_batch(&bytes, end, seed, |at, record| records.push((at, record))) {
         if replay.number.is_some_and(|expected| expected != batch.number) {
             let (segment, offset) = before.filter(|_| batches == 0).unwrap_or((sequence, end as u64));
             return Err(corrupt(
@@ -212,7 +213,7 @@ fn scan(
                 "batches are missing from here on: the batch numbers have a gap",
             ));
         }
-        apply(&bytes, end, next, &batch, sequence, seed, replay)?;
+        apply(records.drain(..), &batch, sequence, replay)?;
         end = next;
         batches += 1;
     }
@@ -242,11 +243,23 @@ fn scan(
 
 /// Returns the batch at `at` and its end offset, if its header and all its records are valid.
 pub(crate) fn whole_batch(bytes: &[u8], at: usize, seed: Seed) -> Option<(Batch, usize)> {
+    visit_batch(bytes, at, seed, |_, _| ())
+}
+
+/// Like [`whole_batch`]. It passes each valid record to `visit` with its offset, even if a later one is invalid.
+fn visit_batch<'a>(
+    bytes: &'a [u8],
+    at: usize,
+    seed: Seed,
+    mut visit: impl FnMut(usize, Record<'a>),
+) -> Option<(Batch, usize)> {
     let batch = record::decode_batch(bytes, at, seed)?;
     let end = at + BATCH_HEAD + batch.body as usize;
     let mut next = at + BATCH_HEAD;
     while next < end {
-        next += record::decode(bytes, next, seed)?.1;
+        let (record, length) = record::decode(bytes, next, seed)?;
+        visit(next, record);
+        next += length;
     }
     (next == end).then_some((batch, end))
 }
@@ -266,19 +279,14 @@ pub(crate) fn proof_of_corruption(bytes: &[u8], bad: usize, seed: Seed, options:
     later.find(|at| record::decode_batch(bytes, *at, seed).is_some_and(is_proof))
 }
 
-fn apply(
-    bytes: &[u8],
-    at: usize,
-    end: usize,
+fn apply<'a>(
+    records: impl Iterator<Item = (usize, Record<'a>)>,
     batch: &Batch,
     sequence: u64,
-    seed: Seed,
     replay: &mut Replay,
 ) -> Result<(), OpenError> {
-    let mut next = at + BATCH_HEAD;
     let greatest = replay.greatest.entry(sequence).or_default();
-    while next < end {
-        let (record, length) = record::decode(bytes, next, seed).expect("whole_batch has decoded it");
+    for (next, record) in records {
         match record {
             Record::Entry(position, payload) => {
                 let follows = replay.index.last().map_or(position.index, |last| last.index + 1);
@@ -303,7 +311,6 @@ fn apply(
                 replay.purged = Some(upto);
             }
         }
-        next += length;
     }
     replay.committed = batch.committed;
     replay.number = Some(batch.number + 1);
