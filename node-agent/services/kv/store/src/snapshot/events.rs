@@ -30,7 +30,9 @@ impl StoredEvents {
                 .filter(|item| item.revision == event.revision);
             let value = match &event.value {
                 None => StoredValue::Deleted,
-                Some(value) if current.is_some_and(|item| item.value == *value) => StoredValue::Current,
+                Some(value) if current.is_some_and(|item| is_same(&item.value, value)) => {
+                    StoredValue::Current
+                }
                 Some(value) => StoredValue::Replaced(value.clone()),
             };
             (event.revision, event.key.clone(), value)
@@ -61,4 +63,9 @@ impl StoredEvents {
         });
         Some(History::of(self.dropped_to, events.collect::<Option<_>>()?))
     }
+}
+
+/// An event and its item nearly always share their value, which then need not be read.
+fn is_same(one: &Value, other: &Value) -> bool {
+    std::ptr::eq::<[u8]>(one.as_ref(), other.as_ref()) || one == other
 }
