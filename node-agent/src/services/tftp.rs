@@ -15,12 +15,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
+use health::Lacks;
 use kubernetes_client::Route;
 use listenfd::ListenFd;
 use member_config::{LiveConfig, Setup};
 use operator_api::MemberConfig;
 use operator_api::config::{LOCAL_ROOT, TftpSettings};
-use replication::{Node, Replica, ServeError, Shutdown};
+use replication::{Node, Replica, ServeError, Shutdown, VolatileTable};
 use tftp::content::ContentStore;
 use tftp::files::{ContentRestorer, Files};
 use tftp::sources::{PendingSources, Sources};
@@ -64,7 +65,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let configured = settings::sources(&effective, false)?;
     let sources = Sources::new(configured, LOCAL_ROOT, &files, &replica, registry)?;
     let sources = sources.removing_orphans_if(Arc::new(move || *member.are_sources_agreed.borrow()));
-    let (shown, lacking, pending) = (replica.clone(), files.clone(), sources.pending());
+    let lacks = lacks(files.clone(), sources.pending(), replica.volatile());
     let web = web(tftp, member.sockets, &options, &replica)?.map(|web| web.with_controls(controls.clone()));
     let web = serve_web(web, member.until.clone());
     let served = serve(Tftp::serve_with(
@@ -74,6 +75,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         member.until,
     ));
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
+    let shown = replica.clone();
     let admin = Adapter::new(
         files.clone(),
         replica.clone(),
@@ -95,7 +97,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         client_address: client_address.to_string(),
         ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
         detail: Arc::new(move || tftp::server::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
-        lacks: Arc::new(move || lacks(&lacking, &pending)),
+        lacks,
         files: Some(Arc::new(admin)),
         devices: None,
         hub: None,
@@ -239,15 +241,20 @@ fn moving_address(config: &MemberConfig, route: Option<Route>) -> anyhow::Result
 /// Returns why this member is not ready; `None` when it is. A member that lacks some file content is not ready, so that
 /// it is not counted as a full replica. Nor is the leader of a new group before its first import from the sync sources,
 /// since it has nothing to serve.
-fn lacks(files: &Files, pending: &PendingSources) -> Option<String> {
-    let missing = files.lacking();
-    if missing > 0 {
-        return Some(format!(
-            "fetching the content of {missing} files from other members"
-        ));
-    }
-    let source = pending.first_blocking()?;
-    Some(format!(
-        "importing the files of the source {source} for the first time"
-    ))
+fn lacks(files: Files, pending: PendingSources, downloads: VolatileTable) -> Lacks {
+    Arc::new(move || {
+        let missing = files.lacking();
+        if missing > 0 {
+            return Some(format!(
+                "fetching the content of {missing} files from other members"
+            ));
+        }
+        if downloads.awaits_copy() {
+            return Some("receiving the running downloads from the leader".to_owned());
+        }
+        let source = pending.first_blocking()?;
+        Some(format!(
+            "importing the files of the source {source} for the first time"
+        ))
+    })
 }

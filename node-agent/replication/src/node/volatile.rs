@@ -6,16 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::time::timeout;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, timeout};
 
 use crate::member::Member;
+use crate::member::status::status;
 use crate::raft::volatile::{Version, read_quorum, replicate};
+use crate::storage::types::is_quorum;
 use crate::transport::proto::VolatileChange;
 
 /// The table takes no new row once its values have this size.
 const BYTES_MAX: usize = 4 << 20;
 /// How long a leader waits for a quorum to send or to store rows.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// See [`VolatileTable::awaits_copy`].
+const COPY_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A service's table in the memory of a quorum, for state that may be lost when most members restart together. Its values
 /// have about 4 MiB at most. New rows need [`Feature::VolatileTable`](crate::Feature::VolatileTable).
@@ -33,6 +38,33 @@ impl VolatileTable {
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.0.volatile.copy().bytes < BYTES_MAX
+    }
+
+    /// On the leader: whether it has lost contact with so many voters that a new row would not survive its own failure.
+    /// A voter that returns after a restart cannot vouch for the table.
+    #[must_use]
+    pub fn is_degraded(&self) -> bool {
+        self.0.running().is_none_or(|running| {
+            let members = running
+                .raft
+                .server_metrics()
+                .borrow_watched()
+                .membership_config
+                .clone();
+            let is_away = |id| running.peers.is_away(id);
+            members.voter_ids().any(is_away)
+                && !is_quorum(&members, |id| *id != running.identity.node_id && !is_away(*id))
+        })
+    }
+
+    /// Whether this member has caught up with the log, but has no copy of the table yet. A failover could lose the rows
+    /// meanwhile. It is true for 3 s at most, because an older leader sends no copy.
+    #[must_use]
+    pub fn awaits_copy(&self) -> bool {
+        let has_copy = self.0.volatile.copy().term > 0;
+        !has_copy
+            && status(&self.0).ready
+            && self.0.volatile.awaited_since.get_or_init(Instant::now).elapsed() < COPY_WAIT_MAX
     }
 
     /// Returns, within 4 s, the rows that a quorum has. The leader of `term` must call this before it changes any.

@@ -7,7 +7,7 @@
 mod copy;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -15,7 +15,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::contract::group::NodeId;
@@ -39,6 +39,8 @@ pub(crate) type Version = (u64, u64);
 #[derive(Default)]
 pub(crate) struct Shared {
     copy: Mutex<TableCopy>,
+    /// Since when this member has waited for its first copy.
+    pub(crate) awaited_since: OnceLock<Instant>,
     /// Notified at each change on the leader. Holds the last version that a caller waits for.
     pub(crate) awaited: watch::Sender<Version>,
     /// On the leader: the last version that a quorum has.

@@ -52,3 +52,18 @@ async fn row_survives_a_failover_but_not_without_a_quorum_of_copies() {
     group.start_with(first, options).await;
     assert_eq!(take_over(&group).await.2, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_is_not_trusted_while_a_voter_is_down_or_lacks_its_copy() {
+    let mut group = Group::new().of_three().await;
+    group.settle().await;
+    let table = group.leader().await.replica.volatile();
+    until("the table is awaited", || table.awaits_copy()).await;
+    let (leader, ..) = take_over(&group).await;
+    assert!(!table.awaits_copy());
+    let follower = *group.members.keys().find(|number| **number != leader).unwrap();
+    let options = group.stop(follower).await;
+    until("the leader misses the voter", || table.is_degraded()).await;
+    group.start_with(follower, options).await;
+    until("the voter is back", || !table.is_degraded()).await;
+}

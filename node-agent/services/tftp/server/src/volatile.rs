@@ -90,6 +90,7 @@ impl VolatileDownloads {
     pub(crate) fn admit(&self, key: &SessionKey) -> bool {
         self.replica.supports(Feature::VolatileTable)
             && self.replica.volatile().has_room()
+            && !self.replica.volatile().is_degraded()
             && !self.is_log_unsettled.load(Ordering::Relaxed)
             && self.replica.local(|state| state.session_by_key(key).is_none())
     }
