@@ -44,32 +44,48 @@ pub(super) fn keeps_config(
         Ok(version) => version.restricts_access().then(|| names(version)),
         Err(_) => keys::restrictions_of(&newest.bytes).filter(|_| !is_private),
     };
-    let lost = Vec::from_iter(
-        former
-            .iter()
-            .flatten()
-            .filter(|name| !kept.contains(*name))
-            .cloned(),
-    );
     match opened {
         Ok(_) if restores_config => Ok(true),
         Err(why) if restores_config => Err(format!(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
              --restore-without-config"
         )),
-        _ if !lost.is_empty() => Err(format!(
-            "the new group would lack {}, which the backup's group had: add that to its options",
-            lost.join(" and ")
-        )),
-        _ if kept.is_empty() && former.is_some() => Err(
-            "the backup's group had access rules, and the new group would have none: add them to its options"
-                .to_owned(),
-        ),
         _ => {
+            former.map_or(Ok(()), |former| check_rules(&former, &Vec::from_iter(kept)))?;
             warn!(
                 "the group's configuration in the backup is not restored: only the new group's own access rules apply"
             );
             Ok(false)
         }
+    }
+}
+
+/// Checks that a new group keeps the access rules of a restricted backup. A backup of format 2 does not name them.
+fn check_rules(former: &[String], kept: &[String]) -> Result<(), String> {
+    let lost = Vec::from_iter(former.iter().filter(|name| !kept.contains(name)).cloned());
+    if !lost.is_empty() {
+        return Err(format!(
+            "the new group would lack {}, which the backup's group had: add that to its options",
+            lost.join(" and ")
+        ));
+    }
+    if kept.is_empty() {
+        return Err(
+            "the backup's group had access rules, and the new group would have none: add them to its options"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restricted_backup_of_format_2_is_refused_by_a_group_without_rules() {
+        let former = keys::restrictions_of(&[2]).unwrap();
+        assert!(check_rules(&former, &[]).unwrap_err().contains("would have none"));
+        check_rules(&former, &["a rule".to_owned()]).unwrap();
     }
 }
