@@ -68,6 +68,7 @@ impl VolatileTable {
     }
 
     /// Returns, within 4 s, the rows that a quorum has. The leader of `term` must call this before it changes any.
+    /// The changes are replicated on the caller's runtime, which saves each of them two thread switches.
     #[must_use]
     pub fn take_over(&self, term: u64) -> BoxFuture<'_, BTreeMap<u64, Bytes>> {
         Box::pin(async move {
@@ -94,7 +95,7 @@ impl VolatileTable {
                     running.clone(),
                     term,
                 ));
-                member.tasks.spawn_on(task, &member.runtime);
+                member.tasks.spawn(task);
             }
             let (rows, version) = (self.rows(), shared.copy().version);
             if rows.is_empty() || self.is_stored((term, version)).await {

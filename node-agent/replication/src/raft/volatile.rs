@@ -24,6 +24,7 @@ use crate::raft::running::Running;
 use crate::storage::types::{StoredMembership, is_quorum};
 use crate::transport::dial::Lane;
 use crate::transport::exchange::exchange;
+use crate::transport::peers::RECONNECT_AFTER;
 use crate::transport::proto::{Empty, VolatileChange, VolatileRow};
 use copy::TableCopy;
 
@@ -151,6 +152,7 @@ impl Streams<'_> {
     /// Keeps one member's copy current. Returns when this member's own copy is a later leader's.
     async fn feed(&self, to: NodeId, address: &str) {
         let (mut awaited, mut open, mut known) = (self.shared.awaited.subscribe(), None, None);
+        let mut connection = None;
         let is_own = to == self.running.identity.node_id;
         if is_own && !is_quorum(self.members, |id| *id == to) {
             return;
@@ -163,14 +165,18 @@ impl Streams<'_> {
                 return;
             }
             if !is_own {
+                let client = connection
+                    .get_or_insert_with(|| (self.running.peers.dedicated(to, address), Instant::now()));
+                let client = client
+                    .0
+                    .as_mut()
+                    .map_err(|error| Status::unavailable(error.to_string()));
                 let sent = exchange(open.take(), change, |changes| async move {
-                    let client = self.running.peers.client(to, address, Lane::Log);
-                    client
-                        .map_err(|error| Status::unavailable(error.0))?
-                        .change_volatile(changes)
-                        .await
+                    client?.change_volatile(changes).await
                 });
                 let Ok(Ok((stream, _))) = timeout(FOLLOWER_TIMEOUT, sent).await else {
+                    // Another member may have responded at this address.
+                    connection.take_if(|(_, opened)| opened.elapsed() >= RECONNECT_AFTER);
                     sleep(RETRY_AFTER).await;
                     continue;
                 };

@@ -36,7 +36,7 @@ pub(crate) const GROUP: &str = "quorate-group";
 pub(crate) const FROM: &str = "quorate-from";
 pub(crate) const TO: &str = "quorate-to";
 /// A connection is not replaced until it is this old, which limits the rate of reconnects.
-const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 /// A warning is logged once when RPCs to a peer have failed for this long.
 const LOG_TROUBLE_AFTER: Duration = Duration::from_secs(3);
 /// After RPCs to a peer have failed for this long, the connection counts as stalled. TCP is then in retransmission
@@ -302,6 +302,11 @@ impl Peers {
     pub(crate) fn client(&self, to: NodeId, address: &str, lane: Lane) -> Result<Client, AskError> {
         let channel = self.with_link(to, address, |link| link.lanes[lane as usize].clone())?;
         Ok(self.client_on(channel, to))
+    }
+
+    /// A client with a connection of its own, which runs on the caller's runtime.
+    pub(crate) fn dedicated(&self, to: NodeId, address: &str) -> Result<Client, tonic::transport::Error> {
+        Ok(self.client_on(self.channel(address, Lane::Bulk, to)?, to))
     }
 
     /// Queues a message for `to`, or drops it when the queue is full.

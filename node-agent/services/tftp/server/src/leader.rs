@@ -228,6 +228,10 @@ impl Leader {
                         batch = self.context.options.batch(&settings.borrow_and_update());
                     }
                     self.receive(&mut batch);
+                    if !self.egress.socket.is_drained() {
+                        // The tasks that replicate small downloads share this thread.
+                        tokio::task::yield_now().await;
+                    }
                 }
                 Event::Timer => {
                     if self.epoch.elapsed() > timer_due + LATE {
