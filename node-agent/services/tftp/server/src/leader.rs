@@ -45,6 +45,9 @@ const TURN_MAX: Duration = Duration::from_micros(500);
 /// Busy-polling threshold and duration. If a client responds within this time, the loop polls for this long for the
 /// next packet instead of sleeping. The member runs nothing else on that CPU meanwhile.
 const POLL_MAX: Duration = Duration::from_micros(150);
+/// See [`Leader::pause_polling`]. The kernel's timer slack adds 50 µs to the sleep.
+const COALESCE_CLIENTS_MIN: usize = 32;
+const COALESCE_TIME: Duration = Duration::from_micros(10);
 /// How often the leader sends each download's last acknowledged block to the other members. After a failover, the new
 /// leader's knowledge is stale by this interval plus the network latency.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
@@ -233,15 +236,7 @@ impl Leader {
                         tokio::task::yield_now().await;
                     }
                 }
-                Event::Timer => {
-                    if self.epoch.elapsed() > timer_due + LATE {
-                        self.receive(&mut batch);
-                    }
-                    self.egress.routes.is_unsolicited = true;
-                    self.fire();
-                    self.fire_uploads();
-                    self.egress.routes.is_unsolicited = false;
-                }
+                Event::Timer => self.handle_timer(timer_due, &mut batch),
                 Event::Done(done) => self.finish_job(done),
                 Event::Relayed(relayed) => self.take_relayed(&relayed),
             }
@@ -252,6 +247,16 @@ impl Leader {
         let leads_on = *leadership.borrow() == Leadership::Leader { term: self.term };
         self.publish_final_positions(until.is_requested() || !leads_on);
         self.read_only
+    }
+
+    fn handle_timer(&mut self, due: Duration, batch: &mut Batch) {
+        if self.epoch.elapsed() > due + LATE {
+            self.receive(batch);
+        }
+        self.egress.routes.is_unsolicited = true;
+        self.fire();
+        self.fire_uploads();
+        self.egress.routes.is_unsolicited = false;
     }
 
     /// Adds a session and executes its first outputs.
@@ -297,7 +302,7 @@ impl Leader {
                     self.polls_until = self.handled_at + POLL_MAX;
                 }
             } else if self.egress.socket.is_drained() {
-                std::thread::yield_now();
+                self.pause_polling();
             }
             now = self.now();
             if std::mem::take(&mut self.awaits_quorum) {
@@ -311,6 +316,15 @@ impl Leader {
             if waits || (self.egress.socket.is_drained() && now >= self.polls_until) {
                 return;
             }
+        }
+    }
+
+    /// Among many active clients, a short sleep collects a batch of ACKs for less CPU time than polling takes.
+    fn pause_polling(&self) {
+        if self.unpublished.len() >= COALESCE_CLIENTS_MIN {
+            std::thread::sleep(COALESCE_TIME);
+        } else {
+            std::thread::yield_now();
         }
     }
 
