@@ -90,6 +90,8 @@ pub(crate) struct LargeStore {
     pub(crate) written_gb: f64,
     /// The longest put of one client during `etcdctl snapshot save` at the leader, in milliseconds.
     pub(crate) longest_put_ms: f64,
+    /// The same while the snapshot is saved to a tmpfs, which leaves the members' disk alone.
+    pub(crate) longest_put_tmpfs_ms: Option<f64>,
     /// The same during a paged list of all keys and values.
     pub(crate) longest_put_listing_ms: Option<f64>,
     /// Seconds from the start of all killed members until each has served a linearizable read.
@@ -176,6 +178,11 @@ impl Results {
             figures.pair(name, pair.map(|pair| pair.quorate), pair.map(|pair| pair.etcd));
         }
         if let Some(Pair { quorate, etcd }) = self.large {
+            figures.pair(
+                "the same: longest put during `snapshot save` to a tmpfs, ms",
+                quorate.longest_put_tmpfs_ms,
+                etcd.longest_put_tmpfs_ms,
+            );
             figures.pair(
                 "the same: longest put during a paged list, ms",
                 quorate.longest_put_listing_ms,

@@ -115,21 +115,24 @@ fn list(port: u16, keys: usize) -> anyhow::Result<f64> {
 pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Result<LargeStore> {
     let (mut store, runtime) = (kind.start(3)?, runtime()?);
     let filled = tools.load(&store, &FILLERS, &fill(keys, 10_000))?;
-    let file = tempfile::tempdir()?;
-    let mut save = tools.program("etcdctl");
-    save.arg(format!("--endpoints=127.0.0.1:{}", store.leader));
-    save.args(["snapshot", "save"])
-        .arg(file.path().join("snapshot.db"));
-    let saving = std::thread::spawn(|| super::stdout_of(save));
-    let longest = runtime.block_on(longest_put(store.leader, || saving.is_finished()))?;
-    saving.join().ok().context("saving a snapshot")??;
+    let beside_save = |file: tempfile::TempDir| {
+        let mut save = tools.program("etcdctl");
+        save.arg(format!("--endpoints=127.0.0.1:{}", store.leader));
+        save.args(["snapshot", "save"])
+            .arg(file.path().join("snapshot.db"));
+        let saving = std::thread::spawn(|| super::stdout_of(save));
+        let longest = runtime.block_on(longest_put(store.leader, || saving.is_finished()))?;
+        saving.join().ok().context("saving a snapshot")??;
+        anyhow::Ok(longest.as_secs_f64() * 1e3)
+    };
+    let longest_put_ms = beside_save(tempfile::tempdir()?)?;
     // By now, the snapshots that the load has caused are on the disk too.
     let written: u64 = store
         .pids
         .iter()
         .map(|pid| written_bytes(*pid))
         .sum::<anyhow::Result<_>>()?;
-    drop(file);
+    let longest_put_tmpfs_ms = Some(beside_save(tempfile::tempdir_in("/dev/shm")?)?);
     // The writer has added one key.
     let listing = std::thread::spawn(move || list(store.leader, keys + 1));
     let beside_list = runtime.block_on(longest_put(store.leader, || listing.is_finished()))?;
@@ -146,7 +149,8 @@ pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Re
     Ok(LargeStore {
         put_cpu_us: filled.cpu_us,
         written_gb: written as f64 / 1e9,
-        longest_put_ms: longest.as_secs_f64() * 1e3,
+        longest_put_ms,
+        longest_put_tmpfs_ms,
         longest_put_listing_ms: Some(beside_list.as_secs_f64() * 1e3),
         restart_seconds: began.elapsed().as_secs_f64(),
     })
