@@ -66,9 +66,15 @@ fn unpack(archive: &[u8]) -> io::Result<Vec<(String, Bytes)>> {
         if kind.is_dir() || kind.is_pax_global_extensions() {
             continue;
         }
-        if !kind.is_file() || entry.read_to_end(&mut bytes)? as u64 != entry.size() {
+        // The library returns a sparse file of the pax format without its holes.
+        let is_sparse = entry
+            .pax_extensions()?
+            .into_iter()
+            .flatten()
+            .any(|field| field.is_ok_and(|field| field.key_bytes().starts_with(b"GNU.sparse.")));
+        if is_sparse || !kind.is_file() || entry.read_to_end(&mut bytes)? as u64 != entry.size() {
             return Err(io::Error::other(format!(
-                "{name} is not a complete, regular file"
+                "{name} is incomplete, sparse, or not a regular file"
             )));
         }
         files.push((name, bytes.into()));
@@ -99,5 +105,17 @@ mod tests {
         ] {
             unpack(broken).unwrap_err();
         }
+    }
+
+    #[test]
+    fn sparse_file_of_the_pax_format_is_refused() {
+        let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_ustar());
+        archive
+            .append_pax_extensions([("GNU.sparse.size", &b"4096"[..])])
+            .unwrap();
+        header.set_size(1);
+        archive.append_data(&mut header, "a", &b"x"[..]).unwrap();
+        let error = unpack(&archive.into_inner().unwrap()).unwrap_err();
+        assert!(error.to_string().contains("sparse"), "{error}");
     }
 }
