@@ -34,7 +34,7 @@ pub enum PutError {
         free: u64,
     },
     /// The group has reached its limit on the number of files.
-    #[error("the group holds {files_max} files already; remove some or raise filesMax")]
+    #[error("the group would have more than {files_max} files; remove some or raise filesMax")]
     TooManyFiles {
         /// Maximum number of files in the group.
         files_max: u32,
