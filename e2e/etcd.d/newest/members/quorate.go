@@ -92,6 +92,13 @@ func (c *Cluster) Launch(t testutil.TB) {
 	defer cancel()
 	c.waitMembersForLeader(ctx, nil, c.Members)
 	must(ctx.Err())
+	// A new member refuses clients until it has the group's first configuration, and many tests take the quorum away at once.
+	for _, m := range c.Members {
+		must(eventually(func() error {
+			_, err := get("http://" + m.agent().address(9401) + "/readyz")
+			return err
+		}))
+	}
 }
 
 // admin changes the membership. Members refuse that until they are ready for it, so it retries.
