@@ -150,7 +150,8 @@ func (m *Member) config() map[string]any {
 		"kind": "kv", "listen": a.address(2390), "memberListen": a.address(2391),
 		"valueBytesMax": min(m.MaxRequestBytes, 10<<20), "transactionOpsMax": m.MaxTxnOps,
 		"historySeconds": 0, "storageBytesMax": storage.DefaultQuotaBytes,
-		"progressNotifySeconds": int(v3rpc.GetProgressReportInterval().Seconds()),
+		// etcd adds jitter to its default of 600 s, which a restarted member would take for an edit of its file.
+		"progressNotifySeconds": min(600, int(v3rpc.GetProgressReportInterval().Seconds())),
 	}
 	if m.QuotaBackendBytes > 0 {
 		service["storageBytesMax"] = m.QuotaBackendBytes
