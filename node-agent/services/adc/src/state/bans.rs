@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Deref;
 
-use super::{AdcState, Ban, BanTarget, User};
+use super::{AdcState, Ban, BanTarget, User, fold_nick};
 use crate::message::{Cid, Sid};
 
 /// The bans by their IDs.
@@ -81,6 +81,12 @@ impl Bans {
         }
     }
 
+    fn with(&self, key: Key) -> impl Iterator<Item = (&u64, &Ban)> {
+        self.by_key
+            .range((key.clone(), 0)..=(key, u64::MAX))
+            .filter_map(|(_, id)| self.by_id.get_key_value(id))
+    }
+
     /// The oldest ban in force on one of the addresses, or on the folded nick or the CID of `client`.
     pub(super) fn find(
         &self,
@@ -88,11 +94,7 @@ impl Bans {
         client: Option<(&str, Cid)>,
         addresses: &[IpAddr],
     ) -> Option<&Ban> {
-        let with = |key: Key| {
-            self.by_key
-                .range((key.clone(), 0)..=(key, u64::MAX))
-                .filter_map(|(_, id)| self.by_id.get_key_value(id))
-        };
+        let with = |key| self.with(key);
         let of_client = client
             .into_iter()
             .flat_map(|(nick, cid)| [Key::Nick(nick.to_owned()), Key::Cid(cid)])
@@ -141,6 +143,18 @@ fn addresses(user: &User) -> impl Iterator<Item = IpAddr> {
 }
 
 impl AdcState {
+    /// Whether a ban of `nick` is in force that may date from the other value of `exact_nicks`. A ban keeps only the
+    /// folded nick, so the log's own check misses it after that option has changed.
+    #[must_use]
+    pub fn is_banned_in_other_form(&self, unix_ms: u64, nick: &str, exact_nicks: bool) -> bool {
+        let other = fold_nick(nick, !exact_nicks);
+        other != fold_nick(nick, exact_nicks)
+            && self
+                .bans
+                .with(Key::Nick(other))
+                .any(|(_, ban)| ban.is_in_force(unix_ms))
+    }
+
     /// The users that a ban of `target` hits, by SID.
     pub(super) fn users_hit_by(&self, target: &BanTarget) -> impl Iterator<Item = &User> {
         let candidates: BTreeSet<&Sid> = match Key::of(target) {
@@ -180,6 +194,23 @@ mod tests {
                 .prop_map(|(address, prefix)| BanTarget::Network { address, prefix }),
             (address(), address()).prop_map(|(first, last)| BanTarget::Range { first, last }),
         ]
+    }
+
+    #[test]
+    fn nick_stays_banned_when_exact_nicks_changes() {
+        for was_exact in [false, true] {
+            let mut state = AdcState::default();
+            let ban = Ban {
+                target: BanTarget::Nick(fold_nick("Eve", was_exact)),
+                until_unix_ms: Some(5),
+                reason: String::new(),
+                by: String::new(),
+            };
+            state.bans.insert(1, ban);
+            assert!(state.is_banned_in_other_form(1, "Eve", !was_exact));
+            assert!(!state.is_banned_in_other_form(9, "Eve", !was_exact));
+            assert!(!state.is_banned_in_other_form(1, "Bob", !was_exact));
+        }
     }
 
     proptest! {
