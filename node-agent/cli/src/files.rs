@@ -322,7 +322,8 @@ pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::
             .with_context(writing)?;
         return get(leader, name, Box::new(device)).await;
     }
-    let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
+    // The file's own name may leave no room for an extension.
+    let temporary = file.with_file_name(format!(".quorate-{}.part", std::process::id()));
     let (staged, out) = StagedFile::create(temporary, FileMode::Default).with_context(writing)?;
     get(leader, name, Box::new(out)).await?;
     staged.commit(file, Fsync::No).with_context(writing)

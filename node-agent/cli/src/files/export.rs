@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
+use std::io::Write;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -12,6 +13,9 @@ use base::atomic::{FileMode, Fsync, StagedFile};
 use operator_api::admin::FileInfo;
 
 use super::{FILTERED, get_into_file, with_prefix};
+
+/// The size of the name in a tar header.
+const HEADER_NAME_BYTES: usize = 100;
 
 /// The totals of an export.
 #[derive(Debug, Default)]
@@ -85,15 +89,30 @@ async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> any
     let mut builder = tar::Builder::new(out);
     for file in files {
         get_into_file(leader, &file.path, download.path()).await?;
-        builder
-            .append_path_with_name(download.path(), inside(&file.path)?)
-            .with_context(writing)?;
+        append(&mut builder, download.path(), &inside(&file.path)?)
+            .with_context(|| format!("adding {} to {}", base::printable(&file.path), target.display()))?;
     }
     builder
         .into_inner()
         .and_then(|out| out.sync_all())
         .with_context(writing)?;
     archive.commit(target, Fsync::IfSupported).with_context(writing)
+}
+
+/// Adds the file `content` as `name`.
+fn append(builder: &mut tar::Builder<impl Write>, content: &Path, name: &Path) -> std::io::Result<()> {
+    let bytes = name.as_os_str().as_encoded_bytes();
+    if name.to_str().is_some() || bytes.len() < HEADER_NAME_BYTES {
+        return builder.append_path_with_name(content, name);
+    }
+    // The library cuts a long name at its first byte that is no UTF-8, and fails if nothing is left. GNU's entry for
+    // long names takes the place of the name in the next header.
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(tar::EntryType::GNULongName);
+    header.set_size(bytes.len() as u64 + 1);
+    header.set_mode(0o644);
+    builder.append_data(&mut header, "@LongLink", [bytes, b"\0"].concat().as_slice())?;
+    builder.append_path_with_name(content, "long-name")
 }
 
 /// Converts a file name that the group reported into a relative path that cannot escape the export directory.
@@ -111,6 +130,21 @@ fn inside(name: &str) -> anyhow::Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_name_that_is_no_utf8_is_read_back_from_the_archive() {
+        let content = tempfile::NamedTempFile::new().unwrap();
+        let name = PathBuf::from(OsString::from_vec([&[0xe9][..], &[b'a'; 110]].concat()));
+        let mut builder = tar::Builder::new(Vec::new());
+        append(&mut builder, content.path(), &name).unwrap();
+        let bytes = builder.into_inner().unwrap();
+        let mut archive = tar::Archive::new(bytes.as_slice());
+        let names = archive
+            .entries()
+            .unwrap()
+            .map(|entry| entry.unwrap().path().unwrap().into_owned());
+        assert_eq!(Vec::from_iter(names), [name]);
+    }
 
     #[test]
     fn names_stay_inside() {
