@@ -469,6 +469,24 @@ pub struct NameQuery {
     pub user: Option<String>,
 }
 
+/// The response to `PUT /v1/files/{name}`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFile {
+    /// The file as it is stored.
+    #[serde(flatten)]
+    pub file: FileInfo,
+    /// What the author of a template or table should know, such as the devices that no longer get a file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// The response to `POST /v1/files` if it has a body.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredBatch {
+    /// As in [`StoredFile::warnings`].
+    pub warnings: Vec<String>,
+}
+
 /// A file of the TFTP service. `GET /v1/files` returns a list of these, sorted by path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

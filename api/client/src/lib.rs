@@ -26,7 +26,7 @@ use hyper::{Method, Request, StatusCode, header};
 use operator_api::admin::hub::{HubDone, HubImport, HubImported, HubOrder};
 use operator_api::admin::{
     AddLearner, FileInfo, Holdings, Identity, Initialize, MemberRef, NameExplained, NamePreview, NameQuery,
-    Problem, Recover,
+    Problem, Recover, StoredBatch, StoredFile,
 };
 use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -271,19 +271,37 @@ impl AdminClient {
         length: u64,
         body: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
     ) -> Result<FileInfo, ClientError> {
+        Ok(self.store_file(name, (source, false), length, body).await?.file)
+    }
+
+    /// Like [`Self::put_file`], and also returns the group's warnings. If the put `is_forced`, the group stores a
+    /// template or table that it would refuse.
+    pub async fn store_file(
+        &self,
+        name: &str,
+        (source, is_forced): (Option<&str>, bool),
+        length: u64,
+        body: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
+    ) -> Result<StoredFile, ClientError> {
         let request = self
-            .file_request(Method::PUT, name, source)?
+            .request_with(Method::PUT, &file_path(name)?, &change_query(source, is_forced))?
             .header(header::CONTENT_LENGTH, length);
         self.json(self.send(request, Body::stream(body)).await?, MESSAGE_BYTES_MAX)
             .await
     }
 
-    /// `POST /v1/files`: stores all files of a tar archive of up to 4 MiB, or none. Safe to retry.
-    pub async fn put_files(&self, archive: Bytes) -> Result<(), ClientError> {
+    /// `POST /v1/files`: stores all files of a tar archive of up to 4 MiB, or none, and returns the group's warnings.
+    /// `source` is as in [`Self::put_file`]. Safe to retry.
+    pub async fn put_files(&self, archive: Bytes, source: Option<&str>) -> Result<Vec<String>, ClientError> {
         let request = self
-            .request(Method::POST, &["v1", "files"])?
+            .request_with(Method::POST, &["v1", "files"], &change_query(source, false))?
             .header(header::CONTENT_TYPE, "application/x-tar");
-        self.send(request, Body::new(archive)).await.map(drop)
+        let response = self.send(request, Body::new(archive)).await?;
+        if !response.headers().contains_key(header::CONTENT_TYPE) {
+            return Ok(Vec::new());
+        }
+        let stored: StoredBatch = self.json(response, MESSAGE_BYTES_MAX).await?;
+        Ok(stored.warnings)
     }
 
     /// `GET /v1/files/{name}`: the response body is the file, and its `ETag` is the file's version.
@@ -295,7 +313,7 @@ impl AdminClient {
     /// `DELETE /v1/files/{name}`: removes a file. `source` names the file source (a synced directory or URL) on whose
     /// behalf the file is removed, if any.
     pub async fn remove_file(&self, name: &str, source: Option<&str>) -> Result<(), ClientError> {
-        let request = self.file_request(Method::DELETE, name, source)?;
+        let request = self.request_with(Method::DELETE, &file_path(name)?, &change_query(source, false))?;
         self.send(request, Body::new("")).await.map(drop)
     }
 
@@ -381,11 +399,6 @@ impl AdminClient {
         self.request_with(method, segments, "")
     }
 
-    fn file_request(&self, method: Method, name: &str, source: Option<&str>) -> Result<Builder, ClientError> {
-        let query = source.map_or_else(String::new, |source| format!("?source={}", encoded(source)));
-        self.request_with(method, &file_path(name)?, &query)
-    }
-
     /// Builds a request for the path of these segments. `query` must already be encoded and start with `?`, or be
     /// empty.
     fn request_with(&self, method: Method, segments: &[&str], query: &str) -> Result<Builder, ClientError> {
@@ -461,6 +474,15 @@ impl AdminClient {
             address: self.address.clone(),
             source,
         }
+    }
+}
+
+/// The query of a request that changes files. A source cannot force a change.
+fn change_query(source: Option<&str>, is_forced: bool) -> String {
+    match source {
+        Some(source) => format!("?source={}", encoded(source)),
+        None if is_forced => "?force=true".to_owned(),
+        None => String::new(),
     }
 }
 

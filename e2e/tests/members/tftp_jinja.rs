@@ -1,4 +1,5 @@
-//! The templates in `tftp_jinja/` give the same bytes as in Python's Jinja2.
+//! The templates in `tftp_jinja/`, and generated ones, give the same bytes as in Python's Jinja2.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
 use std::process::Command;
@@ -19,25 +20,77 @@ with open("site.json", "rb") as site:
 sys.stdout.buffer.write(text.encode())
 "#;
 
-#[test]
-fn templates_give_the_bytes_of_jinja2() {
+/// The seed and the number of the generated templates.
+const SEED: &str = "1";
+const GENERATED: usize = 1500;
+
+fn group() -> Group {
     let rules = json!({"names": [{"pattern": "[.](txt|xml)$", "template": {"tables": ["site.json"]}}]});
-    let group = Group::start_with(GroupOptions {
+    Group::start_with(GroupOptions {
         replicas: 1,
         tftp_options: Some(rules),
         ..GroupOptions::default()
     })
-    .unwrap();
+    .unwrap()
+}
+
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn generated_expressions_give_the_text_of_jinja2_or_a_clear_error() {
+    let (group, directory) = (group(), tempfile::tempdir().unwrap());
+    let mut python = Command::new("/usr/bin/python3");
+    python.args([
+        "-c",
+        include_str!("tftp_jinja_expressions.py"),
+        SEED,
+        &GENERATED.to_string(),
+    ]);
+    let cases: Vec<(String, String, Option<String>)> =
+        serde_json::from_str(&printed(python.current_dir(&directory))).unwrap();
+    let import = ["files", "import", directory.path().to_str().unwrap()];
+    group.succeed(&import).unwrap();
+    let mut curl = Command::new("curl");
+    curl.args(["-sS", "-w", "\x1f%{http_code}\x1e"]);
+    let port = group.tftp_port();
+    let responses = printed(
+        curl.args(
+            cases
+                .iter()
+                .map(|(name, ..)| format!("http://127.0.0.1:{port}/{name}")),
+        ),
+    );
+    let responses = Vec::from_iter(responses.split_terminator('\x1e'));
+    assert_eq!(responses.len(), GENERATED);
+    let (mut wrong, mut refused) = (Vec::new(), Vec::new());
+    for ((name, template, theirs), response) in cases.iter().zip(responses) {
+        let (ours, status) = response.rsplit_once('\x1f').unwrap();
+        let is_clear_error = status == "500" && ours.starts_with(&format!("the template {name}: line "));
+        let case = format!("{name}: {template}\n  Jinja2: {theirs:?}\n  {status}: {ours:?}");
+        match theirs {
+            Some(theirs) if status == "200" && ours == theirs => {}
+            None if is_clear_error => {}
+            Some(_) if is_clear_error => refused.push(case),
+            _ => wrong.push(case),
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    // An engine that refuses everything must not pass.
+    assert!(refused.len() <= GENERATED / 50, "{}", refused.join("\n"));
+}
+
+#[test]
+fn templates_give_the_bytes_of_jinja2() {
+    let group = group();
     let directory = source_root().join("e2e/tests/members/tftp_jinja");
     for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
         group.put(&name, &fs::read(entry.path()).unwrap()).unwrap();
     }
-    let printed = |command: &mut Command| {
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for name in [
         "methods.txt",

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{BackupHeader, MemberInfo};
 use serde_json::json;
 
@@ -161,10 +161,10 @@ impl FileStore for OneFile {
     fn put(
         &self,
         path: String,
-        _: Option<&'static str>,
+        _: crate::files::Author,
         length: Option<u64>,
         body: ByteStream,
-    ) -> BoxFuture<'_, Result<FileInfo, FileError>> {
+    ) -> BoxFuture<'_, Result<StoredFile, FileError>> {
         Box::pin(async move {
             self.check(&path)?;
             let chunks: Vec<Bytes> = body
@@ -175,7 +175,8 @@ impl FileStore for OneFile {
             let size = u64::try_from(content.len()).unwrap();
             assert!(length.is_none_or(|length| length == size));
             *self.content.lock().unwrap() = Some(content);
-            Ok(info(&path, size))
+            let (file, warnings) = (info(&path, size), Vec::new());
+            Ok(StoredFile { file, warnings })
         })
     }
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {

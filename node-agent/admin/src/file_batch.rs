@@ -6,12 +6,15 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use operator_api::admin::StoredBatch;
 
 use super::access::{Authorized, client};
 use super::body::{drain, timed};
 use super::file_error::FileError;
+use super::files::{SourceQuery, source};
 use super::{ErrorResponse, Shared};
 
 /// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.
@@ -20,9 +23,10 @@ const ARCHIVE_BYTES_MAX: usize = 4 << 20;
 pub(super) async fn put_all(
     State(admin): Shared,
     authorized: Authorized,
+    terms: SourceQuery,
     parts: Parts,
     body: Body,
-) -> Result<StatusCode, ErrorResponse> {
+) -> Result<Response, ErrorResponse> {
     let broken = |error: io::Error| {
         admin.file_refusal(FileError::BodyBroken(format!(
             "the tar archive cannot be read: {}",
@@ -44,10 +48,12 @@ pub(super) async fn put_all(
     for (name, _) in &files {
         base::audit::file_change(&format!("POST /v1/files: {name}"), authorized.who(), &from);
     }
-    let stored = admin.files()?.put_all(files).await;
-    stored
-        .map(|()| StatusCode::NO_CONTENT)
-        .map_err(|error| admin.file_refusal(error))
+    let stored = admin.files()?.put_all(files, source(terms)?).await;
+    let warnings = stored.map_err(|error| admin.file_refusal(error))?;
+    Ok(match warnings.is_empty() {
+        true => StatusCode::NO_CONTENT.into_response(),
+        false => axum::Json(StoredBatch { warnings }).into_response(),
+    })
 }
 
 fn unpack(archive: &[u8]) -> io::Result<Vec<(String, Bytes)>> {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self};
-use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery};
+use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
 use operator_api::config::LOCAL_ROOT;
 use serde::Deserialize;
 use serde_json::Value;
@@ -31,6 +31,18 @@ use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
 
 /// Small files, each with its name.
 pub type Batch = Vec<(String, Bytes)>;
+
+/// On whose behalf a file is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Author {
+    /// An administrator.
+    Admin {
+        /// Whether to store a template or table that the group would refuse.
+        is_forced: bool,
+    },
+    /// The sync source with this name.
+    Source(&'static str),
+}
 
 /// Files that a group holds.
 pub trait FileStore: Send + Sync + 'static {
@@ -47,12 +59,16 @@ pub trait FileStore: Send + Sync + 'static {
     fn put(
         &self,
         path: String,
-        source: Option<&'static str>,
+        author: Author,
         length: Option<u64>,
         body: ByteStream,
-    ) -> BoxFuture<'_, Result<FileInfo, FileError>>;
-    /// Stores all of these files, or none.
-    fn put_all(&self, _files: Batch) -> BoxFuture<'_, Result<(), FileError>> {
+    ) -> BoxFuture<'_, Result<StoredFile, FileError>>;
+    /// Stores all of these files, or none. Returns the warnings for their author.
+    fn put_all(
+        &self,
+        _files: Batch,
+        _source: Option<&'static str>,
+    ) -> BoxFuture<'_, Result<Vec<String>, FileError>> {
         Box::pin(async { Err(FileError::Inapplicable("store the files one by one".to_owned())) })
     }
 
@@ -73,12 +89,15 @@ pub trait FileStore: Send + Sync + 'static {
 }
 
 /// The query of a put or a delete: `?source=` names the file source that makes the change.
-type SourceQuery = Result<Query<Parameters>, QueryRejection>;
+pub(super) type SourceQuery = Result<Query<Parameters>, QueryRejection>;
 
 #[derive(Debug, Default, Deserialize)]
-struct Parameters {
+pub(super) struct Parameters {
     /// The sync source that makes the change; `None` for an administrator's manual request.
     source: Option<Source>,
+    /// See [`Author::Admin`].
+    #[serde(default)]
+    force: bool,
 }
 
 /// The sync sources (directories that files are imported from) that upload through this API. Sources in the member's
@@ -89,10 +108,20 @@ enum Source {
     LocalRoot,
 }
 
-fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
-    let Query(Parameters { source }) =
+fn author(terms: SourceQuery) -> Result<Author, ErrorResponse> {
+    let Query(Parameters { source, force }) =
         terms.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    Ok(source.map(|Source::LocalRoot| LOCAL_ROOT))
+    Ok(match source {
+        Some(Source::LocalRoot) => Author::Source(LOCAL_ROOT),
+        None => Author::Admin { is_forced: force },
+    })
+}
+
+pub(super) fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
+    Ok(match author(terms)? {
+        Author::Source(source) => Some(source),
+        Author::Admin { .. } => None,
+    })
 }
 
 /// Builds the routes of the file API. They return 404 if the service has no files.
@@ -233,7 +262,7 @@ async fn put(
     terms: SourceQuery,
     headers: HeaderMap,
     body: Body,
-) -> Result<axum::Json<FileInfo>, ErrorResponse> {
+) -> Result<axum::Json<StoredFile>, ErrorResponse> {
     let length = headers
         .get(header::CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok())
@@ -244,7 +273,7 @@ async fn put(
     let stored = async {
         admin
             .files()?
-            .put(path, source(terms)?, length, lent)
+            .put(path, author(terms)?, length, lent)
             .await
             .map_err(|error| admin.file_refusal(error))
     };

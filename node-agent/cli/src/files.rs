@@ -21,7 +21,7 @@ use base::atomic::{FileMode, Fsync, StagedFile};
 use base::{printable, progress};
 use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
 use futures::{StreamExt, TryStreamExt};
-use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use operator_api::config::ServiceKind;
 use tokio_util::io::ReaderStream;
 
@@ -47,6 +47,9 @@ enum Command {
         file: PathBuf,
         /// The name under which clients request it; by default the local file's name.
         name: Option<String>,
+        /// Store a template or table even if it is faulty, or devices would lose their file.
+        #[arg(long)]
+        force: bool,
     },
     /// Download a file.
     Get {
@@ -112,6 +115,9 @@ enum Command {
         /// The directory in the group to store the files in: `debian` gives `debian/NAME`.
         #[arg(long, default_value = "")]
         prefix: String,
+        /// Store templates and tables even if they are faulty, or devices would lose their file.
+        #[arg(long)]
+        force: bool,
     },
     #[command(flatten)]
     Trash(trash::Command),
@@ -122,10 +128,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Tftp)?;
     let mut out = output::stdout();
     match args.command {
-        Command::Put { file, name } => {
+        Command::Put { file, name, force } => {
             let name = name.map_or_else(|| own_name(&file), Ok)?;
             progress::expect(fs::metadata(&file).map_or(0, |metadata| metadata.len()));
-            let info = put(&leader, &file, &name, None).await?;
+            let StoredFile { file: info, warnings } = store(&leader, &file, &name, (None, force)).await?;
+            warn(&warnings)?;
             writeln!(
                 out,
                 "{} ({} bytes, version {})",
@@ -168,14 +175,22 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             let removed = removal::remove_prefix(&leader, &prefix).await?;
             writeln!(out, "{removed} files removed")?;
         }
-        Command::Import { root, prefix } => import_tree(&leader, &root, &prefix).await?,
+        Command::Import { root, prefix, force } => import_tree(&leader, &root, &prefix, force).await?,
         Command::Trash(command) => trash::run(&leader, command).await?,
     }
     Ok(())
 }
 
-async fn import_tree(leader: &Leader, root: &Path, prefix: &str) -> anyhow::Result<()> {
-    let imported = import::import_into(leader, root, prefix, None).await?;
+fn warn(warnings: &[String]) -> anyhow::Result<()> {
+    for warning in warnings {
+        writeln!(output::stderr(), "quorate-agent: warning: {}", printable(warning))?;
+    }
+    Ok(())
+}
+
+async fn import_tree(leader: &Leader, root: &Path, prefix: &str, is_forced: bool) -> anyhow::Result<()> {
+    let imported = import::import_into(leader, root, prefix, (None, is_forced)).await?;
+    warn(&imported.warnings)?;
     for left_out in &imported.left_out {
         writeln!(output::stderr(), "left out: {left_out}")?;
     }
@@ -255,6 +270,16 @@ pub async fn put(
     name: &str,
     source: Option<&'static str>,
 ) -> anyhow::Result<FileInfo> {
+    Ok(store(leader, file, name, (source, false)).await?.file)
+}
+
+/// Like [`put`], and also returns the group's warnings. `terms` are the source, and whether the put is forced.
+async fn store(
+    leader: &Leader,
+    file: &Path,
+    name: &str,
+    terms: (Option<&'static str>, bool),
+) -> anyhow::Result<StoredFile> {
     let reading = || format!("reading {}", file.display());
     let metadata = fs::metadata(file).with_context(reading)?;
     ensure!(
@@ -269,7 +294,7 @@ pub async fn put(
         let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES)
             .inspect_ok(|chunk| progress::advance(chunk.len()));
         tokio::select! {
-            stored = client.put_file(name, source, length, bytes) => stored,
+            stored = client.store_file(name, terms, length, bytes) => stored,
             deposed = deposed(&client) => Err(deposed),
         }
     });

@@ -42,11 +42,16 @@ pub struct Imported {
     pub left_out: Vec<String>,
     /// The number of files and directories that could not be read, or that the group rejected.
     pub failed: usize,
+    /// The group's warnings about templates and tables.
+    pub warnings: Vec<String>,
 }
 
 /// The result of importing one file.
 enum FileOutcome {
-    Stored(u64),
+    /// The size, and the group's warnings.
+    Stored(u64, Vec<String>),
+    /// The group finds the file faulty, perhaps only without the directory's other changes.
+    Refused(ImportedFile, String),
     Same(u64),
     NotOwned(String),
     /// The group keeps its version, which it has not seen in this directory.
@@ -60,7 +65,7 @@ enum FileOutcome {
 /// # Errors
 /// When the directory cannot be read, or the group does not respond.
 pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -> anyhow::Result<Imported> {
-    import_into(leader, dir, "", source).await
+    import_into(leader, dir, "", (source, false)).await
 }
 
 /// Like [`import`], into the directory `prefix` of the group. With a `source`, the prefix must be empty.
@@ -68,7 +73,7 @@ pub(super) async fn import_into(
     leader: &Leader,
     dir: &Path,
     prefix: &str,
-    source: Option<&'static str>,
+    (source, is_forced): (Option<&'static str>, bool),
 ) -> anyhow::Result<Imported> {
     let known = leader
         .ask(|client, _| async move { Ok(client.files().await?.0) })
@@ -104,12 +109,23 @@ pub(super) async fn import_into(
     let mut outcomes = stream::iter(0..single.len())
         .map(|index| {
             let file = &single[index];
-            import_file(leader, file, known.get(file.path.as_str()), source, only_adds)
+            import_file(
+                leader,
+                file,
+                known.get(file.path.as_str()),
+                (source, is_forced),
+                only_adds,
+            )
         })
         .buffer_unordered(FILES_AT_ONCE);
+    let mut refused = Vec::new();
     while let Some(outcome) = outcomes.try_next().await? {
-        imported.count(outcome);
+        match outcome {
+            FileOutcome::Refused(file, reason) => refused.push((file, reason)),
+            outcome => imported.count(outcome),
+        }
     }
+    batch::retry_together(leader, refused, source, &mut imported).await?;
     imported.kept.sort();
     if only_adds && !files.is_empty() {
         let gone = known
@@ -140,7 +156,7 @@ async fn import_file(
     leader: &Leader,
     file: &ImportedFile,
     known: Option<&FileInfo>,
-    source: Option<&'static str>,
+    (source, is_forced): (Option<&'static str>, bool),
     only_adds: bool,
 ) -> anyhow::Result<FileOutcome> {
     let name = file.path.as_str();
@@ -165,20 +181,18 @@ async fn import_file(
             return Ok(FileOutcome::Unseen(name.to_owned()));
         }
     }
-    let error = match super::put(leader, &file.source, name, source).await {
-        Ok(info) => return Ok(FileOutcome::Stored(info.size)),
+    let error = match super::store(leader, &file.source, name, (source, is_forced)).await {
+        Ok(stored) => return Ok(FileOutcome::Stored(stored.file.size, stored.warnings)),
         Err(error) => error,
     };
     match error.downcast_ref::<ClientError>() {
         Some(ClientError::Refused { status, .. }) if source.is_some() && *status == StatusCode::CONFLICT => {
             Ok(FileOutcome::NotOwned(name.to_owned()))
         }
-        Some(ClientError::Refused { status, .. })
-            if !matches!(
-                *status,
-                StatusCode::BAD_REQUEST | StatusCode::INSUFFICIENT_STORAGE
-            ) =>
-        {
+        Some(ClientError::Refused { status, .. }) if *status == StatusCode::BAD_REQUEST => Ok(
+            FileOutcome::Refused(file.clone(), left_out_as(&file.source, &format!("{error:#}"))),
+        ),
+        Some(ClientError::Refused { status, .. }) if *status != StatusCode::INSUFFICIENT_STORAGE => {
             Err(error)
         }
         Some(ClientError::Refused { .. } | ClientError::Invalid(_)) => Ok(failed(&error)),
@@ -212,7 +226,9 @@ async fn remove_missing(
 impl Imported {
     fn count(&mut self, outcome: FileOutcome) {
         match outcome {
-            FileOutcome::Stored(bytes) => {
+            FileOutcome::Stored(bytes, warnings) => {
+                let room = NAMED_MAX.saturating_sub(self.warnings.len());
+                self.warnings.extend(warnings.into_iter().take(room));
                 self.stored += 1;
                 self.bytes += bytes;
             }
@@ -225,7 +241,7 @@ impl Imported {
                 Path::new(&name),
                 "the group keeps its version: see `quorate-agent status`",
             )),
-            FileOutcome::Failed(reason) => {
+            FileOutcome::Failed(reason) | FileOutcome::Refused(_, reason) => {
                 self.left_out.push(reason);
                 self.failed += 1;
             }
@@ -305,7 +321,7 @@ async fn digest_of(file: PathBuf) -> anyhow::Result<String> {
 /// Concurrent uploads: enough to fill the group's commit batches, few enough to leave disk bandwidth for clients.
 const FILES_AT_ONCE: usize = 8;
 
-/// Maximum number of file names in each list of the summary.
+/// Maximum number of file names in each list of the summary, and of warnings.
 const NAMED_MAX: usize = 20;
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use admin_server::files::{ByteStream, FileError, FileStore};
 use admin_server::trash::Trash;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery};
+use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{ProposeError, Replica};
-use tftp::files::{ExpectedContent, Files, GetError, PutError, RemoveError};
+use tftp::files::{DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange};
 use tftp::names::Resolution;
 use tftp::names::map_file::NameRequest;
 use tftp::path::FilePath;
@@ -35,7 +35,7 @@ pub(super) struct Adapter {
 }
 
 impl Adapter {
-    pub(super) const fn new(
+    pub(super) fn new(
         files: Files,
         replica: Replica<TftpState>,
         controls: Controls,
@@ -208,42 +208,66 @@ impl FileStore for Adapter {
     fn put(
         &self,
         path: String,
-        source: Option<&'static str>,
+        author: Author,
         length: Option<u64>,
         body: ByteStream,
-    ) -> BoxFuture<'_, Result<FileInfo, FileError>> {
+    ) -> BoxFuture<'_, Result<StoredFile, FileError>> {
         Box::pin(async move {
             self.check_own()?;
             let path = checked(&path)?;
             self.replica.expect_commit();
-            let put = match source {
-                None => self.files.put(path.clone(), body, length).await,
-                Some(source) => {
+            let (put, source) = match author {
+                Author::Admin { is_forced } => {
+                    let put = self
+                        .files
+                        .put_with_warnings(path.clone(), body, length, is_forced);
+                    (put.await, None)
+                }
+                Author::Source(source) => {
                     let expected = ExpectedContent {
                         size: length,
                         content: None,
                     };
-                    self.files.put_of(source, path.clone(), body, expected).await
+                    let put = self.files.put_of(source, path.clone(), body, expected).await;
+                    (put.map(|version| (version, Vec::new())), Some(source))
                 }
             };
-            let version = put.map_err(|error| match error {
+            let (version, warnings) = put.map_err(|error| match error {
                 PutError::OfAnother => FileError::OfAnother(path.as_str().to_owned()),
                 error => put_error(error),
             })?;
-            Ok(info(&path, &version, source))
+            let file = info(&path, &version, source);
+            Ok(StoredFile { file, warnings })
         })
     }
 
-    fn put_all(&self, files: admin_server::files::Batch) -> BoxFuture<'_, Result<(), FileError>> {
+    fn put_all(
+        &self,
+        files: Batch,
+        source: Option<&'static str>,
+    ) -> BoxFuture<'_, Result<Vec<String>, FileError>> {
         Box::pin(async move {
             self.check_own()?;
             let files = files
                 .into_iter()
                 .map(|(path, bytes)| Ok((checked(&path)?, bytes)));
-            self.files
-                .put_all(files.collect::<Result<_, FileError>>()?)
-                .await
-                .map_err(put_error)
+            let files = files.collect::<Result<Vec<_>, FileError>>()?;
+            let Some(source) = source else {
+                return self.files.put_all(files).await.map_err(put_error);
+            };
+            let mut change = StagedChange::new(&self.files, source);
+            for (path, bytes) in files {
+                let body = futures::stream::iter([io::Result::Ok(bytes)]);
+                let added = change.add(&path, body, ExpectedContent::default()).await;
+                added.map_err(put_error)?;
+            }
+            match change.commit(&[]).await {
+                Ok(()) => Ok(Vec::new()),
+                Err(declined) if matches!(declined.kind, DeclineKind::NoLeader | DeclineKind::Failed) => {
+                    Err(FileError::Unavailable(declined.reason))
+                }
+                Err(declined) => Err(FileError::BodyBroken(declined.reason)),
+            }
         })
     }
 

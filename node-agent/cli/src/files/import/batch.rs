@@ -28,7 +28,7 @@ pub(super) async fn upload(
     imported: &mut Imported,
 ) -> anyhow::Result<Vec<ImportedFile>> {
     // An older leader refuses even an empty archive.
-    if files.len() < FILES_MIN || !send(leader, Vec::new()).await? {
+    if files.len() < FILES_MIN || send(leader, Vec::new(), None).await?.is_none() {
         return Ok(files);
     }
     let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -46,26 +46,56 @@ pub(super) async fn upload(
     }
     batches.push(batch);
     let sent = stream::iter(batches)
-        .map(|batch| async move { anyhow::Ok((send(leader, batch.clone()).await?, batch)) });
+        .map(|batch| async move { anyhow::Ok((send(leader, batch.clone(), None).await?, batch)) });
     let (mut sent, mut failed) = (sent.buffer_unordered(ARCHIVES_AT_ONCE), Vec::new());
-    while let Some((is_stored, batch)) = sent.try_next().await? {
-        match is_stored {
-            true => batch
-                .iter()
-                .for_each(|file| imported.count(FileOutcome::Stored(file.size))),
-            false => failed.extend(batch),
+    while let Some((warnings, batch)) = sent.try_next().await? {
+        match warnings {
+            Some(warnings) => count_stored(&batch, warnings, imported),
+            None => failed.extend(batch),
         }
     }
     Ok(failed)
 }
 
-/// Returns false if a file is unreadable, or the group refuses the archive.
-async fn send(leader: &Leader, files: Vec<ImportedFile>) -> anyhow::Result<bool> {
+/// Sends the files that the group has `refused` one by one as one change, and counts them. A table with a renamed
+/// column and its template suit only each other.
+pub(super) async fn retry_together(
+    leader: &Leader,
+    refused: Vec<(ImportedFile, String)>,
+    source: Option<&'static str>,
+    imported: &mut Imported,
+) -> anyhow::Result<()> {
+    let (files, reasons): (Vec<_>, Vec<_>) = refused.into_iter().unzip();
+    let bytes: u64 = files.iter().map(|file| file.size + 2 * BLOCK_BYTES).sum();
+    if (1..=ARCHIVE_BYTES).contains(&bytes)
+        && let Some(warnings) = send(leader, files.clone(), source).await?
+    {
+        count_stored(&files, warnings, imported);
+    } else {
+        reasons
+            .into_iter()
+            .for_each(|reason| imported.count(FileOutcome::Failed(reason)));
+    }
+    Ok(())
+}
+
+fn count_stored(files: &[ImportedFile], mut warnings: Vec<String>, imported: &mut Imported) {
+    for file in files {
+        imported.count(FileOutcome::Stored(file.size, std::mem::take(&mut warnings)));
+    }
+}
+
+/// Returns the group's warnings; `None` if a file is unreadable, or the group refuses the archive.
+async fn send(
+    leader: &Leader,
+    files: Vec<ImportedFile>,
+    source: Option<&'static str>,
+) -> anyhow::Result<Option<Vec<String>>> {
     let Ok(archive) = &base::blocking(move || pack(&files)).await? else {
-        return Ok(false);
+        return Ok(None);
     };
     match leader
-        .ask(|client, _| async move { client.put_files(archive.clone()).await })
+        .ask(|client, _| async move { client.put_files(archive.clone(), source).await })
         .await
     {
         Err(error)
@@ -73,9 +103,9 @@ async fn send(leader: &Leader, files: Vec<ImportedFile>) -> anyhow::Result<bool>
                 .downcast_ref::<ClientError>()
                 .is_some_and(|error| !error.is_transient()) =>
         {
-            Ok(false)
+            Ok(None)
         }
-        sent => sent.map(|()| true),
+        sent => sent.map(Some),
     }
 }
 

@@ -57,7 +57,7 @@ pub use partial::{PartialUpload, UploadId, UploadSpec};
 pub use peer::FetchError;
 use pins::Pins;
 pub use restore::ContentRestorer;
-pub use review::Replacement;
+pub use review::{Accepted, Proposal};
 pub use sharing::Sharing;
 
 /// Maximum number of files being received concurrently; further puts wait. TFTP uploads can occupy 16 of these slots,
@@ -132,6 +132,8 @@ pub struct ExpectedContent {
 enum PutMode<'a> {
     /// Replaces the file.
     Replace,
+    /// Replaces the file even if the review objects.
+    Force,
     /// Replaces the file on behalf of a TFTP or HTTP client.
     Upload,
     /// Keeps the existing file and fails.
@@ -161,7 +163,7 @@ impl PutMode<'_> {
 
     fn actor(self) -> Actor {
         match self {
-            Self::Replace => Actor::Admin,
+            Self::Replace | Self::Force => Actor::Admin,
             Self::Upload | Self::New => Actor::Upload,
             Self::Of(source) => Actor::Source(source.to_owned()),
         }
@@ -219,8 +221,7 @@ impl<G: Group> FilesOf<G> {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.put_with_mode(path, bytes, ExpectedContent::size(declared), PutMode::Replace)
-            .await
+        Ok(self.put_with_warnings(path, bytes, declared, false).await?.0)
     }
 
     async fn put_with_mode<S, E>(
@@ -229,7 +230,7 @@ impl<G: Group> FilesOf<G> {
         bytes: S,
         promised: ExpectedContent,
         mode: PutMode<'_>,
-    ) -> Result<FileVersion, PutError>
+    ) -> Result<(FileVersion, Vec<String>), PutError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
@@ -275,21 +276,22 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Replicates local content to a quorum and commits the file to the log. The caller must keep the content pinned.
+    /// Also returns the warnings of the review.
     async fn commit_file(
         &self,
         path: FilePath,
         (content, size): (ContentHash, u64),
         mode: PutMode<'_>,
-    ) -> Result<FileVersion, PutError> {
-        self.review(&path, (content, size), mode).await?;
+    ) -> Result<(FileVersion, Vec<String>), PutError> {
+        let file = NewFile { path, content, size };
+        let accepted = self.review(std::slice::from_ref(&file), &[], mode).await?;
         self.replicate(content, size).await?;
         let FileLimits {
             files_max,
             content_bytes_max,
         } = self.limits();
-        let file = NewFile { path, content, size };
         let command = match mode {
-            PutMode::Replace | PutMode::Upload => Command::Put {
+            PutMode::Replace | PutMode::Force | PutMode::Upload => Command::Put {
                 files: vec![file],
                 files_max,
                 content_bytes_max,
@@ -314,12 +316,15 @@ impl<G: Group> FilesOf<G> {
             Outcome::Put {
                 version,
                 modified_unix_ms,
-            } => Ok(FileVersion {
-                content,
-                size,
-                version,
-                modified_unix_ms,
-            }),
+            } => {
+                let stored = FileVersion {
+                    content,
+                    size,
+                    version,
+                    modified_unix_ms,
+                };
+                Ok((stored, accepted.warnings))
+            }
             Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }),
             Outcome::OfAnother => Err(PutError::OfAnother),
             Outcome::Exists => Err(PutError::Exists),

@@ -1,18 +1,17 @@
 //! Renders templates for individual clients: opens a template and its tables, and passes them to a worker.
 //!
-//! A file whose fault shows without a request cannot replace a better one; see `guard`. Other faults show only when
-//! a template is rendered. The member then falls back to the files with which that template last worked.
+//! A change of these files that would make a template fail is refused; see `review`.
 
 mod faults;
 mod guard;
 mod inputs;
 mod pool;
 mod render;
+mod review;
 mod worker;
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use replication::Replica;
@@ -26,13 +25,11 @@ use crate::names::map_file::NameRequest;
 use crate::names::{Login, Resolution, RuleSettings};
 use crate::template::{Rendered, TemplateRequest};
 use faults::Faults;
-use inputs::{Inputs, Opened};
+use inputs::Inputs;
 use pool::TemplatePool;
 pub use render::render_templates;
 use render::{Job, Role};
 
-/// Maximum number of templates whose last working files a member keeps on its disk.
-const WORKING_MAX: usize = 256;
 /// The alarm for [`Rendered::escapes_twice`]. It omits the value, which may be a password.
 const ESCAPES_TWICE: &str = "it escapes a value that looks escaped already, so `&amp;` is served as `&amp;amp;`: \
                              print the value with `|safe` if it is escaped, or with `|e` if it is plain text";
@@ -66,17 +63,8 @@ pub struct Templates {
     /// The worker processes.
     pub pool: TemplatePool,
     faults: Faults,
-    /// For each template and its tables, the files of the last successful rendering.
-    working: Mutex<BTreeMap<(FilePath, Vec<FilePath>), Opened>>,
-}
-
-/// The result of [`Naming::attempt`].
-struct Attempt {
-    result: Result<Rendered<Bytes>, RenderError>,
-    /// Why the current files failed, also if earlier ones then worked.
-    fault: Option<String>,
-    /// The current files.
-    opened: Opened,
+    /// Held from the review of a change until its log entry is applied.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Naming {
@@ -90,20 +78,17 @@ impl Naming {
         request: &TemplateRequest,
     ) -> Result<Bytes, RenderError> {
         let job = Job::new(path, terms, request);
-        let Attempt {
-            result,
-            fault,
-            opened,
-        } = self.attempt(files, &job).await;
-        match (fault, &result) {
-            (Some(mut reason), _) => {
-                if result.is_ok() {
-                    reason.push_str(" (this member serves the version that worked before)");
-                }
+        let mut inputs = Inputs::new(self, files);
+        let result = self.templates.pool.render(&job, &mut inputs, &self.memory).await;
+        let opened = inputs.opened;
+        match &result {
+            Err(RenderError::Failed(reason)) => {
                 warn!(client = %request.client, path = path.as_str(), reason, "could not render a template");
-                self.templates.faults.report(path, reason, opened.versions());
+                self.templates
+                    .faults
+                    .report(path, reason.clone(), opened.versions());
             }
-            (None, Ok(file)) => {
+            Ok(file) => {
                 if file.escapes_twice {
                     warn!(client = %request.client, path = path.as_str(), "a template escaped a value twice");
                     let reason = Role::Template.blame(path, ESCAPES_TWICE);
@@ -111,16 +96,14 @@ impl Naming {
                         .faults
                         .report_minor(path, reason, opened.versions());
                 }
+                let templates = || opened.paths().filter(|path| !job.tables.contains(path));
+                let included = templates().filter(|included| *included != path);
+                self.templates.faults.learn(templates());
                 self.templates
                     .faults
-                    .learn(opened.paths().filter(|path| !job.tables.contains(path)));
-                let (key, mut working) = ((job.template, job.tables), lock(&self.templates.working));
-                if working.len() == WORKING_MAX && !working.contains_key(&key) {
-                    working.pop_first();
-                }
-                working.insert(key, opened);
+                    .learn_includes(included.map(|path| ("", path.as_str())));
             }
-            (None, Err(reason)) => {
+            Err(reason) => {
                 debug!(client = %request.client, path = path.as_str(), %reason, "a template gives no file")
             }
         }
@@ -151,14 +134,11 @@ impl Naming {
                 Resolution::File(path, _) => break (Some(path), None),
                 Resolution::Missing(_) | Resolution::Refused => break (None, None),
             };
-            let Attempt { result, fault, .. } = self.attempt(files, &Job::new(&path, &terms, request)).await;
-            match result {
+            let (job, mut inputs) = (Job::new(&path, &terms, request), Inputs::new(self, files));
+            match self.templates.pool.render(&job, &mut inputs, &self.memory).await {
                 Ok(Rendered { bytes, escapes_twice }) => {
                     if escapes_twice {
                         note(format_args!("{}", Role::Template.blame(&path, ESCAPES_TWICE)));
-                    }
-                    if let Some(fault) = fault {
-                        note(format_args!("{fault}; the version that worked before is used"));
                     }
                     break (Some(path), Some(bytes));
                 }
@@ -173,38 +153,6 @@ impl Naming {
             }
         };
         Preview { file, rendered }
-    }
-
-    /// Renders with the current files, and if these are faulty, with those that worked last.
-    async fn attempt(&self, files: &Files, job: &Job) -> Attempt {
-        let mut inputs = Inputs::new(self, files, Opened::default());
-        let mut result = self.templates.pool.render(job, &mut inputs, &self.memory).await;
-        let opened = inputs.opened;
-        let fault = match &result {
-            Err(RenderError::Failed(reason)) => Some(reason.clone()),
-            _ => None,
-        };
-        // Removing a table is deliberate, and must stop its use.
-        if fault.is_some()
-            && !job
-                .tables
-                .iter()
-                .chain([&job.template])
-                .any(|path| opened.lacks(path))
-        {
-            let key = (job.template.clone(), job.tables.clone());
-            let earlier = lock(&self.templates.working).get(&key).cloned();
-            if let Some(earlier) = earlier.filter(|earlier| earlier.differs_from(&opened)) {
-                let mut inputs = Inputs::new(self, files, earlier);
-                let again = self.templates.pool.render(job, &mut inputs, &self.memory).await;
-                result = again.or(result);
-            }
-        }
-        Attempt {
-            result,
-            fault,
-            opened,
-        }
     }
 }
 

@@ -21,14 +21,14 @@ pub(super) const WRITES_MAX: usize = 2;
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl<G: Group> FilesOf<G> {
-    /// Creates or replaces all of these files, or none. Leader only.
+    /// Creates or replaces all of these files, or none, and returns the warnings of the review. Leader only.
     ///
     /// # Errors
     /// See [`PutError`].
-    pub async fn put_all(&self, files: Vec<(FilePath, Bytes)>) -> Result<(), PutError> {
+    pub async fn put_all(&self, files: Vec<(FilePath, Bytes)>) -> Result<Vec<String>, PutError> {
         self.check_leads()?;
         if files.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let contents = Vec::from_iter(files.iter().map(|(_, bytes)| bytes.clone()));
         if contents.iter().map(|bytes| bytes.len() as u64).sum::<u64>() > self.free() {
@@ -43,10 +43,7 @@ impl<G: Group> FilesOf<G> {
             content: pin.hash,
             size: bytes.len() as u64,
         }));
-        for file in &files {
-            self.review(&file.path, (file.content, file.size), PutMode::Replace)
-                .await?;
-        }
+        let accepted = self.review(&files, &[], PutMode::Replace).await?;
         if !is_replicated || began.elapsed() > STORE_TIMEOUT {
             self.replicate_all(&files).await?;
         }
@@ -66,7 +63,7 @@ impl<G: Group> FilesOf<G> {
             .await
             .map_err(PutError::Propose)?
         {
-            Outcome::Put { .. } => Ok(()),
+            Outcome::Put { .. } => Ok(accepted.warnings),
             Outcome::TooManyFiles => Err(PutError::TooManyFiles { files_max }),
             _ => Err(self.too_large()),
         }

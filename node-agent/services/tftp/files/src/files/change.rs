@@ -258,9 +258,8 @@ impl<G: Group> FilesOf<G> {
         for file in &put {
             let obtained = self.obtain(file.content, Some(file.size), Some(holder)).await;
             obtained.map_err(|error| failed(error_chain(&error)))?;
-            self.review(&file.path, (file.content, file.size), PutMode::Of(&source))
-                .await?;
         }
+        let _accepted = self.review(&put, &remove, PutMode::Of(&source)).await?;
         self.replicate_all(&put).await?;
         // An older member may have joined since the caller checked.
         if self.inner.group.format() < Feature::AtomicSourceChanges.format() {

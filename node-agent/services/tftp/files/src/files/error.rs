@@ -56,7 +56,8 @@ pub enum PutError {
     /// The file exists, and the upload may not overwrite it.
     #[error("a file of that name already exists, and this upload may not overwrite it")]
     Exists,
-    /// A faulty template or table would replace a better one. The text says what is wrong with it.
+    /// A faulty template or table would replace a better one, or take files away from devices.
+    /// The text says what is wrong with it.
     #[error("{0}")]
     Faulty(String),
     /// Writing to this member's disk failed.

@@ -156,7 +156,7 @@ impl<G: Group> FilesOf<G> {
     ) -> Result<FileVersion, Declined> {
         let mode = mode(file.overwrite, source);
         let stored = (file.content, file.size);
-        Ok(self.commit_file(file.path.clone(), stored, mode).await?)
+        Ok(self.commit_file(file.path.clone(), stored, mode).await?.0)
     }
 
     /// Requests that `leader` commit the file, and waits until this member has applied the entry.

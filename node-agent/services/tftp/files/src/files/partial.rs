@@ -420,7 +420,8 @@ impl<G: Group> FilesOf<G> {
             let bytes = decoded(peer::read_from(self.pin(content), size, 0));
             return self
                 .put_with_mode(spec.path.clone(), bytes, ExpectedContent::default(), mode)
-                .await;
+                .await
+                .map(|(version, _)| version);
         }
         let present = self.inner.group.local(|state| state.lookup(&spec.path));
         let present = present.filter(|present| present.content == content);
@@ -430,7 +431,8 @@ impl<G: Group> FilesOf<G> {
         // Let replication finish first, so that the other members do not fetch the same data again.
         self.wait_for_quorum(partial).await;
         let _permit = self.acquire(&self.inner.puts).await?;
-        self.commit_file(spec.path.clone(), (content, size), mode).await
+        let stored = self.commit_file(spec.path.clone(), (content, size), mode);
+        Ok(stored.await?.0)
     }
 
     /// Waits until the data received so far may be acknowledged: the disk keeps up, and a quorum has the data.

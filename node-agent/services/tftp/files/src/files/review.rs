@@ -1,27 +1,42 @@
-//! Lets the server refuse a file's new content before it replaces the old.
+//! Lets the server refuse a change of files before it is in the log.
 
+use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::Stream;
 use futures::future::BoxFuture;
+use tokio::sync::OwnedMutexGuard;
 
-use super::{FilesOf, Group, OpenFileOf, PutError, PutMode, lock};
+use super::{ExpectedContent, FilesOf, Group, OpenFileOf, PutError, PutMode, lock};
 use crate::path::FilePath;
-use crate::state::{ContentHash, FileVersion};
+use crate::state::{FileVersion, NewFile};
 
-/// New content for an existing file. It is on this member's disk, but not in the log yet.
-pub struct Replacement<G: Group> {
-    /// The name of the file that changes.
-    pub path: FilePath,
-    /// Its new content.
-    pub file: OpenFileOf<G>,
-    /// Whether a file source puts it.
+/// The changes of one log entry. The new content is on this member's disk.
+pub struct Proposal<G: Group> {
+    /// The files that are created or replaced. They have no version number yet.
+    pub put: Vec<(FilePath, OpenFileOf<G>)>,
+    /// The files that are removed.
+    pub removed: Vec<FilePath>,
+    /// Whether a file source makes the change.
     pub is_of_source: bool,
+    /// Whether an administrator wants the change whatever the review finds.
+    pub is_forced: bool,
 }
 
-/// Accepts a replacement, or says why not.
+/// The result of a review that accepts a change.
+#[derive(Debug, Default)]
+pub struct Accepted {
+    /// What the author of the change should know.
+    pub warnings: Vec<String>,
+    /// Keeps related changes waiting until this one is applied, so that their reviews see it.
+    pub turn: Option<OwnedMutexGuard<()>>,
+}
+
+/// Accepts a change, or says why not.
 pub(crate) type Review<G> =
-    Arc<dyn Fn(FilesOf<G>, Replacement<G>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+    Arc<dyn Fn(FilesOf<G>, Proposal<G>) -> BoxFuture<'static, Result<Accepted, String>> + Send + Sync>;
 
 /// The [`Review`] in force.
 pub(super) struct Reviewer<G: Group>(Review<G>);
@@ -33,38 +48,65 @@ impl<G: Group> fmt::Debug for Reviewer<G> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Passes every later change of an existing file to `review`, instead of to the former one.
-    pub fn review_replacements(&self, review: Review<G>) {
+    /// Passes every later put to `review`, instead of to the former one.
+    pub fn review_changes(&self, review: Review<G>) {
         *lock(&self.inner.reviewer) = Some(Reviewer(review));
     }
 
-    /// Fails if `content`, which must be on this member's disk, may not replace the file `path`.
+    /// Like [`FilesOf::put`], and also returns the review's warnings. If the put `is_forced`, a reason to refuse it is
+    /// only a warning.
+    ///
+    /// # Errors
+    /// See [`PutError`].
+    pub async fn put_with_warnings<S, E>(
+        &self,
+        path: FilePath,
+        bytes: S,
+        declared: Option<u64>,
+        is_forced: bool,
+    ) -> Result<(FileVersion, Vec<String>), PutError>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let mode = if is_forced {
+            PutMode::Force
+        } else {
+            PutMode::Replace
+        };
+        self.put_with_mode(path, bytes, ExpectedContent::size(declared), mode)
+            .await
+    }
+
+    /// Fails if this change may not be made. The content of `put` must be on this member's disk. The caller keeps the
+    /// result until it has proposed the change.
     pub(super) async fn review(
         &self,
-        path: &FilePath,
-        (content, size): (ContentHash, u64),
+        put: &[NewFile],
+        removed: &[FilePath],
         mode: PutMode<'_>,
-    ) -> Result<(), PutError> {
-        let stored = self.inner.group.local(|state| state.lookup(path));
-        let stored = stored.filter(|stored| stored.content != content && !matches!(mode, PutMode::New));
+    ) -> Result<Accepted, PutError> {
         let review = lock(&self.inner.reviewer)
             .as_ref()
             .map(|reviewer| reviewer.0.clone());
-        let (Some(stored), Some(review)) = (stored, review) else {
-            return Ok(());
+        let Some(review) = review.filter(|_| !matches!(mode, PutMode::New)) else {
+            return Ok(Accepted::default());
         };
-        let replacement = Replacement {
-            path: path.clone(),
-            file: OpenFileOf {
-                version: FileVersion {
-                    content,
-                    size,
-                    ..stored
-                },
-                pin: self.pin(content),
+        let open = |file: &NewFile| OpenFileOf {
+            version: FileVersion {
+                content: file.content,
+                size: file.size,
+                version: 0,
+                modified_unix_ms: 0,
             },
-            is_of_source: matches!(mode, PutMode::Of(_)),
+            pin: self.pin(file.content),
         };
-        review(self.clone(), replacement).await.map_err(PutError::Faulty)
+        let proposal = Proposal {
+            put: put.iter().map(|file| (file.path.clone(), open(file))).collect(),
+            removed: removed.to_vec(),
+            is_of_source: matches!(mode, PutMode::Of(_)),
+            is_forced: matches!(mode, PutMode::Force),
+        };
+        review(self.clone(), proposal).await.map_err(PutError::Faulty)
     }
 }

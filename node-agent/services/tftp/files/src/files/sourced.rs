@@ -50,8 +50,8 @@ impl<G: Group> FilesOf<G> {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.put_with_mode(path, bytes, expected, PutMode::Of(source))
-            .await
+        let stored = self.put_with_mode(path, bytes, expected, PutMode::Of(source));
+        Ok(stored.await?.0)
     }
 
     /// Like [`FilesOf::remove`], on behalf of `source`.

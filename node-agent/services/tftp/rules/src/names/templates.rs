@@ -3,6 +3,10 @@
 use tftp_files::path::FilePath;
 
 use super::{Action, NameRule, Names};
+use crate::template::trial::Route;
+
+/// The client of a rule that applies to all: an address for documentation (RFC 5737).
+const ANY_CLIENT: [u8; 4] = [192, 0, 2, 1];
 
 impl Names {
     /// Whether any rule renders templates.
@@ -40,7 +44,40 @@ impl Names {
         })
     }
 
-    fn template_rules(&self) -> impl Iterator<Item = &NameRule> {
+    /// The ways in which clients reach the template `path`, each with the tables that it then has.
+    pub(crate) fn routes_to(&self, path: &FilePath) -> Vec<(Route, Vec<FilePath>)> {
+        let path = path.as_str();
+        let marks = |rule: &NameRule| rule.action == Action::Keep && rule.pattern.is_match(path);
+        let route = |rule: &NameRule| {
+            // The last rule that marks a template gives it its tables.
+            let mut marking = self
+                .template_rules()
+                .filter(|other| std::ptr::eq(*other, rule) || marks(other));
+            let route = Route {
+                pattern: rule.pattern.as_str().to_owned(),
+                name: marks(rule).then(|| path.to_owned()),
+                client: rule
+                    .from
+                    .first()
+                    .map_or(ANY_CLIENT.into(), |network| network.addr()),
+            };
+            Some((route, marking.next_back()?.terms.tables.clone()?))
+        };
+        let rewriting = self.rules.iter().filter(|rule| match &rule.action {
+            Action::Try(names) => names
+                .iter()
+                .any(|to| may_produce(rule.pattern.as_str(), to, path)),
+            Action::Keep | Action::Refuse => false,
+        });
+        let mut routes = Vec::from_iter(rewriting.filter_map(route));
+        // A rule that rewrites to the template has the capture groups that it needs.
+        if routes.is_empty() {
+            routes.extend(self.template_rules().rfind(|rule| marks(rule)).and_then(route));
+        }
+        routes
+    }
+
+    fn template_rules(&self) -> impl DoubleEndedIterator<Item = &NameRule> {
         self.rules.iter().filter(|rule| rule.terms.tables.is_some())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::error::Error as _;
 
-use minijinja::{Error, ErrorKind};
+use minijinja::{Error, ErrorKind, Value};
 use serde::{Deserialize, Serialize};
 
 use super::STEPS_MAX;
@@ -25,6 +25,11 @@ pub(crate) enum TemplateError {
 #[error("the request is declined")]
 struct Declined;
 
+/// The source of an error for a text that should be a MAC address.
+#[derive(Debug, thiserror::Error)]
+#[error("the text is not a MAC address")]
+struct NotAMac(String);
+
 /// An error that ends the rendering as [`TemplateError::Declined`].
 pub(super) fn decline(reason: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason).with_source(Declined)
@@ -33,6 +38,25 @@ pub(super) fn decline(reason: String) -> Error {
 /// An error for a wrong use of a filter or method.
 pub(super) fn invalid(reason: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason.into())
+}
+
+/// An error that declines the request if `text` comes from it.
+pub(super) fn not_a_mac(text: &str) -> Error {
+    invalid(format!("`{}` is not a MAC address", shorten(text))).with_source(NotAMac(text.to_owned()))
+}
+
+/// The engine's error for an undefined value. Only the engine can say in it which expression was undefined.
+pub(super) fn undefined(value: &Value) -> Error {
+    let error = value.get_attr("").err();
+    error.unwrap_or_else(|| ErrorKind::UndefinedError.into())
+}
+
+/// An error for a value that is not what `rule` demands. It does not quote the value, which may be a password.
+pub(super) fn wrong_kind(rule: &str, value: &Value) -> Error {
+    if value.is_undefined() {
+        return undefined(value);
+    }
+    invalid(format!("{rule}, but this value has the type {}", value.kind()))
 }
 
 /// The error inside those that only say which include or block failed.
@@ -50,6 +74,9 @@ pub(super) fn innermost(mut error: &Error) -> &Error {
 pub(super) fn declines(error: &Error, asked: &Asked, misses: &[String]) -> bool {
     if error.source().is_some_and(|source| source.is::<Declined>()) {
         return true;
+    }
+    if let Some(NotAMac(text)) = error.source().and_then(|source| source.downcast_ref()) {
+        return asked.has(text);
     }
     // The engine quotes the undefined expression, with `[...]` for a computed key.
     let before = error
@@ -74,7 +101,11 @@ pub(super) fn explain(error: &Error, line: Option<usize>) -> String {
         (ErrorKind::OutOfFuel, _) => {
             format!("{line}it takes more than {STEPS_MAX} steps: shorten its loops, or build smaller values")
         }
-        (_, Some(detail)) if error.source().is_some_and(|source| source.is::<Declined>()) => {
+        (_, Some(detail))
+            if error
+                .source()
+                .is_some_and(|source| source.is::<Declined>() || source.is::<NotAMac>()) =>
+        {
             format!("{line}{detail}")
         }
         (kind, Some(detail)) => format!("{line}{kind}: {detail}"),

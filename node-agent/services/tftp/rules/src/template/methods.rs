@@ -4,13 +4,12 @@ use minijinja::value::{Tuple, ValueKind, from_args};
 use minijinja::{Error, State, Value};
 use minijinja_contrib::pycompat::unknown_method_callback;
 
-use super::error::invalid;
-use super::mutable;
+use super::arguments::bind;
+use super::error::{invalid, wrong_kind};
+use super::text::{self, charge, like};
+use super::{filters, formats, mutable};
 
-/// Bytes of created data that count as one step, as in the engine.
-const BYTES_PER_STEP: u64 = 64;
-
-/// Calls `value.method(arguments)`. This adds to the methods that the engine's `pycompat` has.
+/// Calls `value.method(arguments)`. This adds to the methods that the engine's `pycompat` has, and corrects some.
 pub(super) fn call(
     state: &mut State<'_, '_>,
     value: &Value,
@@ -18,27 +17,83 @@ pub(super) fn call(
     arguments: &[Value],
 ) -> Result<Value, Error> {
     match (value.as_str(), value.kind(), method) {
-        (Some(text), _, "zfill" | "ljust" | "rjust" | "center") => pad(state, text, method, arguments),
-        (Some(text), _, "partition" | "rpartition") => {
+        (Some(text), ..) => of_string(state, (value, text), method, arguments),
+        (_, ValueKind::Seq, "index") => {
+            let (wanted,): (&Value,) = from_args(arguments)?;
+            let position = mutable::items(state, value)?
+                .iter()
+                .position(|item| item == wanted);
+            position
+                .map(Value::from)
+                .ok_or_else(|| invalid("the list does not contain it"))
+        }
+        (_, ValueKind::Map, "get") => {
+            let [key, default] = bind(arguments, ["key", "default"])?;
+            let key = key.required()?;
+            let found = value.as_object().and_then(|mapping| mapping.get_value(key));
+            Ok(found.or(default.given).unwrap_or(().into()))
+        }
+        (_, ValueKind::Seq | ValueKind::Map, "copy") => mutable::own(state, value.clone()),
+        (
+            _,
+            ValueKind::Seq,
+            "append" | "extend" | "insert" | "pop" | "remove" | "reverse" | "sort" | "clear",
+        )
+        | (_, ValueKind::Map, "pop" | "setdefault" | "update" | "clear") => Err(invalid(format!(
+            "`{method}` cannot change a table or a tuple: change its `.copy()`"
+        ))),
+        _ => unknown_method_callback(state, value, method, arguments),
+    }
+}
+
+fn of_string(
+    state: &mut State<'_, '_>,
+    (value, text): (&Value, &str),
+    method: &str,
+    arguments: &[Value],
+) -> Result<Value, Error> {
+    match method {
+        "zfill" | "ljust" | "rjust" | "center" => Ok(like(value, pad(state, text, method, arguments)?)),
+        "upper" | "lower" | "capitalize" | "strip" | "lstrip" | "rstrip" => {
+            let changed = unknown_method_callback(state, value, method, arguments)?;
+            Ok(like(value, changed.to_string()))
+        }
+        "format" => formats::braces(state, text, arguments),
+        "title" => bind(arguments, []).map(|[]| like(value, title(text))),
+        "partition" | "rpartition" => {
             let (separator,): (&str,) = from_args(arguments)?;
+            check_separator(Some(separator))?;
             let (found, otherwise) = if method == "partition" {
                 (text.split_once(separator), [text, "", ""])
             } else {
                 (text.rsplit_once(separator), ["", "", text])
             };
             let parts = found.map_or(otherwise, |(before, after)| [before, separator, after]);
-            Ok(Tuple::from(parts.map(Value::from)).into())
+            Ok(Tuple::from(parts.map(|part| like(value, part.to_owned()))).into())
         }
-        (Some(text), _, "removeprefix") => {
+        "removeprefix" => {
             let (prefix,): (&str,) = from_args(arguments)?;
             Ok(text.strip_prefix(prefix).unwrap_or(text).into())
         }
-        (Some(text), _, "removesuffix") => {
+        "removesuffix" => {
             let (suffix,): (&str,) = from_args(arguments)?;
             Ok(text.strip_suffix(suffix).unwrap_or(text).into())
         }
-        (Some(text), _, "rsplit") => rsplit(state, text, arguments),
-        (Some(_), _, "index" | "rindex") => {
+        "replace" => match arguments.iter().take(2).find(|part| part.as_str().is_none()) {
+            Some(other) => Err(wrong_kind("`replace` needs strings", other)),
+            None => filters::replace(state, value, arguments),
+        },
+        "split" | "rsplit" => split(state, value, arguments, method == "rsplit"),
+        "splitlines" => {
+            let [keeps_ends] = bind(arguments, ["keepends"])?;
+            let lines = text::lines(text, keeps_ends.flag(false)).into_iter();
+            mutable::own(state, lines.map(|line| like(value, line.to_owned())).collect())
+        }
+        "join" => {
+            let (parts,): (&Value,) = from_args(arguments)?;
+            state.apply_filter("join", &[parts.clone(), value.clone()])
+        }
+        "index" | "rindex" => {
             let find = if method == "index" { "find" } else { "rfind" };
             let found = unknown_method_callback(state, value, find, arguments)?;
             let is_found = found.as_usize().is_some();
@@ -46,25 +101,17 @@ pub(super) fn call(
                 .then_some(found)
                 .ok_or_else(|| invalid("the text does not contain it"))
         }
-        (_, ValueKind::Seq, "index") => {
-            let (wanted,): (&Value,) = from_args(arguments)?;
-            let position = value.try_iter()?.position(|item| item == *wanted);
-            position
-                .map(Value::from)
-                .ok_or_else(|| invalid("the list does not contain it"))
-        }
-        (_, ValueKind::Seq | ValueKind::Map, "copy") => mutable::copy(state, value),
         _ => unknown_method_callback(state, value, method, arguments),
     }
 }
 
-fn pad(state: &State<'_, '_>, text: &str, method: &str, arguments: &[Value]) -> Result<Value, Error> {
+fn pad(state: &State<'_, '_>, text: &str, method: &str, arguments: &[Value]) -> Result<String, Error> {
     let (width, fill): (i64, Option<char>) = from_args(arguments)?;
     let width = usize::try_from(width).unwrap_or(0);
     let missing = width.saturating_sub(text.chars().count());
-    state.consume_fuel(missing as u64 / BYTES_PER_STEP)?;
+    charge(state, missing)?;
     let fill = |count| fill.unwrap_or(' ').to_string().repeat(count);
-    Ok(Value::from(match method {
+    Ok(match method {
         "ljust" => format!("{text}{}", fill(missing)),
         "rjust" => format!("{}{text}", fill(missing)),
         "center" => {
@@ -76,18 +123,44 @@ fn pad(state: &State<'_, '_>, text: &str, method: &str, arguments: &[Value]) -> 
             let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
             format!("{sign}{}{digits}", "0".repeat(missing))
         }
-    }))
+    })
 }
 
-/// Splits from the right, by splitting the reversed text from the left.
-fn rsplit(state: &mut State<'_, '_>, text: &str, arguments: &[Value]) -> Result<Value, Error> {
-    let reversed = |value: &Value| match value.as_str() {
-        Some(text) => Value::from(String::from_iter(text.chars().rev())),
-        None => value.clone(),
+/// Unlike the filter `title`, the method starts a word after every character that is not a letter.
+fn title(text: &str) -> String {
+    let words = text.split_inclusive(|next: char| !next.is_lowercase() && !next.is_uppercase());
+    words.map(|word| minijinja::filters::title(word.into())).collect()
+}
+
+/// Splits from the right by splitting the reversed text from the left.
+fn split(
+    state: &State<'_, '_>,
+    value: &Value,
+    arguments: &[Value],
+    is_from_right: bool,
+) -> Result<Value, Error> {
+    let [separator, count] = bind(arguments, ["sep", "maxsplit"])?;
+    check_separator(separator.text()?)?;
+    let turned = |text: &str| match is_from_right {
+        true => String::from_iter(text.chars().rev()),
+        false => text.to_owned(),
     };
-    let arguments = Vec::from_iter(arguments.iter().map(reversed));
-    let parts = unknown_method_callback(state, &reversed(&text.into()), "split", &arguments)?;
-    let mut parts = Vec::from_iter(parts.try_iter()?.map(|part| reversed(&part)));
-    parts.reverse();
-    Ok(parts.into())
+    let text = Value::from(turned(value.as_str().unwrap_or_default()));
+    let separator = separator.text()?.map(|separator| turned(separator).into());
+    let parts = minijinja::filters::split(&text, separator, Some(count.number(-1)?))?;
+    let mut parts = mutable::items(state, &parts)?;
+    for part in &mut parts {
+        *part = like(value, turned(part.as_str().unwrap_or_default()));
+    }
+    if is_from_right {
+        parts.reverse();
+    }
+    Ok(mutable::list(parts))
+}
+
+fn check_separator(separator: Option<&str>) -> Result<(), Error> {
+    match separator {
+        Some("") => Err(invalid("the separator is empty")),
+        _ => Ok(()),
+    }
 }

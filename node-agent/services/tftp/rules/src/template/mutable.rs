@@ -1,5 +1,5 @@
-//! Lists and dictionaries that a template can change, as in Python. Tables stay immutable, because all requests share
-//! them. Pure.
+//! Lists and dictionaries that a template can change, as in Python. Every literal, operator, filter and method that
+//! creates one gives these. Tables stay immutable, because all requests share them. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,19 +7,14 @@ use std::sync::{Arc, Mutex};
 use minijinja::value::{Enumerator, Object, ObjectRepr, ValueKind, from_args};
 use minijinja::{Error, ErrorKind, State, Value};
 
-use super::error::invalid;
-use super::lock;
+use super::arguments::bind;
+use super::error::{invalid, wrong_kind};
+use super::{lock, text};
 
-/// The methods that change a list or a dictionary.
-pub(super) const CHANGING_METHODS: [&str; 7] = [
-    "append",
-    "extend",
-    "insert",
-    "pop",
-    "remove",
-    "setdefault",
-    "update",
-];
+/// Maximum number of items in a list. They take 48 MB.
+const ITEMS_MAX: usize = 2_000_000;
+/// Number of items whose plain copy counts as one step. `list = list + [item]` in a loop copies very many.
+const COPIES_PER_STEP: u64 = 64;
 
 /// No method compares or prints an item while it holds the lock, because the item may be the list itself.
 #[derive(Debug)]
@@ -35,17 +30,80 @@ struct Entries {
     inserted: u64,
 }
 
-/// A changeable copy of a list or a mapping.
-pub(super) fn copy(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
-    state.consume_fuel(value.len().unwrap_or(0) as u64)?;
-    if value.kind() != ValueKind::Map {
-        return Ok(Value::from_object(List(Mutex::new(value.try_iter()?.collect()))));
-    }
+/// A changeable list.
+pub(super) fn list(items: Vec<Value>) -> Value {
+    Value::from_object(List(Mutex::new(items)))
+}
+
+/// A changeable dictionary.
+pub(super) fn dictionary(pairs: Vec<(Value, Value)>) -> Result<Value, Error> {
     let dictionary = Dictionary::default();
-    for (key, value) in pairs(value)? {
+    for (key, value) in pairs {
         dictionary.insert(key, value)?;
     }
     Ok(Value::from_object(dictionary))
+}
+
+pub(super) fn is_dictionary(value: &Value) -> bool {
+    value.downcast_object_ref::<Dictionary>().is_some()
+}
+
+/// A changeable copy of a list or a mapping. Any other value, also a tuple, stays as it is.
+pub(super) fn own(state: &State<'_, '_>, value: Value) -> Result<Value, Error> {
+    match value.kind() {
+        ValueKind::Map => merged(state, &[value]),
+        ValueKind::Seq | ValueKind::Iterable if !value.is_tuple() => {
+            let items = collect(&value)?;
+            state.consume_fuel(items.len() as u64 / COPIES_PER_STEP)?;
+            Ok(list(items))
+        }
+        _ => Ok(value),
+    }
+}
+
+/// Python's `dict(...)`: a dictionary with the entries of mappings and of lists of pairs.
+pub(super) fn merged(state: &State<'_, '_>, sources: &[Value]) -> Result<Value, Error> {
+    let dictionary = Dictionary::default();
+    dictionary.update(state, sources)?;
+    Ok(Value::from_object(dictionary))
+}
+
+/// Takes the steps for looking at `count` items, as the engine does.
+pub(super) fn charge(state: &State<'_, '_>, count: usize) -> Result<(), Error> {
+    state.consume_fuel(count as u64 / 2)
+}
+
+/// What a loop over `value` yields.
+pub(super) fn items(state: &State<'_, '_>, value: &Value) -> Result<Vec<Value>, Error> {
+    text::check_defined(state, value)?;
+    let items = collect(value)?;
+    charge(state, items.len())?;
+    Ok(items)
+}
+
+fn collect(value: &Value) -> Result<Vec<Value>, Error> {
+    check_length(value.len().unwrap_or(0))?;
+    let items = value.try_iter()?.checked().take(ITEMS_MAX + 1);
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    check_length(items.len()).map(|()| items)
+}
+
+fn check_length(length: usize) -> Result<(), Error> {
+    if length > ITEMS_MAX {
+        return Err(invalid(format!("a list has more than {ITEMS_MAX} items")));
+    }
+    Ok(())
+}
+
+/// Fails for a value that can change, which Python does not take as a key.
+pub(super) fn check_key(key: &Value) -> Result<(), Error> {
+    if key.is_tuple() {
+        return key.try_iter()?.try_for_each(|part| check_key(&part));
+    }
+    if key.as_object().is_some() {
+        return Err(wrong_kind("a key must be a string, a number or a tuple", key));
+    }
+    Ok(())
 }
 
 /// The entries of a mapping, or the items of a list of pairs.
@@ -55,7 +113,7 @@ pub(super) fn pairs(value: &Value) -> Result<Vec<(Value, Value)>, Error> {
         _ if item.len() == Some(2) => Ok((item.get_item_by_index(0)?, item.get_item_by_index(1)?)),
         _ => Err(invalid("expected a mapping or a list of pairs")),
     };
-    value.try_iter()?.map(pair).collect()
+    collect(value)?.into_iter().map(pair).collect()
 }
 
 impl Object for List {
@@ -88,8 +146,8 @@ impl Object for List {
             }
             "extend" => {
                 let (items,): (Value,) = from_args(arguments)?;
-                state.consume_fuel(items.len().unwrap_or(0) as u64)?;
-                let items = Vec::from_iter(items.try_iter()?);
+                let items = self::items(state, &items)?;
+                check_length(length + items.len())?;
                 lock(&self.0).extend(items);
             }
             "insert" => {
@@ -108,6 +166,17 @@ impl Object for List {
                 let index = items.iter().position(|item| item == wanted);
                 lock(&self.0).remove(index.ok_or_else(|| invalid("the list does not contain it"))?);
             }
+            "sort" => {
+                let [reverse] = bind(arguments, ["reverse"])?;
+                let keyed = lock(&self.0)
+                    .iter()
+                    .map(|item| (item.clone(), item.clone()))
+                    .collect();
+                let sorted = super::filters::sorted(state, keyed, reverse.flag(false))?;
+                *lock(&self.0) = sorted.into_iter().map(|(_, item)| item).collect();
+            }
+            "reverse" => lock(&self.0).reverse(),
+            "clear" => lock(&self.0).clear(),
             _ => return Err(ErrorKind::UnknownMethod.into()),
         }
         Ok(Value::from(()))
@@ -115,10 +184,18 @@ impl Object for List {
 }
 
 impl Dictionary {
-    fn insert(&self, key: Value, value: Value) -> Result<(), Error> {
-        if key.as_object().is_some() && !key.is_tuple() {
-            return Err(invalid("a list or a mapping cannot be a key"));
+    fn update(&self, state: &State<'_, '_>, sources: &[Value]) -> Result<(), Error> {
+        for source in sources {
+            state.consume_fuel(source.len().unwrap_or(0) as u64)?;
+            for (key, value) in pairs(source)? {
+                self.insert(key, value)?;
+            }
         }
+        Ok(())
+    }
+
+    fn insert(&self, key: Value, value: Value) -> Result<(), Error> {
+        check_key(&key)?;
         let mut entries = lock(&self.0);
         entries.inserted += 1;
         let order = entries
@@ -155,13 +232,9 @@ impl Object for Dictionary {
         arguments: &[Value],
     ) -> Result<Value, Error> {
         match (method, arguments) {
-            ("update", _) => {
-                for argument in arguments {
-                    state.consume_fuel(argument.len().unwrap_or(0) as u64)?;
-                    for (key, value) in pairs(argument)? {
-                        self.insert(key, value)?;
-                    }
-                }
+            ("update", _) => self.update(state, arguments).map(Value::from),
+            ("clear", []) => {
+                lock(&self.0).values.clear();
                 Ok(Value::from(()))
             }
             ("setdefault", [key, default @ ..]) => {

@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, escape_formatter};
 
-/// The largest file that a template may produce, in bytes: four times the largest table.
+use super::text::{escape, text};
+
+/// The largest file that a template may produce, in bytes: four times the largest template.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// Escaping as in Jinja2. The engine's own also escapes `/`, which makes URLs hard to read.
+/// The escaping that XML and HTML files have by default.
 pub(super) const XML: AutoEscape = AutoEscape::Custom(Cow::Borrowed("xml"));
 
 /// A rendered file.
@@ -30,32 +32,39 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Creates the buffer for one rendering in `environment`, and sets the formatter that goes with it.
+    /// Creates the buffer for the renderings in `environment`, and sets the formatter that goes with it.
     pub(super) fn attach(environment: &mut Environment<'_>) -> Self {
         let output = Self::default();
         let (written, escapes_twice) = (output.written.clone(), output.escapes_twice.clone());
         // Check the output size in the formatter, because the engine adds the template's line number to formatter
         // errors but not to writer errors.
         environment.set_formatter(move |out, state, value| {
-            if *state.auto_escape() == XML && !value.is_safe() {
-                let text = value.to_string();
-                escapes_twice.fetch_or(looks_escaped(&text), Ordering::Relaxed);
-                out.write_str(&escape(&text))?;
-            } else {
-                escape_formatter(out, state, value)?;
+            match state.auto_escape() {
+                AutoEscape::Json => escape_formatter(out, state, value)?,
+                mode if *mode == AutoEscape::None || value.is_safe() => {
+                    out.write_str(&text(state, value)?)?
+                }
+                mode => {
+                    let text = text(state, value)?;
+                    escapes_twice.fetch_or(*mode == XML && looks_escaped(&text), Ordering::Relaxed);
+                    out.write_str(&escape(&text))?;
+                }
             }
             check_size(&written)
         });
         output
     }
 
-    /// Returns the output of a rendering that has ended with `rendered`.
-    pub(super) fn finish(self, rendered: Result<(), Error>) -> Result<Rendered, Error> {
-        match (rendered, check_size(&self.written)) {
-            (Ok(()), Ok(())) => Ok(Rendered {
-                bytes: self.bytes,
-                escapes_twice: self.escapes_twice.load(Ordering::Relaxed),
-            }),
+    /// Returns the output of a rendering that has ended with `rendered`, and empties the buffer for the next.
+    pub(super) fn finish(&mut self, rendered: Result<(), Error>) -> Result<Rendered, Error> {
+        let size = check_size(&self.written);
+        self.written.store(0, Ordering::Relaxed);
+        let output = Rendered {
+            bytes: std::mem::take(&mut self.bytes),
+            escapes_twice: self.escapes_twice.swap(false, Ordering::Relaxed),
+        };
+        match (rendered, size) {
+            (Ok(()), Ok(())) => Ok(output),
             (Err(error), _) if error.line().is_some() => Err(error),
             (_, Err(error)) | (Err(error), _) => Err(error),
         }
@@ -78,21 +87,6 @@ impl io::Write for Output {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&#34;"),
-            '\'' => escaped.push_str("&#39;"),
-            other => escaped.push(other),
-        }
-    }
-    escaped
 }
 
 /// Whether `text` has a character reference or a predefined entity (XML 1.0 §4.1, §4.6).

@@ -93,6 +93,11 @@ impl Asked {
         }
     }
 
+    /// The query parameters that the template has looked for in vain. This ends the rendering's use of them.
+    pub(super) fn take_missing_parameters(&self) -> impl Iterator<Item = String> + use<> {
+        self.query_misses.take().into_iter()
+    }
+
     /// Whether `key` identifies a device or comes from the request, also if the template has changed its spelling.
     pub(super) fn has(&self, key: &str) -> bool {
         // A query parameter that was not sent is undefined, which as a key is empty.

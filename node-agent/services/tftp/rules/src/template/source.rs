@@ -1,10 +1,12 @@
 //! Reads a template's file: its encoding and its `#jinja2:` header. Pure.
 
+use minijinja::machinery::{Token, parse, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
-use super::error::shorten;
+use super::depth;
+use super::error::{explain, shorten};
+use super::lower::{Lowered, lower};
 use super::output::{OUTPUT_BYTES_MAX, too_large};
-use super::{depth, dialect};
 
 /// Starts a first line that sets options, as in Ansible.
 const HEADER: &str = "#jinja2:";
@@ -12,15 +14,11 @@ const HEADER: &str = "#jinja2:";
 /// A template that is ready for the engine.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// The text without the header, in the engine's [dialect].
-    pub(super) text: String,
+    /// The template without its header.
+    pub(super) lowered: Lowered,
     pub(super) options: Options,
-    /// What to add to a line number of `text` to get that of the file.
+    /// What to add to a line number of `lowered` to get that of the file.
     pub(super) header_lines: usize,
-    /// The names that the template includes, imports or extends, unless it computes them.
-    pub(super) includes: Vec<String>,
-    /// The filters that it uses, each with its line in `text`.
-    pub(super) filters: Vec<(String, usize)>,
     is_latin1: bool,
 }
 
@@ -38,8 +36,8 @@ pub(super) struct Options {
 
 impl Source {
     /// Decodes a template. A file that is neither UTF-8 nor UTF-16 is read as Latin-1, which keeps the bytes of any
-    /// encoding.
-    pub(super) fn parse(mut bytes: Vec<u8>) -> Result<Self, String> {
+    /// encoding. An included file takes the options of the `rendered` template.
+    pub(super) fn parse(mut bytes: Vec<u8>, rendered: Option<Options>) -> Result<Self, String> {
         if matches!(bytes[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]) {
             bytes = base::strip_bom(bytes);
         }
@@ -59,19 +57,15 @@ impl Source {
             }
             None => (text.as_str(), 0),
         };
-        let body = dialect::with_plain_spaces(body, &options.syntax());
+        let options = rendered.unwrap_or(options);
+        let body = with_plain_spaces(body, &options.syntax());
         depth::check(&body, options.syntax(), header_lines)?;
-        let dialect::Translated {
-            text,
-            includes,
-            filters,
-        } = dialect::translate(&body, options.syntax());
+        let tree = parse(&body, "", options.syntax());
+        let tree = tree.map_err(|error| explain(&error, error.line().map(|line| line + header_lines)))?;
         Ok(Self {
-            text,
+            lowered: lower(&tree),
             options,
             header_lines,
-            includes,
-            filters,
             is_latin1,
         })
     }
@@ -115,7 +109,18 @@ impl Default for Options {
 }
 
 impl Options {
-    pub(super) fn syntax(self) -> SyntaxConfig {
+    /// The syntax of a [`Lowered`] template, from which these options have removed whitespace already.
+    pub(super) fn lowered_syntax(self) -> SyntaxConfig {
+        let options = Self {
+            trim_blocks: false,
+            lstrip_blocks: false,
+            keep_trailing_newline: true,
+            ..self
+        };
+        options.syntax()
+    }
+
+    fn syntax(self) -> SyntaxConfig {
         let mut syntax = SyntaxConfig::builder();
         syntax
             .keep_trailing_newline(self.keep_trailing_newline)
@@ -143,4 +148,37 @@ impl Options {
         }
         Ok(())
     }
+}
+
+/// Replaces whitespace that is not ASCII between the tokens of a tag. Text and strings keep theirs. The engine's
+/// lexer, unlike Jinja2's, stops at a no-break space.
+fn with_plain_spaces(template: &str, syntax: &SyntaxConfig) -> String {
+    let is_odd = |character: char| character.is_whitespace() && !character.is_ascii();
+    if !template.contains(is_odd) {
+        return template.to_owned();
+    }
+    // One space for each byte, so that offsets into the copy also hold for the template.
+    let mut copy = String::with_capacity(template.len());
+    for character in template.chars() {
+        if is_odd(character) {
+            copy.extend(std::iter::repeat_n(' ', character.len_utf8()));
+        } else {
+            copy.push(character);
+        }
+    }
+    let (mut text, mut is_in_tag, mut last_end) = (String::new(), false, 0);
+    for (token, span) in tokenize(&copy, false, syntax.clone()).map_while(Result::ok) {
+        if is_in_tag {
+            text.push_str(&template[text.len()..last_end]);
+            text.push_str(&copy[last_end..span.start_offset as usize]);
+        }
+        last_end = span.end_offset as usize;
+        match token {
+            Token::VariableStart | Token::BlockStart => is_in_tag = true,
+            Token::VariableEnd | Token::BlockEnd => is_in_tag = false,
+            _ => {}
+        }
+    }
+    text.push_str(&template[text.len()..]);
+    text
 }

@@ -6,11 +6,18 @@ mod mac;
 mod map;
 mod sheet;
 
+use std::collections::BTreeSet;
+
 use minijinja::Value;
+use minijinja::value::ValueKind;
 use tftp_files::path::FilePath;
 
 pub(super) use mac::parse_mac;
-pub(super) use map::{Misses, mapping};
+pub(super) use map::{Misses, has_same_cells, is_mapping, mapping};
+pub(super) use sheet::fold;
+
+/// How many levels below the top of a JSON table MAC addresses are looked for.
+const DEVICE_DEPTH_MAX: usize = 3;
 
 /// A parsed table. Clones share the data.
 #[derive(Debug, Clone)]
@@ -19,6 +26,16 @@ pub(crate) struct Table {
     /// The first fault that affects only some rows, such as a duplicate.
     pub(super) flaw: Option<String>,
     misses: Misses,
+    is_sheet: bool,
+}
+
+/// An entry of a table that may stand for a device.
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) key: String,
+    /// The first cell of a sheet's row, which finds the row too.
+    pub(super) alias: Option<String>,
+    pub(super) value: Value,
 }
 
 impl Table {
@@ -29,13 +46,79 @@ impl Table {
         let is_sheet = name.ends_with(".csv") || name.ends_with(".tsv");
         let is_json = name.ends_with(".json") || text.trim_start().starts_with(['{', '[']);
         let misses = Misses::default();
-        let (value, flaw) = match (is_sheet, is_json) {
-            (true, _) => sheet::parse(&text, &misses),
-            (_, true) => json::parse(&text, &misses),
+        let sheet = || sheet::parse(&text, &misses).map(|parsed| (parsed, true));
+        let json = || json::parse(&text, &misses).map(|parsed| (parsed, false));
+        let ((value, flaw), is_sheet) = match (is_sheet, is_json) {
+            (true, _) => sheet(),
+            (_, true) => json(),
             // A single string or number is JSON too.
-            _ => json::parse(&text, &misses).or_else(|_| sheet::parse(&text, &misses)),
+            _ => json().or_else(|_| sheet()),
         }?;
-        Ok(Self { value, flaw, misses })
+        Ok(Self {
+            value,
+            flaw,
+            misses,
+            is_sheet,
+        })
+    }
+
+    /// The number of entries at the top; `None` for a single string or number.
+    pub(super) fn len(&self) -> Option<usize> {
+        self.value.as_object()?.enumerator_len()
+    }
+
+    /// The entries at the top, and the entries further down that are keyed by a MAC address or are in a list and have
+    /// one.
+    pub(super) fn rows(&self) -> Vec<Row> {
+        let top = map::entries(&self.value).map(|(key, value)| {
+            let first = map::entries(&value).next().filter(|_| self.is_sheet);
+            Row {
+                key: key.to_string(),
+                alias: first.map(|(_, cell)| cell.to_string()),
+                value,
+            }
+        });
+        let mut rows = Vec::from_iter(top);
+        if !self.is_sheet {
+            add_nested_rows(&self.value, 0, &mut rows);
+        }
+        rows
+    }
+
+    /// The columns that `successor` lacks. In JSON those are the keys that all rows had and none has, and only if
+    /// another key is new: rows often have optional keys.
+    pub(super) fn columns_missing_in(&self, successor: &Self) -> Vec<String> {
+        let ((always, before), (_, after)) = (self.columns(), successor.columns());
+        let folded =
+            |names: &BTreeSet<Value>| BTreeSet::from_iter(names.iter().map(|name| fold(&name.to_string())));
+        let (before, after) = (folded(&before), folded(&after));
+        if !self.is_sheet && after.is_subset(&before) {
+            return Vec::new();
+        }
+        let names = always.iter().map(Value::to_string);
+        names.filter(|name| !after.contains(&fold(name))).collect()
+    }
+
+    /// The keys that all rows have, and those that any has.
+    fn columns(&self) -> (BTreeSet<Value>, BTreeSet<Value>) {
+        let rows = match self.is_sheet {
+            true => Vec::from_iter(map::entries(&self.value).take(1).map(|(_, row)| row)),
+            false => self.rows().into_iter().map(|row| row.value).collect(),
+        };
+        let (mut always, mut any, mut last) = (None::<BTreeSet<Value>>, BTreeSet::new(), &[][..]);
+        for names in rows.iter().filter_map(map::names) {
+            // Skip a row that shares its keys with the one before, and a mapping of devices.
+            if std::ptr::eq(names, last) || names.iter().take(1).any(is_mac) {
+                continue;
+            }
+            last = names;
+            let names = BTreeSet::from_iter(names.iter().cloned());
+            always
+                .get_or_insert_with(|| names.clone())
+                .retain(|name| names.contains(name));
+            any.extend(names);
+        }
+        (always.unwrap_or_default(), any)
     }
 
     /// The keys that were looked up in vain since the last call.

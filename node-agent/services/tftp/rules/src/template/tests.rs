@@ -21,7 +21,7 @@ fn render(template: &[u8], mac: &str, (name, table): (&str, &[u8])) -> Result<Ve
 }
 
 /// The output for a known device, or the fault.
-fn filled(template: &str) -> Result<String, String> {
+pub(super) fn filled(template: &str) -> Result<String, String> {
     match render(
         template.as_bytes(),
         "0004f2aabbcc",
@@ -54,6 +54,100 @@ fn variables_come_from_the_request_and_the_tables() {
 fn line_break_behind_a_tag_stays_only_if_asked_for() {
     assert_eq!(filled("a{% if mac %}b{% endif %}\nc").unwrap(), "abc");
     assert_eq!(filled("a{% if mac %}b{% endif +%}\nc").unwrap(), "ab\nc");
+}
+
+#[test]
+fn spelling_of_an_expression_does_not_change_its_meaning() {
+    for (template, wanted) in [
+        (
+            "{{ x == 1 }} {{ (x) == 1 }} {{ 1 != (x or y) }} {{ (x) in [1] }}",
+            "False False True False",
+        ),
+        (
+            "{% set f = '%02d' %}{{ f % 7 }} {{ ('%s' ~ '!') % 7 }} {{ -7 % 3 }}",
+            "07 7! 2",
+        ),
+        (
+            "{% set a = 'x,y'.split(',') %}{% do a.append(1) %}{{ a }}",
+            "['x', 'y', 1]",
+        ),
+        (
+            "{% set a = 'xy'|list %}{% set b = a + a[1:] %}{% do a . pop () %}{{ a }}{{ b }}",
+            "['x']['x', 'y', 'y']",
+        ),
+        ("{% set a = dict() %}{% do a.update(b=1) %}{{ a }}", "{'b': 1}"),
+        (
+            "{% set a = [2, 3] %}{{ 1 < a.pop() < 4 }} {{ 2 < 1 < a.pop() }} {{ a }}",
+            "True False [2]",
+        ),
+    ] {
+        assert_eq!(filled(template).as_deref(), Ok(wanted), "{template}");
+    }
+}
+
+#[test]
+fn values_without_an_order_are_an_error_wherever_they_are_compared() {
+    for expression in [
+        "mac > 5",
+        "1 < 2 < mac",
+        "[mac]|select('gt', 5)",
+        "[mac, 5]|sort",
+        "[mac, 5]|max",
+    ] {
+        let error = filled(&format!("{{{{ {expression} }}}}")).unwrap_err();
+        assert!(
+            error.contains("convert the string with `|int`"),
+            "{expression}: {error}"
+        );
+    }
+}
+
+#[test]
+fn error_keeps_its_line_after_removed_whitespace_and_strings_of_several_lines() {
+    let template = "#jinja2: autoescape: False\n{% if mac -%}\n\n{# a\n#}{{ 'b\nc' }}\n{{ 1 +\n typo|upper }}{% endif %}";
+    let error = filled(template).unwrap_err();
+    assert!(error.starts_with("line 8: "), "{error}");
+}
+
+#[test]
+fn long_chains_and_growing_lists_stay_within_the_limits() {
+    for link in [
+        " + n",
+        " or n",
+        " ~ n",
+        " * n",
+        " % 9",
+        " == n",
+        " if n else n",
+        "|abs",
+    ] {
+        let template = format!("{{% set n = 1 %}}{{{{ n{} }}}}", link.repeat(200));
+        assert!(filled(&template).is_ok(), "{link}");
+    }
+    let growing =
+        "{% set a = namespace(b=[]) %}{% for n in range(3500) %}{% set a.b = a.b + [n] %}{% endfor %}";
+    assert_eq!(filled(&format!("{growing}{{{{ a.b|length }}}}")).unwrap(), "3500");
+}
+
+#[test]
+fn two_columns_that_could_be_the_key_are_named_and_both_find_the_row() {
+    let rows = "a,0004f2000001,0004f2000002\nb,,0004f2000003\nc,0004f2000004,\n";
+    for (first, second) in [("BMC MAC", "PXE MAC"), ("MAC address", "HW address")] {
+        let sheet = format!("host,{first},{second}\n{rows}");
+        let (_, reason) = fault("p.csv", sheet.as_bytes()).unwrap();
+        assert!(reason.contains(&format!("`{first}` and `{second}`")), "{reason}");
+        for (mac, host) in [
+            ("0004f2000001", "a"),
+            ("0004f2000002", "a"),
+            ("0004f2000003", "b"),
+        ] {
+            assert_eq!(
+                render(b"{{ p[mac].host }}", mac, ("p.csv", sheet.as_bytes())),
+                Ok(host.into())
+            );
+        }
+        assert_eq!(fault("p.csv", sheet.replace(second, "MAC").as_bytes()), None);
+    }
 }
 
 #[test]

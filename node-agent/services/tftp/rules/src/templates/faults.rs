@@ -15,7 +15,7 @@ use super::lock;
 const RECENT_MAX: usize = 64;
 /// How long a fault that does not recur stays in the alarm, unless its files change.
 const RECENT_AGE_MAX: Duration = Duration::from_secs(3600);
-/// Maximum number of templates that are watched although no rule names them.
+/// Maximum number of templates that are watched although no rule names them, and of known forms of included names.
 pub(super) const LEARNED_MAX: usize = 1024;
 
 /// Paths, each with its file's version; `None` if it had no file.
@@ -26,6 +26,8 @@ pub(super) struct Faults {
     recent: Mutex<BTreeMap<FilePath, Fault>>,
     /// Files that were rendered or included.
     learned: Mutex<BTreeSet<FilePath>>,
+    /// How the names start and end under which templates include files.
+    includes: Mutex<BTreeSet<(String, String)>>,
     /// Notified when a fault is reported.
     pub(super) reported: Notify,
 }
@@ -77,6 +79,26 @@ impl Faults {
                 learned.insert(path.clone());
             }
         }
+    }
+
+    /// Records that templates include files whose names start and end like this.
+    pub(super) fn learn_includes<'a>(&self, forms: impl Iterator<Item = (&'a str, &'a str)>) {
+        let mut includes = lock(&self.includes);
+        for (start, end) in
+            forms.map(|(start, end)| (start.trim_start_matches('/'), end.trim_start_matches('/')))
+        {
+            // A name without a constant part would fit every file.
+            if includes.len() < LEARNED_MAX && start.len() + end.len() > 0 {
+                includes.insert((start.to_owned(), end.to_owned()));
+            }
+        }
+    }
+
+    /// Whether a template may include `path`. A name may be relative to any directory.
+    pub(super) fn may_be_included(&self, path: &FilePath) -> bool {
+        let fits =
+            |(start, end): &(String, String)| path.as_str().contains(start) && path.as_str().ends_with(end);
+        lock(&self.includes).iter().any(fits)
     }
 
     pub(super) fn has_learned(&self, path: &FilePath) -> bool {

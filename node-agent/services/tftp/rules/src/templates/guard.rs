@@ -1,7 +1,4 @@
-//! Keeps a faulty template or table from replacing a better one, and raises an alarm while one is stored.
-//!
-//! The leader refuses the put before it writes the log entry. All members, also after a restart, therefore keep serving
-//! the same file.
+//! Installs the [review](super::review) of changes, and raises an alarm while a faulty template or table is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -10,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use replication::Replica;
-use tftp_files::files::{Files, Replacement};
+use tftp_files::files::Files;
 use tftp_files::path::FilePath;
 use tftp_files::state::{ContentHash, TftpState};
 use tokio::time::sleep;
@@ -39,10 +36,10 @@ impl Naming {
         files: &Files,
         replica: &Replica<TftpState>,
     ) -> Infallible {
-        let naming = self.clone();
-        files.review_replacements(Arc::new(move |files, replacement| {
-            let naming = naming.clone();
-            async move { naming.review(&files, replacement).await }.boxed()
+        let (naming, reviewed) = (self.clone(), replica.clone());
+        files.review_changes(Arc::new(move |files, proposal| {
+            let (naming, replica) = (naming.clone(), reviewed.clone());
+            async move { naming.review((&files, &replica), proposal).await }.boxed()
         }));
         if !self.names.has_templates() {
             replica.health().well(HEALTH_KEY);
@@ -69,49 +66,11 @@ impl Naming {
         }
     }
 
-    fn role(&self, path: &FilePath) -> Option<Role> {
+    pub(super) fn role(&self, path: &FilePath) -> Option<Role> {
         if self.names.tables().any(|table| table == path) {
             return Some(Role::Table);
         }
         (self.names.may_render(path) || self.templates.faults.has_learned(path)).then_some(Role::Template)
-    }
-
-    /// Refuses a template or table that is in a worse state than the one that it would replace.
-    async fn review(
-        &self,
-        files: &Files,
-        replacement: Replacement<Replica<TftpState>>,
-    ) -> Result<(), String> {
-        let (path, pool) = (&replacement.path, &self.templates.pool);
-        let Some(role) = self.role(path) else {
-            return Ok(());
-        };
-        let unchecked = |reason| role.blame(path, format!("it cannot be checked now: {reason}"));
-        let new = pool
-            .check(role, path, &replacement.file)
-            .await
-            .map_err(unchecked)?;
-        let Some((severity, reason)) = new.fault else {
-            return Ok(());
-        };
-        // A file that no member can read is not worth keeping.
-        let Ok(stored) = files.open(path).await else {
-            return Ok(());
-        };
-        let old = pool.check(role, path, &stored).await.map_err(unchecked)?;
-        if old.fault.is_some_and(|(old, _)| old >= severity) {
-            return Ok(());
-        }
-        let reason = role.blame(
-            path,
-            format!("{reason}; the change is refused, and the stored version stays"),
-        );
-        // A source raises its own alarm, and clears it also when its file is changed back.
-        if !replacement.is_of_source {
-            let files = vec![(path.clone(), Some(stored.version.version))];
-            self.templates.faults.report(path, reason.clone(), files);
-        }
-        Err(reason)
     }
 
     /// Checks the stored tables and templates, except for those that are unchanged since `before`.
@@ -144,6 +103,12 @@ impl Naming {
                 paths.find(|path| replica.local(|state| state.lookup(path).is_some()))
             });
             self.templates.faults.learn(Vec::from_iter(included).iter());
+            let named = finding.includes.iter().map(|name| ("", name.as_str()));
+            let computed = finding
+                .computed_includes
+                .iter()
+                .map(|(start, end)| (start.as_str(), end.as_str()));
+            self.templates.faults.learn_includes(named.chain(computed));
             findings.insert(path, (content, finding));
         }
         findings

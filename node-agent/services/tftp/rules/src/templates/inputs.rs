@@ -1,7 +1,6 @@
 //! Opens the files of one rendering: the template, its tables, and what it includes.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use base::error_chain;
@@ -9,36 +8,62 @@ use tftp_files::files::{Files, GetError, OpenFile};
 use tftp_files::path::FilePath;
 
 use super::faults::Versions;
+use super::render::Role;
 use crate::Naming;
 
-/// Maximum size of a template or table in bytes: enough for a table of ten thousand phones.
-const SOURCE_BYTES_MAX: u64 = 4 << 20;
+/// Maximum size of a template in bytes.
+const TEMPLATE_BYTES_MAX: u64 = 4 << 20;
+/// Maximum size of a table in bytes: enough for 50,000 devices with 35 columns, also as JSON.
+const TABLE_BYTES_MAX: u64 = 64 << 20;
+/// Maximum number of files that stay open. One rendering needs fewer, but a trial may include a file for each device.
+const OPENED_MAX: usize = 256;
 
 /// Files by their paths, with `None` for a path that had no file. Their content stays on the disk meanwhile.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Opened(BTreeMap<FilePath, Option<Arc<OpenFile>>>);
+
+/// The files that a change puts, and `None` for those that it removes. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Changes(Arc<Opened>);
 
 /// Opens each file once, so that a rendering that is retried sees the same versions.
 pub(super) struct Inputs<'a> {
     naming: &'a Naming,
     files: &'a Files,
+    changes: Changes,
     pub(super) opened: Opened,
 }
 
 impl<'a> Inputs<'a> {
-    /// Uses the files in `opened` instead of the current ones.
-    pub(super) const fn new(naming: &'a Naming, files: &'a Files, opened: Opened) -> Self {
+    pub(super) fn new(naming: &'a Naming, files: &'a Files) -> Self {
         Self {
             naming,
             files,
-            opened,
+            changes: Changes::default(),
+            opened: Opened::default(),
         }
     }
 
-    /// Opens a template or table that must exist.
-    pub(super) async fn require(&mut self, path: &FilePath) -> Result<Arc<OpenFile>, String> {
-        let file = self.open(path).await?;
-        file.ok_or_else(|| format!("there is no file {path}"))
+    /// Sees the files as they will be after `changes`.
+    pub(super) fn with(self, changes: Changes) -> Self {
+        Self { changes, ..self }
+    }
+
+    /// Opens a template and its tables, which must exist.
+    pub(super) async fn require(
+        &mut self,
+        template: &FilePath,
+        tables: &[FilePath],
+    ) -> Result<(Arc<OpenFile>, Vec<Arc<OpenFile>>), String> {
+        let missing = |path| format!("there is no file {path}");
+        let file = self.open(Role::Template, template).await?;
+        let mut opened = (file.ok_or_else(|| missing(template))?, Vec::new());
+        for path in tables {
+            opened
+                .1
+                .push(self.open(Role::Table, path).await?.ok_or_else(|| missing(path))?);
+        }
+        Ok(opened)
     }
 
     /// Opens the file that `template` includes as `name`, if there is one.
@@ -48,28 +73,30 @@ impl<'a> Inputs<'a> {
         name: &str,
     ) -> Result<Option<Arc<OpenFile>>, String> {
         for path in include_paths(template, name) {
-            if let Some(file) = self.open(&path).await? {
+            if let Some(file) = self.open(Role::Template, &path).await? {
                 return Ok(Some(file));
             }
         }
         Ok(None)
     }
 
-    async fn open(&mut self, path: &FilePath) -> Result<Option<Arc<OpenFile>>, String> {
+    async fn open(&mut self, role: Role, path: &FilePath) -> Result<Option<Arc<OpenFile>>, String> {
         if self.naming.is_write_only(path) {
             // The reason becomes an alarm, which anyone can read, so it must not name the file.
             return Err("a template cannot use a write-only file".to_owned());
         }
-        if !self.opened.0.contains_key(path) {
-            let file = match self.files.open(path).await {
+        let file = match self.changes.0.0.get(path).or(self.opened.0.get(path)) {
+            Some(known) => known.clone(),
+            None => match self.files.open(path).await {
                 Ok(file) => Some(Arc::new(file)),
                 Err(GetError::NotFound(_)) => None,
                 Err(error @ GetError::Fetch(_)) => return Err(format!("{path}: {}", error_chain(&error))),
-            };
-            self.opened.0.insert(path.clone(), file);
+            },
+        };
+        if self.opened.0.len() < OPENED_MAX {
+            self.opened.0.insert(path.clone(), file.clone());
         }
-        let file = self.opened.0[path].clone();
-        match file.as_ref().and_then(|file| oversize(file.version.size)) {
+        match file.as_ref().and_then(|file| oversize(role, file.version.size)) {
             Some(reason) => Err(format!("{path}: {reason}")),
             None => Ok(file),
         }
@@ -84,11 +111,6 @@ impl Opened {
             .filter_map(|(path, file)| file.as_ref().map(|_| path))
     }
 
-    /// Whether `path` was looked up and had no file.
-    pub(super) fn lacks(&self, path: &FilePath) -> bool {
-        self.0.get(path).is_some_and(Option::is_none)
-    }
-
     pub(super) fn versions(&self) -> Versions {
         let version = |file: &Option<Arc<OpenFile>>| file.as_ref().map(|file| file.version.version);
         self.0
@@ -96,23 +118,22 @@ impl Opened {
             .map(|(path, file)| (path.clone(), version(file)))
             .collect()
     }
-
-    /// Whether a path that both have looked up differs in its content.
-    pub(super) fn differs_from(&self, other: &Self) -> bool {
-        let content = |file: &Option<Arc<OpenFile>>| file.as_ref().map(|file| file.version.content);
-        let mut files = self.0.iter();
-        files.any(|(path, file)| {
-            other
-                .0
-                .get(path)
-                .is_some_and(|other| content(other) != content(file))
-        })
-    }
 }
 
-impl fmt::Debug for Opened {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.versions().fmt(f)
+impl Changes {
+    pub(super) fn new(put: Vec<(FilePath, OpenFile)>, removed: Vec<FilePath>) -> Self {
+        let put = put.into_iter().map(|(path, file)| (path, Some(Arc::new(file))));
+        Self(Arc::new(Opened(
+            removed.into_iter().map(|path| (path, None)).chain(put).collect(),
+        )))
+    }
+
+    /// The files that the change puts.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&FilePath, &OpenFile)> {
+        self.0
+            .0
+            .iter()
+            .filter_map(|(path, file)| Some((path, file.as_deref()?)))
     }
 }
 
@@ -129,7 +150,10 @@ pub(super) fn include_paths(template: &FilePath, name: &str) -> Vec<FilePath> {
 }
 
 /// Why a file of `size` bytes cannot be a template or table, if it is too large.
-pub(super) fn oversize(size: u64) -> Option<String> {
-    (size > SOURCE_BYTES_MAX)
-        .then(|| format!("it has {size} bytes, but templates and tables are limited to {SOURCE_BYTES_MAX}"))
+pub(super) fn oversize(role: Role, size: u64) -> Option<String> {
+    let (kind, limit) = match role {
+        Role::Template => ("templates", TEMPLATE_BYTES_MAX),
+        Role::Table => ("tables", TABLE_BYTES_MAX),
+    };
+    (size > limit).then(|| format!("it has {size} bytes, but {kind} are limited to {limit}"))
 }

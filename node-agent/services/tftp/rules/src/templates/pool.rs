@@ -15,10 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::inputs::{Inputs, oversize};
-use super::render::{Job, Role};
+use super::render::{Job, Role, Trial};
 use super::worker::{Worker, WorkerFailure};
 use super::{RenderError, lock};
 use crate::memory::ResponseMemory;
+use crate::template::trial::Verdict;
 use crate::template::{Finding, Rendered, TemplateError};
 
 /// Maximum number of concurrent renderings; further requests wait. Each worker has its own copy of the parsed tables.
@@ -57,11 +58,8 @@ impl TemplatePool {
         memory: &ResponseMemory,
     ) -> Result<Rendered<Bytes>, RenderError> {
         // Open the files before taking a worker, because opening may have to fetch content from another member.
-        let template = inputs.require(&job.template).await.map_err(RenderError::Failed)?;
-        let mut tables = Vec::new();
-        for path in &job.tables {
-            tables.push(inputs.require(path).await.map_err(RenderError::Failed)?);
-        }
+        let opened = inputs.require(&job.template, &job.tables).await;
+        let (template, tables) = opened.map_err(RenderError::Failed)?;
         let _permit = self.permit().await.ok_or(RenderError::Busy)?;
         let failed = |failure| RenderError::Failed(Role::Template.blame(&job.template, failure));
         let mut used = self.take_idle();
@@ -93,7 +91,7 @@ impl TemplatePool {
         path: &FilePath,
         file: &OpenFile,
     ) -> Result<Finding, String> {
-        if let Some(reason) = oversize(file.version.size) {
+        if let Some(reason) = oversize(role, file.version.size) {
             return Ok(Finding::broken(reason));
         }
         let _permit = self.permit().await.ok_or_else(|| RenderError::Busy.to_string())?;
@@ -110,6 +108,28 @@ impl TemplatePool {
                 }
                 Some(Err(failure)) => return Err(failure.to_string()),
                 None => {}
+            }
+        }
+    }
+
+    /// Tries a template with the `inputs` before and after a change. The error says why that is not possible now.
+    pub(super) async fn judge(&self, trial: &Trial, mut inputs: [Inputs<'_>; 2]) -> Result<Verdict, String> {
+        let before = inputs[0].require(&trial.template, &trial.tables).await;
+        let after = inputs[1].require(&trial.template, &trial.tables).await;
+        // Either nothing works now, or a file is removed, which is deliberate.
+        let (Ok(before), Ok(after)) = (before, after) else {
+            return Ok(Verdict::default());
+        };
+        let (templates, tables) = ([before.0, after.0], [before.1, after.1].concat());
+        let _permit = self.permit().await.ok_or_else(|| RenderError::Busy.to_string())?;
+        let mut used = self.take_idle();
+        loop {
+            let is_new = used.is_none();
+            let worker = used.take().map_or_else(|| self.start_worker(), Ok);
+            let mut worker = worker.map_err(|failure| failure.to_string())?;
+            let result = worker.judge(trial, &templates, &tables, &mut inputs).await;
+            if let Some(result) = self.settle(worker, is_new, result).await {
+                return result.map_err(|failure| failure.to_string());
             }
         }
     }

@@ -5,6 +5,7 @@
 //!                                  worker: Include(name)    member: Found, the file      for each included name
 //!                                  worker: Failed(error), or Rendered and the file
 //! member: Task::Check, file        worker: Checked(finding)
+//! member: Task::Judge, templates   worker: SendTable and Include as above, then Judged(verdict)
 //! ```
 //! Each message is prefixed with its length (u64, big-endian). Both ends are the same binary, so the format may change.
 
@@ -15,6 +16,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -23,19 +25,21 @@ use tftp_files::path::FilePath;
 use tftp_files::state::ContentHash;
 
 use crate::names::RuleSettings;
+use crate::template::trial::{Route, Verdict, Version, judge};
 use crate::template::{
-    Finding, Loader, Rendered, Table, TemplateError, TemplateRequest, Variables, render_template,
+    Finding, Loader, Rendered, Table, Template, TemplateError, TemplateRequest, Variables, render_template,
 };
 
-/// Heap limit of a worker process, in bytes. A 4 MiB table takes about 25 MiB once parsed.
+/// Heap limit of a worker process, in bytes. A sheet of 50,000 rows takes its own size and about 20 MiB once
+/// parsed, and JSON up to twice its size. A trial may use twice the limit, since it holds two versions.
 pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
 /// CPU time limit of one rendering. The engine's instruction limit (fuel) stops loops much earlier; this limit catches
 /// work that fuel does not count.
 pub(super) const CPU_SECONDS_MAX: u64 = 10;
 /// Stack size for the deepest allowed template, even in a debug build. Only touched pages use memory.
 const STACK_BYTES: usize = 64 << 20;
-/// Number of parsed tables that a worker caches. It equals the maximum number of tables in one name rule.
-const TABLES_MAX: usize = 8;
+/// Number of parsed tables that a worker caches: two versions of the most tables that one name rule can have.
+const TABLES_MAX: usize = 16;
 
 /// One file to render.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,6 +48,20 @@ pub(super) struct Job {
     pub(super) tables: Vec<FilePath>,
     request: TemplateRequest,
     groups: Vec<(String, String)>,
+}
+
+/// One template to render for its devices, before and after a change.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Trial {
+    pub(super) template: FilePath,
+    pub(super) tables: Vec<FilePath>,
+    pub(super) route: Route,
+    /// The MAC addresses of the only devices that the change can affect; empty for all devices.
+    pub(super) only: Vec<String>,
+    /// Whether the template or a table changes, rather than a file that the template may include.
+    pub(super) is_direct: bool,
+    /// No further device is tried after this time.
+    pub(super) time: Duration,
 }
 
 /// What a file is used as.
@@ -60,21 +78,27 @@ pub(super) enum Task {
     Render(Box<Job>, Vec<ContentHash>),
     /// Check the file that follows.
     Check(Role, FilePath),
+    /// Try the two versions of the template that follow. The hashes are those of the tables before the change, and
+    /// then those after it.
+    Judge(Box<Trial>, Vec<ContentHash>),
 }
 
 /// A message from the worker to the member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// Requests the table at this index of [`Job::tables`].
+    /// Requests the table whose hash is at this index.
     SendTable(usize),
-    /// Requests the file that the template includes under this name.
-    Include(String),
+    /// Requests the file that the template includes under this name. The number is 1 for the version after a change,
+    /// and otherwise 0.
+    Include(usize, String),
     /// The rendered file follows.
     Rendered { escapes_twice: bool },
     /// There is no rendered file.
     Failed(TemplateError),
     /// The result of [`Task::Check`].
     Checked(Finding),
+    /// The result of [`Task::Judge`].
+    Judged(Verdict),
 }
 
 /// The response to [`Reply::Include`]: whether there is such a file, which then follows, or why it cannot be used.
@@ -111,13 +135,14 @@ pub fn render_templates() -> io::Result<()> {
     std::fs::write("/proc/self/oom_score_adj", "1000").ok();
     // A template that crashes on every request must not fill the disk with core dumps.
     set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
-    limit(Resource::Data, HEAP_BYTES_MAX + STACK_BYTES as u64);
     let socket = io::stdin().as_fd().try_clone_to_owned()?;
-    let ended = spawn(socket.into(), limit_cpu)?.join();
+    let ended = spawn(socket.into(), set_limits)?.join();
     ended.unwrap_or_else(|_| Err(io::Error::other("the template engine panicked")))
 }
 
-fn limit_cpu() {
+/// Limits the heap, and the CPU time from now on.
+fn set_limits(heap_bytes: u64) {
+    limit(Resource::Data, heap_bytes + STACK_BYTES as u64);
     let used = clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs();
     limit(Resource::Cpu, used + 1 + CPU_SECONDS_MAX);
 }
@@ -130,15 +155,15 @@ fn limit(resource: Resource, wanted: u64) {
 }
 
 /// Starts a thread that runs the jobs arriving on `socket`.
-pub(super) fn spawn(socket: UnixStream, before_job: fn()) -> io::Result<JoinHandle<io::Result<()>>> {
+pub(super) fn spawn(socket: UnixStream, set_limits: fn(u64)) -> io::Result<JoinHandle<io::Result<()>>> {
     let mut renderer = Renderer {
         member: Arc::new(Member(socket)),
         tables: VecDeque::new(),
+        set_limits,
     };
     let thread = thread::Builder::new().name("templates".to_owned());
     thread.stack_size(STACK_BYTES).spawn(move || {
         loop {
-            before_job();
             match renderer.do_job() {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 done => done?,
@@ -151,6 +176,7 @@ struct Renderer {
     member: Arc<Member>,
     /// LRU cache of parsed tables; the most recently used is last.
     tables: VecDeque<(FilePath, ContentHash, Table)>,
+    set_limits: fn(u64),
 }
 
 /// The connection to the member.
@@ -159,10 +185,16 @@ struct Member(UnixStream);
 impl Renderer {
     fn do_job(&mut self) -> io::Result<()> {
         let task = postcard::from_bytes(&self.member.receive()?).map_err(io::Error::other)?;
+        let versions = if matches!(task, Task::Judge(..)) { 2 } else { 1 };
+        (self.set_limits)(versions * HEAP_BYTES_MAX);
         let file = self.member.receive()?;
         let reply = match task {
             Task::Check(Role::Template, _) => Reply::Checked(Finding::of_template(file)),
             Task::Check(Role::Table, path) => Reply::Checked(Finding::of_table(&path, file)),
+            Task::Judge(trial, contents) => {
+                let templates = [file, self.member.receive()?];
+                Reply::Judged(self.judge(&trial, &contents, templates)?.unwrap_or_default())
+            }
             Task::Render(job, contents) => match self.render(&job, &contents, file)? {
                 Ok(Rendered { bytes, escapes_twice }) => {
                     return self
@@ -182,6 +214,7 @@ impl Renderer {
         contents: &[ContentHash],
         template: Vec<u8>,
     ) -> io::Result<Result<Rendered, TemplateError>> {
+        self.forget_other_versions(&job.tables, contents);
         let mut tables = Vec::new();
         for (index, (path, content)) in job.tables.iter().zip(contents).enumerate() {
             match self.table(index, path, *content)? {
@@ -194,9 +227,7 @@ impl Renderer {
             groups: &job.groups,
             tables,
         };
-        let member = self.member.clone();
-        let loader: Loader = Arc::new(move |name| member.include(name).map_err(|error| error.to_string())?);
-        let path = &job.template;
+        let (path, loader) = (&job.template, self.loader(0));
         Ok(
             render_template(path, template, &variables, loader).map_err(|error| match error {
                 TemplateError::Declined(reason) => TemplateError::Declined(format!(
@@ -207,6 +238,58 @@ impl Renderer {
         )
     }
 
+    /// `None` if the change cannot affect the template, or a version cannot be parsed. [`Task::Check`] finds the latter.
+    fn judge(
+        &mut self,
+        trial: &Trial,
+        contents: &[ContentHash],
+        [before, after]: [Vec<u8>; 2],
+    ) -> io::Result<Option<Verdict>> {
+        let parse = |version, bytes| Template::parse(&trial.template, bytes, self.loader(version));
+        let (Ok(before), Ok(after)) = (parse(0, before), parse(1, after)) else {
+            return Ok(None);
+        };
+        if !trial.is_direct && !after.has_includes() {
+            return Ok(None);
+        }
+        self.forget_other_versions(&trial.tables, contents);
+        let (set_limits, mut tables) = (self.set_limits, Vec::new());
+        for (index, (path, content)) in trial.tables.iter().cycle().zip(contents).enumerate() {
+            let Ok(table) = self.table(index, path, *content)? else {
+                return Ok(None);
+            };
+            tables.push((path, table));
+            set_limits(2 * HEAP_BYTES_MAX);
+        }
+        let after = Version {
+            template: after,
+            tables: tables.split_off(trial.tables.len()),
+        };
+        let before = Version {
+            template: before,
+            tables,
+        };
+        let now = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+        let deadline = now() + trial.time;
+        let verdict = judge((before, after), (&trial.route, &trial.only), &mut || {
+            // Each rendering has the CPU time of a real one.
+            set_limits(2 * HEAP_BYTES_MAX);
+            now() < deadline
+        });
+        Ok(Some(verdict))
+    }
+
+    fn loader(&self, version: usize) -> Loader {
+        let member = self.member.clone();
+        Arc::new(move |name| member.include(version, name).map_err(|error| error.to_string())?)
+    }
+
+    /// Frees the memory of the versions of these tables that a job does not use.
+    fn forget_other_versions(&mut self, paths: &[FilePath], contents: &[ContentHash]) {
+        self.tables
+            .retain(|(path, content, _)| !paths.contains(path) || contents.contains(content));
+    }
+
     /// Returns the parsed table, requesting it from the member unless it is cached. The inner error is a parse error.
     fn table(
         &mut self,
@@ -214,12 +297,15 @@ impl Renderer {
         path: &FilePath,
         content: ContentHash,
     ) -> io::Result<Result<Table, String>> {
-        let position = self.tables.iter().position(|(known, ..)| known == path);
+        let position = self
+            .tables
+            .iter()
+            .position(|known| (&known.0, known.1) == (path, content));
         let cached = position.and_then(|position| self.tables.remove(position));
         if self.tables.len() == TABLES_MAX {
             self.tables.pop_front();
         }
-        let table = match cached.filter(|(_, known, _)| *known == content) {
+        let table = match cached {
             Some((.., table)) => table,
             None => {
                 self.member.reply(&Reply::SendTable(index))?;
@@ -235,8 +321,8 @@ impl Renderer {
 }
 
 impl Member {
-    fn include(&self, name: &str) -> io::Result<Result<Option<Vec<u8>>, String>> {
-        self.reply(&Reply::Include(name.to_owned()))?;
+    fn include(&self, version: usize, name: &str) -> io::Result<Result<Option<Vec<u8>>, String>> {
+        self.reply(&Reply::Include(version, name.to_owned()))?;
         let found: Found = postcard::from_bytes(&self.receive()?).map_err(io::Error::other)?;
         Ok(match found {
             Ok(true) => Ok(Some(self.receive()?)),

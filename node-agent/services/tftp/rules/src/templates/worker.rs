@@ -19,7 +19,8 @@ use tokio::process::Child;
 use tokio::time::timeout;
 
 use super::inputs::Inputs;
-use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Job, Reply, Role, Task};
+use super::render::{self, CPU_SECONDS_MAX, Found, HEAP_BYTES_MAX, Job, Reply, Role, Task, Trial};
+use crate::template::trial::Verdict;
 use crate::template::{Finding, OUTPUT_BYTES_MAX, Rendered, TemplateError};
 
 /// Wall-clock timeout of a job, for a worker that is paused or starved of CPU time.
@@ -72,7 +73,7 @@ impl Worker {
             // Discard the worker's output: Rust's abort messages would corrupt a JSON log.
             Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
         } else {
-            render::spawn(theirs, || {})?;
+            render::spawn(theirs, |_| {})?;
             None
         };
         let socket = BufStream::new(UnixStream::from_std(ours)?);
@@ -92,31 +93,71 @@ impl Worker {
             let contents = tables.iter().map(|table| table.version.content).collect();
             self.write(&Task::Render(Box::new(job.clone()), contents)).await?;
             self.send(template).await?;
-            loop {
-                match self.reply().await? {
-                    Reply::SendTable(index) => {
-                        let table = tables.get(index).ok_or(io::ErrorKind::InvalidData)?;
-                        self.send(table).await?;
-                    }
-                    Reply::Include(name) => {
-                        let file = inputs.include(&job.template, &name).await;
-                        let found: Found = file.clone().map(|file| file.is_some());
-                        self.write(&found).await?;
-                        match file {
-                            Ok(Some(file)) => self.send(&file).await?,
-                            Ok(None) | Err(_) => self.socket.flush().await?,
-                        }
-                    }
-                    Reply::Rendered { escapes_twice } => {
-                        let bytes = self.receive().await?;
-                        return Ok(Ok(Rendered { bytes, escapes_twice }));
-                    }
-                    Reply::Failed(error) => return Ok(Err(error)),
-                    Reply::Checked(_) => return Err(io::ErrorKind::InvalidData.into()),
+            match self
+                .supply(&job.template, tables, std::slice::from_mut(inputs))
+                .await?
+            {
+                Reply::Rendered { escapes_twice } => {
+                    let bytes = self.receive().await?;
+                    Ok(Ok(Rendered { bytes, escapes_twice }))
                 }
+                Reply::Failed(error) => Ok(Err(error)),
+                _ => Err(io::ErrorKind::InvalidData.into()),
             }
         };
         timeout(JOB_WAIT_MAX, rendering).await?
+    }
+
+    /// Runs a trial. Each argument has the files before the change, and then those after it. After an I/O error, call
+    /// [`Worker::failure`].
+    pub(super) async fn judge(
+        &mut self,
+        trial: &Trial,
+        templates: &[Arc<OpenFile>; 2],
+        tables: &[Arc<OpenFile>],
+        inputs: &mut [Inputs<'_>; 2],
+    ) -> io::Result<Verdict> {
+        let judging = async {
+            let contents = tables.iter().map(|table| table.version.content).collect();
+            self.write(&Task::Judge(Box::new(trial.clone()), contents))
+                .await?;
+            for template in templates {
+                self.send(template).await?;
+            }
+            match self.supply(&trial.template, tables, inputs).await? {
+                Reply::Judged(verdict) => Ok(verdict),
+                _ => Err(io::ErrorKind::InvalidData.into()),
+            }
+        };
+        timeout(JOB_WAIT_MAX, judging).await?
+    }
+
+    /// Sends the files that the worker requests, and returns its first other reply.
+    async fn supply(
+        &mut self,
+        template: &FilePath,
+        tables: &[Arc<OpenFile>],
+        inputs: &mut [Inputs<'_>],
+    ) -> io::Result<Reply> {
+        loop {
+            match self.reply().await? {
+                Reply::SendTable(index) => {
+                    let table = tables.get(index).ok_or(io::ErrorKind::InvalidData)?;
+                    self.send(table).await?;
+                }
+                Reply::Include(version, name) => {
+                    let inputs = inputs.get_mut(version).ok_or(io::ErrorKind::InvalidData)?;
+                    let file = inputs.include(template, &name).await;
+                    let found: Found = file.clone().map(|file| file.is_some());
+                    self.write(&found).await?;
+                    match file {
+                        Ok(Some(file)) => self.send(&file).await?,
+                        Ok(None) | Err(_) => self.socket.flush().await?,
+                    }
+                }
+                reply => return Ok(reply),
+            }
+        }
     }
 
     /// Checks `file` as the template or table `path`. After an I/O error, call [`Worker::failure`].

@@ -1,13 +1,19 @@
 //! Reads a JSON table in its own order, and notices duplicate keys. Pure.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use minijinja::Value;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::map::{MapBuilder, Misses};
+use super::map::{Keys, MapBuilder, Misses, Values};
 use crate::template::error::shorten;
+
+/// Maximum number of different lists of keys that objects share, and of keys in one.
+const SHAPES_MAX: usize = 1024;
+const SHAPE_KEYS_MAX: usize = 256;
 
 /// Returns the document, and a message about its first duplicate key. The last of equal keys counts.
 pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String>), String> {
@@ -15,6 +21,7 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
     let reader = Reader {
         misses,
         duplicate: &duplicate,
+        shapes: &RefCell::default(),
     };
     let mut json = serde_json::Deserializer::from_str(text);
     let value = reader.deserialize(&mut json);
@@ -30,6 +37,8 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
 struct Reader<'a> {
     misses: &'a Misses,
     duplicate: &'a OnceCell<String>,
+    /// Objects with the same keys share them, because keys take more memory than values.
+    shapes: &'a RefCell<BTreeMap<Vec<String>, Arc<Keys>>>,
 }
 
 impl<'de> DeserializeSeed<'de> for Reader<'_> {
@@ -80,12 +89,30 @@ impl<'de> Visitor<'de> for Reader<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let mut map = MapBuilder::new();
-        while let Some(key) = entries.next_key::<String>()? {
-            if let (_, Some(_)) = map.insert(&key, entries.next_value_seed(self)?) {
-                self.duplicate.get_or_init(|| key);
+        let (mut names, mut values) = (Vec::new(), Vec::new());
+        while let Some(name) = entries.next_key::<String>()? {
+            names.push(name);
+            values.push(entries.next_value_seed(self)?);
+        }
+        let mut shapes = self.shapes.borrow_mut();
+        if let Some(keys) = shapes.get(&names) {
+            return Ok(keys.with_values(Values::Any(values.into()), self.misses));
+        }
+        let (mut map, mut is_shareable) = (MapBuilder::new(), names.len() <= SHAPE_KEYS_MAX);
+        for (name, value) in names.iter().zip(values) {
+            if let (_, Some(_)) = map.insert(name, value) {
+                self.duplicate.get_or_init(|| name.clone());
+                is_shareable = false;
             }
         }
-        Ok(map.finish(self.misses))
+        let (keys, values) = map.into_parts();
+        if is_shareable {
+            // Objects that are keyed by a MAC address or a name each have a shape of their own.
+            if shapes.len() == SHAPES_MAX {
+                shapes.clear();
+            }
+            shapes.insert(names, keys.clone());
+        }
+        Ok(keys.with_values(values, self.misses))
     }
 }

@@ -17,7 +17,7 @@ const MISS_BYTES_MAX: usize = 512;
 #[derive(Debug, Clone, Default)]
 pub(in crate::template) struct Misses(Arc<Mutex<BTreeSet<String>>>);
 
-/// The keys of a mapping. All rows of a CSV file share one.
+/// The keys of a mapping. The rows of a table share one.
 #[derive(Debug)]
 pub(super) struct Keys {
     /// In the file's order and spelling.
@@ -39,8 +39,16 @@ pub(super) struct MapBuilder {
 #[derive(Debug)]
 struct Map {
     keys: Arc<Keys>,
-    values: Vec<Value>,
+    values: Values,
     misses: Misses,
+}
+
+/// The values of a mapping, in the order of its keys.
+#[derive(Debug, PartialEq)]
+pub(super) enum Values {
+    Any(Box<[Value]>),
+    /// Texts, with a NUL character between two. That takes a fraction of the memory, and no table contains one.
+    Cells(Box<str>),
 }
 
 impl Misses {
@@ -48,7 +56,7 @@ impl Misses {
         lock(&self.0).is_empty()
     }
 
-    pub(super) fn take(&self) -> BTreeSet<String> {
+    pub(in crate::template) fn take(&self) -> BTreeSet<String> {
         std::mem::take(&mut lock(&self.0))
     }
 
@@ -95,7 +103,7 @@ impl Keys {
     }
 
     /// A mapping with these keys. `values` has one item for each.
-    pub(super) fn with_values(self: &Arc<Self>, values: Vec<Value>, misses: &Misses) -> Value {
+    pub(super) fn with_values(self: &Arc<Self>, values: Values, misses: &Misses) -> Value {
         Value::from_object(Map {
             keys: self.clone(),
             values,
@@ -129,8 +137,59 @@ impl MapBuilder {
         self.keys.exact.entry(name.into()).or_insert(position);
     }
 
+    /// Like [`MapBuilder::alias`], for all spellings of `mac`.
+    pub(super) fn alias_of_mac(&mut self, mac: String, position: usize) {
+        self.keys.folded.entry(mac).or_insert(position);
+    }
+
     pub(super) fn finish(self, misses: &Misses) -> Value {
-        Arc::new(self.keys).with_values(self.values, misses)
+        let (keys, values) = self.into_parts();
+        keys.with_values(values, misses)
+    }
+
+    pub(super) fn into_parts(self) -> (Arc<Keys>, Values) {
+        (Arc::new(self.keys), Values::Any(self.values.into()))
+    }
+}
+
+/// Whether `value` is a mapping of a table or of a request.
+pub(in crate::template) fn is_mapping(value: &Value) -> bool {
+    value.downcast_object_ref::<Map>().is_some()
+}
+
+/// Whether two rows have the same values in the same order, whatever their columns are named.
+pub(in crate::template) fn has_same_cells(left: &Value, right: &Value) -> bool {
+    match (
+        left.downcast_object_ref::<Map>(),
+        right.downcast_object_ref::<Map>(),
+    ) {
+        (Some(left), Some(right)) => left.values == right.values,
+        _ => left == right,
+    }
+}
+
+/// The keys of a mapping.
+pub(super) fn names(value: &Value) -> Option<&[Value]> {
+    value
+        .downcast_object_ref::<Map>()
+        .map(|map| map.keys.names.as_slice())
+}
+
+/// The keys of a mapping, each with its value. Unlike a loop over it, this looks up no key.
+pub(super) fn entries(value: &Value) -> impl Iterator<Item = (&Value, Value)> {
+    let map = value.downcast_object_ref::<Map>().into_iter();
+    map.flat_map(|map| {
+        let names = map.keys.names.iter().enumerate();
+        names.filter_map(|(position, name)| Some((name, map.values.get(position)?)))
+    })
+}
+
+impl Values {
+    fn get(&self, position: usize) -> Option<Value> {
+        match self {
+            Self::Any(values) => values.get(position).cloned(),
+            Self::Cells(cells) => cells.split('\0').nth(position).map(Value::from),
+        }
     }
 }
 
@@ -149,12 +208,16 @@ impl Object for Map {
         if position.is_none() {
             self.misses.add(key);
         }
-        self.values.get(position?).cloned()
+        self.values.get(position?)
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
         let keys = self.keys.clone();
         let names = (0..keys.names.len()).map(move |position| keys.names[position].clone());
         Enumerator::RevIter(Box::new(names))
+    }
+
+    fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
+        Some(self.keys.names.len())
     }
 }

@@ -1,13 +1,13 @@
 //! Turns a CSV file into a mapping from each row's key to its cells: finds the separator, the header and the key
 //! column, and notices what spreadsheets do to values. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minijinja::Value;
 
 use super::csv::{Record, Records};
-use super::map::{Keys, MapBuilder, Misses};
+use super::map::{Keys, MapBuilder, Misses, Values};
 use super::parse_mac;
 use crate::template::error::shorten;
 
@@ -17,6 +17,8 @@ const SEPARATORS: [char; 4] = ['|', '\t', ';', ','];
 const SAMPLE_ROWS: usize = 20;
 /// Maximum number of columns. Every row takes memory for each of them, however short its line is.
 const COLUMNS_MAX: usize = 256;
+/// Maximum number of columns that a message names.
+const NAMED_COLUMNS_MAX: usize = 4;
 /// Names of the column with the MAC addresses, after [`fold`].
 const MAC_COLUMNS: [&str; 8] = [
     "mac",
@@ -37,17 +39,21 @@ const FORMULA_ERRORS: [&str; 8] = [
 struct Layout {
     separator: char,
     header: Record,
-    /// The column with the MAC addresses.
-    macs: Option<usize>,
+    /// Whether each column has a name.
+    is_named: Vec<bool>,
+    /// The columns with MAC addresses that could be the key. A sheet should have at most one.
+    macs: Vec<usize>,
 }
 
 /// Returns the rows by their keys, and a message about the first flawed row.
 pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String>), String> {
     let (layout, mut records) = Layout::find(text)?;
     let columns = layout.columns()?;
-    let (mut rows, mut lines, mut flaw) = (MapBuilder::new(), BTreeMap::new(), None);
+    let (mut rows, mut lines, mut flaw) = (MapBuilder::new(), BTreeMap::new(), layout.ambiguity());
     // The position of the row with each value of the first column; `None` if several rows have it.
     let mut by_first_cell = BTreeMap::new();
+    // Likewise for the further MAC addresses of a row, so that no device depends on the order of the columns.
+    let mut by_other_mac = BTreeMap::new();
     let mut has_skipped = false;
     records.find(|record| {
         record
@@ -57,12 +63,14 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
     for record in records {
         let record = record?;
         let (line, values) = (record.line, layout.values(&record)?);
-        let key = cell(&record, layout.macs.unwrap_or(0));
-        if key.is_empty() && layout.macs.is_some() {
+        let macs = layout.macs.iter().map(|column| cell(&record, *column));
+        let mut macs = macs.filter(|text| !text.is_empty());
+        let first = layout.macs.is_empty().then(|| cell(&record, 0));
+        let Some(key) = macs.next().or(first) else {
             // An extension or a desk that has no device yet.
             has_skipped = true;
             continue;
-        }
+        };
         flaw = flaw.or_else(|| layout.flaw(&record, key));
         let (position, earlier) = rows.insert(key, columns.with_values(values, misses));
         if let Some(earlier) = earlier.and_then(|earlier| lines.get(&earlier)) {
@@ -73,14 +81,23 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
         lines.insert(position, line);
         let first = by_first_cell.entry(cell(&record, 0).to_owned());
         first.and_modify(|known| *known = None).or_insert(Some(position));
+        for mac in macs.filter_map(parse_mac) {
+            let other = by_other_mac.entry(mac.to_string());
+            other.and_modify(|known| *known = None).or_insert(Some(position));
+        }
     }
-    if let Some(column) = layout.macs.filter(|_| has_skipped && lines.is_empty()) {
-        let name = shorten(cell(&layout.header, column));
+    if let Some(column) = layout.macs.first().filter(|_| has_skipped && lines.is_empty()) {
+        let name = shorten(cell(&layout.header, *column));
         flaw = Some(format!("the column `{name}` is empty in every row"));
     }
     for (name, position) in by_first_cell {
         if let Some(position) = position.filter(|_| !name.is_empty()) {
             rows.alias(&name, position);
+        }
+    }
+    for (mac, position) in by_other_mac {
+        if let Some(position) = position {
+            rows.alias_of_mac(mac, position);
         }
     }
     Ok((rows.finish(misses), flaw))
@@ -107,7 +124,7 @@ impl Layout {
             .map(|separator| Self::with(text, separator));
         // A header of one column is what any wrong separator gives, so another separator's error says more.
         let best = layouts.max_by_key(|layout| match layout {
-            Ok(layout) => (layout.macs.is_some(), 2 * layout.header.cells.len()),
+            Ok(layout) => (!layout.macs.is_empty(), 2 * layout.header.cells.len()),
             Err(_) => (false, 3),
         });
         let layout = best.expect("there is at least one separator")?;
@@ -124,18 +141,29 @@ impl Layout {
         // Titles may stand above a header that is known by its MAC column.
         let above_data = sample.iter().take_while(|record| !has_mac(record));
         let named = above_data.enumerate().filter_map(|(row, record)| {
-            let is_mac_column = |name: &String| fold(name).is_some_and(|name| MAC_COLUMNS.contains(&&*name));
-            Some((row, record.cells.iter().position(is_mac_column)?))
+            let columns = columns_named(record, &MAC_COLUMNS);
+            let plain = columns_named(record, &["mac"]);
+            (!columns.is_empty()).then_some((row, if plain.is_empty() { columns } else { plain }))
         });
-        let (row, macs) = match named.last() {
-            Some((row, column)) => (row, Some(column)),
-            None => (0, column_of_macs(&sample)),
-        };
+        let (row, macs) = named.last().unwrap_or_else(|| (0, columns_of_macs(&sample)));
+        let header = sample.swap_remove(row);
         Ok(Self {
             separator,
-            header: sample.swap_remove(row),
+            is_named: header.cells.iter().map(|name| !name.trim().is_empty()).collect(),
+            header,
             macs,
         })
+    }
+
+    /// The flaw of a sheet in which several columns could be the key.
+    fn ambiguity(&self) -> Option<String> {
+        let names = self
+            .macs
+            .iter()
+            .map(|column| shorten(cell(&self.header, *column)));
+        let names = Vec::from_iter(names.take(NAMED_COLUMNS_MAX)).join("` and `");
+        (self.macs.len() > 1)
+            .then(|| format!("the columns `{names}` could each be the key: rename that one to `mac`"))
     }
 
     /// The names of the columns that have one.
@@ -160,10 +188,10 @@ impl Layout {
     }
 
     /// A row's value for each of [`Layout::columns`]. Some programs omit empty cells at the end of a row.
-    fn values(&self, record: &Record) -> Result<Vec<Value>, String> {
-        let is_named = |column: &usize| !cell(&self.header, *column).is_empty();
-        let mut filled = (0..record.cells.len()).filter(|column| !cell(record, *column).is_empty());
-        if let Some(column) = filled.find(|column| !is_named(column)) {
+    fn values(&self, record: &Record) -> Result<Values, String> {
+        let is_named = |column: &usize| self.is_named.get(*column) == Some(&true);
+        let mut unnamed = (0..record.cells.len()).filter(|column| !is_named(column));
+        if let Some(column) = unnamed.find(|column| !cell(record, *column).is_empty()) {
             return Err(format!(
                 "line {} has a value in column {}, which has no name in line {}: the first row must name all columns, \
                  and a cell with `{}` needs quotes",
@@ -175,13 +203,13 @@ impl Layout {
         }
         let named = (0..self.header.cells.len()).filter(is_named);
         let values = named.map(|column| record.cells.get(column).map_or("", String::as_str));
-        Ok(values.map(Value::from).collect())
+        Ok(Values::Cells(Vec::from_iter(values).join("\0").into()))
     }
 
     /// What is wrong with a row. The message quotes no cell but the key, because others may hold passwords.
     fn flaw(&self, record: &Record, key: &str) -> Option<String> {
         let line = record.line;
-        if self.macs.is_some() && parse_mac(key).is_none() {
+        if !self.macs.is_empty() && parse_mac(key).is_none() {
             let is_number = key.bytes().all(|byte| byte.is_ascii_digit()) || is_rounded(key);
             let advice = if is_number {
                 ": format its column as text, and enter it again"
@@ -198,7 +226,7 @@ impl Layout {
         }
         record.cells.iter().enumerate().find_map(|(column, text)| {
             let what = match text.as_str() {
-                text if FORMULA_ERRORS.contains(&text) => "a formula's error",
+                text if text.starts_with('#') && FORMULA_ERRORS.contains(&text) => "a formula's error",
                 text if is_rounded(text) => "a number with an exponent: format the column as text",
                 _ => return None,
             };
@@ -208,15 +236,30 @@ impl Layout {
     }
 }
 
-/// The first column in which most rows below the first have a MAC address. Twelve decimal digits prove nothing, since
-/// phone numbers have them too.
-fn column_of_macs(sample: &[Record]) -> Option<usize> {
-    let (header, rows) = sample.split_first()?;
-    (0..header.cells.len().min(COLUMNS_MAX)).find(|column| {
-        let cells = rows.iter().map(|row| cell(row, *column));
+fn columns_named(header: &Record, names: &[&str]) -> Vec<usize> {
+    let is_named = |column: &usize| fold(&header.cells[*column]).is_some_and(|name| names.contains(&&*name));
+    (0..header.cells.len()).filter(is_named).collect()
+}
+
+/// The columns with MAC addresses below the first row, if most rows have one in some column. The first such column
+/// leads. Twelve decimal digits prove nothing, since phone numbers have them too.
+fn columns_of_macs(sample: &[Record]) -> Vec<usize> {
+    let Some((header, rows)) = sample.split_first() else {
+        return Vec::new();
+    };
+    let columns = (0..header.cells.len().min(COLUMNS_MAX)).filter_map(|column| {
+        let cells = rows.iter().map(|row| cell(row, column));
         let macs = Vec::from_iter(cells.filter(|text| parse_mac(text).is_some()));
-        2 * macs.len() > rows.len() && macs.iter().any(|text| text.parse::<u64>().is_err())
-    })
+        let is_sparse = 2 * macs.len() <= rows.len();
+        macs.iter()
+            .any(|text| text.parse::<u64>().is_err())
+            .then_some((is_sparse, column))
+    });
+    let columns = BTreeSet::from_iter(columns);
+    if columns.first().is_some_and(|(is_sparse, _)| *is_sparse) {
+        return Vec::new();
+    }
+    columns.into_iter().map(|(_, column)| column).collect()
 }
 
 fn cell(record: &Record, column: usize) -> &str {
@@ -229,7 +272,7 @@ fn is_rounded(text: &str) -> bool {
 }
 
 /// A column's letters and digits in lower case, so that `display_name` finds `Display Name`.
-fn fold(name: &str) -> Option<String> {
+pub(in crate::template) fn fold(name: &str) -> Option<String> {
     let kept = name.chars().filter(|character| character.is_alphanumeric());
     Some(String::from_iter(kept.flat_map(char::to_lowercase))).filter(|folded| !folded.is_empty())
 }
