@@ -121,7 +121,7 @@ install_programs() {
 }
 
 # Makes files findable that are taken out of their packages: installing these would start a Prometheus and a PostgreSQL,
-# and add a kernel to what this machine boots.
+# and change what this machine boots.
 install_files() {
     local tools=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools
     export PATH=$PATH:$tools/usr/bin
@@ -130,6 +130,8 @@ install_files() {
     command -v prometheus >/dev/null || unpack prometheus './usr/bin/prometheus' "$tools/usr/bin/prometheus"
     # What the machines boot. It is no program, so `command` would not find it.
     [[ -f $tools/usr/bin/vmlinuz ]] || unpack linux-image-cloud-amd64 './boot/vmlinuz-*' "$tools/usr/bin/vmlinuz"
+    [[ -d $tools/shim-signed ]] || unpack_whole "$tools/shim-signed" shim-signed grub-efi-amd64-signed
+    [[ -d $tools/u-boot-qemu ]] || unpack_whole "$tools/u-boot-qemu" u-boot-qemu
     [[ -d $tools/patroni ]] || unpack_whole "$tools/patroni" patroni postgresql postgresql-client
 }
 

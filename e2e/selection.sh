@@ -20,7 +20,8 @@ long_kubernetes=$(named certificates:: lab_leader_loss:: lab_quiet:: scale:: upg
 
 campaigns=$(named adc_churn:: kill_campaign:: kv_faults:: verdict::)
 foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_patroni::)
-emulated_boots=$(named boot::{a_machine,a_script,one_command} firmware:: last_machine:: machines::{grub,uefi})
+emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::firmware:: boot_records::firmware firmware:: \
+    last_machine:: machines::{grub,uefi})
 # Most of these take over 20 s.
 slow_e2e=$(named adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: \
     membership_under_load:: pause::group tftp_http::download_resumes tftp_leader_loss:: tftp_planned_transfer:: \

@@ -1,5 +1,6 @@
 //! Bodies of the agent's admin API (`/v1/...` on the admin port).
 
+pub mod boot;
 pub mod config;
 pub mod devices;
 pub mod hub;

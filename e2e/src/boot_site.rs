@@ -74,6 +74,16 @@ impl BootSite {
         self.servers.leader(&MEMBERS, MEMBERS.len())
     }
 
+    /// Restarts the DHCP server, dnsmasq, with these further lines in its configuration.
+    pub fn configure_dhcp(&mut self, lines: &[&str]) -> anyhow::Result<()> {
+        self.switch.configure_dhcp(lines, self.place.path())
+    }
+
+    /// Stops the DHCP server.
+    pub fn stop_dhcp(&mut self) {
+        self.switch.stop_dhcp();
+    }
+
     /// Powers on a machine, with further arguments for QEMU.
     pub fn power_on(&self, firmware: Firmware, hardware: &[&str]) -> anyhow::Result<Machine> {
         self.switch.power_on(firmware, hardware, self.place.path())
@@ -89,12 +99,12 @@ impl BootSite {
         Ok(devices.remove(0).requests)
     }
 
-    /// Waits until that member knows of a request of [`MAC`] whose name or file ends with `name`, and which ended so.
+    /// Waits until that member knows of a request of [`MAC`] whose name or file contains `name`, and which ended so.
     pub fn has_request(&self, server: usize, name: &str, end: &str) -> anyhow::Result<()> {
         eventually(&format!("{name}: {end}"), BOOT_WITHIN, || {
             let requests = self.requests(server, MAC)?;
             let is_wanted = |request: &DeviceRequest| {
-                (request.name.ends_with(name) || request.file.ends_with(name)) && request.end == end
+                (request.name.contains(name) || request.file.contains(name)) && request.end == end
             };
             ensure!(requests.iter().any(is_wanted), "{requests:#?}");
             Ok(())
@@ -143,7 +153,7 @@ impl BootSite {
                 ("-linux", "interrupted"),
                 ("-linux", "complete"),
                 ("-initramfs", "complete"),
-                ("booted/mac-525400123456", "complete"),
+                ("/booted/", "complete"),
             ] {
                 site.has_request(member, name, end)?;
             }
@@ -154,6 +164,6 @@ impl BootSite {
 
         drop(machine);
         let _again = site.power_on(Firmware::Ipxe, &[])?;
-        site.has_request(leader, "iPXE", "local")
+        site.has_request(leader, "local.ipxe", "complete")
     }
 }

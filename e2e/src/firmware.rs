@@ -5,6 +5,7 @@
 
 mod cable;
 mod linux;
+mod relay;
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
@@ -17,11 +18,12 @@ use rustix::process::Signal;
 
 use cable::Download;
 use linux::{INITRAMFS, KERNEL};
+pub use relay::RELAYED_RANGE;
 
 use crate::clock::eventually;
 use crate::namespace::{ip, run};
 use crate::process::Process;
-use crate::program::stock;
+use crate::program::{stock, unpacked};
 
 /// The server's address on the switch.
 pub const SERVER: &str = "10.99.7.1";
@@ -51,6 +53,10 @@ pub enum Firmware {
     Uefi,
     /// UEFI's own HTTP client, which starts iPXE. All files come over HTTP.
     UefiHttp,
+    /// Like [`Firmware::Uefi`], but it runs only what Microsoft's keys have signed.
+    SecureBoot,
+    /// U-Boot, which starts a UEFI program.
+    UBoot,
 }
 
 impl Firmware {
@@ -59,7 +65,7 @@ impl Firmware {
     pub const fn large_files(self) -> &'static [&'static str] {
         match self {
             Self::Ipxe | Self::Pxelinux | Self::Grub => &[KERNEL],
-            Self::Uefi => &["boot", KERNEL],
+            Self::Uefi | Self::SecureBoot | Self::UBoot => &["boot", KERNEL],
             Self::UefiHttp => &[],
         }
     }
@@ -70,12 +76,12 @@ impl Firmware {
         match self {
             Self::Ipxe | Self::UefiHttp => "boot",
             Self::Pxelinux => "pxelinux.cfg/default",
-            Self::Grub | Self::Uefi => "grub/grub.cfg",
+            Self::Grub | Self::Uefi | Self::SecureBoot | Self::UBoot => "grub/grub.cfg",
         }
     }
 
     const fn is_uefi(self) -> bool {
-        matches!(self, Self::Uefi | Self::UefiHttp)
+        matches!(self, Self::Uefi | Self::UefiHttp | Self::SecureBoot)
     }
 
     /// Fills a directory with what this firmware needs to boot Linux. `words` are added to the kernel's command line.
@@ -93,7 +99,7 @@ impl Firmware {
                 copy(PXELINUX, "boot")?;
                 copy(PXELINUX_MODULE, "ldlinux.c32")?;
             }
-            Self::Uefi => copy(GRUB_FOR_UEFI, "boot")?,
+            Self::Uefi | Self::SecureBoot | Self::UBoot => copy(GRUB_FOR_UEFI, "boot")?,
             Self::Grub => {
                 let directory = format!("--net-directory={}", root.display());
                 let source = format!("--directory={GRUB_MODULES}");
@@ -124,7 +130,9 @@ impl Firmware {
             // A connection breaks when its member fails, and iPXE does not retry by itself.
             Self::UefiHttp => ipxe(" || goto again"),
             Self::Pxelinux => format!("DEFAULT {KERNEL} initrd={INITRAMFS} {words}\n"),
-            Self::Grub | Self::Uefi => format!("linux /{KERNEL} {words}\ninitrd /{INITRAMFS}\nboot\n"),
+            Self::Grub | Self::Uefi | Self::SecureBoot | Self::UBoot => {
+                format!("linux /{KERNEL} {words}\ninitrd /{INITRAMFS}\nboot\n")
+            }
         }
     }
 }
@@ -133,7 +141,7 @@ impl Firmware {
 #[derive(Debug)]
 pub struct Switch {
     bridge: &'static str,
-    _dhcp: Process,
+    dhcp: Option<Process>,
 }
 
 impl Switch {
@@ -165,6 +173,20 @@ impl Switch {
         )
     }
 
+    /// Restarts the DHCP server of [`Switch::without_boot_options`] with these lines in its configuration.
+    pub fn configure_dhcp(&mut self, lines: &[&str], scratch: &Path) -> anyhow::Result<()> {
+        self.stop_dhcp();
+        let mut dhcp = dhcp_server(self.bridge, "10.0.0.150,10.0.0.199", scratch)?;
+        dhcp.args(lines.iter().map(|line| format!("--{line}")));
+        *self = Self::running(self.bridge, dhcp, scratch)?;
+        Ok(())
+    }
+
+    /// Stops the DHCP server.
+    pub fn stop_dhcp(&mut self) {
+        self.dhcp = None;
+    }
+
     fn with_dhcp(bridge: &'static str, range: &str, server: &str, scratch: &Path) -> anyhow::Result<Self> {
         let mut dhcp = dhcp_server(bridge, range, scratch)?;
         // iPXE waits 3 s for a second DHCP server, unless it is told that there is none.
@@ -189,7 +211,7 @@ impl Switch {
     fn running(bridge: &'static str, dhcp: Command, scratch: &Path) -> anyhow::Result<Self> {
         Ok(Self {
             bridge,
-            _dhcp: Process::start("dnsmasq", dhcp, scratch.join("dhcp.output"))?,
+            dhcp: Some(Process::start("dnsmasq", dhcp, scratch.join("dhcp.output"))?),
         })
     }
 
@@ -226,6 +248,40 @@ fn dhcp_server(bridge: &str, range: &str, scratch: &Path) -> anyhow::Result<Comm
         .arg(format!("--dhcp-range={range}"))
         .arg(format!("--dhcp-leasefile={}", scratch.join("leases").display()));
     Ok(dhcp)
+}
+
+/// What the system of [`installed_disk`] prints.
+pub const FROM_DISK: &str = "the installed system starts";
+
+/// Creates a disk with Debian's signed shim and GRUB in each of these directories below `EFI`. Returns the arguments for
+/// QEMU that make it the last boot entry.
+pub fn installed_disk(systems: &[&str], scratch: &Path) -> anyhow::Result<[String; 4]> {
+    let (signed, disk) = (
+        unpacked("shim-signed")?.join("usr/lib"),
+        scratch.join(systems.join("+")),
+    );
+    for system in systems {
+        let directory = disk.join("EFI").join(system);
+        fs::create_dir_all(&directory).context("creating a disk")?;
+        for (from, name) in [
+            ("shim/shimx64.efi.signed", "shimx64.efi"),
+            ("grub/x86_64-efi-signed/grubx64.efi.signed", "grubx64.efi"),
+        ] {
+            fs::copy(signed.join(from), directory.join(name)).with_context(|| format!("copying {from}"))?;
+        }
+        fs::write(directory.join("grub.cfg"), format!("echo {FROM_DISK}\n")).context("writing grub.cfg")?;
+    }
+    let drive = format!(
+        "file=fat:{},format=raw,if=none,id=disk,readonly=on",
+        disk.display()
+    );
+    Ok([
+        "-drive",
+        &drive,
+        "-device",
+        "virtio-blk-pci,drive=disk,bootindex=1",
+    ]
+    .map(str::to_owned))
 }
 
 /// Returns a command whose process dies with this one, even if this one is killed.
@@ -265,15 +321,29 @@ impl Machine {
         machine.arg("-serial").arg(format!("file:{}", console.display()));
         if firmware.is_uefi() {
             let variables = place.join("variables");
-            fs::copy("/usr/share/OVMF/OVMF_VARS_4M.fd", &variables).context("copying UEFI's variables")?;
-            let code = "if=pflash,format=raw,readonly=on,file=/usr/share/OVMF/OVMF_CODE_4M.fd,index=0";
-            machine.args(["-M", "q35", "-drive", code]);
+            // The variables of `.ms` hold Microsoft's keys, and its code needs System Management Mode.
+            let (build, board) = match firmware {
+                Firmware::SecureBoot => (
+                    "4M.ms",
+                    "-M q35,smm=on -global driver=cfi.pflash01,property=secure,value=on",
+                ),
+                _ => ("4M", "-M q35"),
+            };
+            fs::copy(format!("/usr/share/OVMF/OVMF_VARS_{build}.fd"), &variables)
+                .context("copying UEFI's variables")?;
+            let code =
+                format!("if=pflash,format=raw,readonly=on,file=/usr/share/OVMF/OVMF_CODE_{build}.fd,index=0");
+            machine.args(board.split(' ')).args(["-drive", &code]);
             machine.arg("-drive").arg(format!(
                 "if=pflash,format=raw,file={},index=1",
                 variables.display()
             ));
             // Disable the card's option ROM, which is iPXE.
             machine.args(["-device", "virtio-net-pci,netdev=net,bootindex=0,romfile="]);
+        } else if firmware == Firmware::UBoot {
+            let rom = unpacked("u-boot-qemu")?.join("usr/lib/u-boot/qemu-x86_64/u-boot.rom");
+            machine.arg("-bios").arg(rom);
+            machine.args(["-device", "e1000,netdev=net,romfile="]);
         } else {
             machine.args(["-M", "pc,graphics=off"]);
             machine.args(["-device", "virtio-net-pci,netdev=net,bootindex=0"]);
@@ -347,6 +417,17 @@ impl Machine {
             let said = self.said()?;
             ensure!(said.contains(text), "the console says {said:?}");
             Ok(())
+        })
+    }
+
+    /// Waits until the console shows one of `texts`, and returns the first of them that it shows.
+    pub fn says_one_of<'a>(&self, texts: &[&'a str]) -> anyhow::Result<&'a str> {
+        eventually(&texts.join(" or "), BOOT_WITHIN, || {
+            let said = self.said()?;
+            let found = texts.iter().find(|text| said.contains(**text));
+            found
+                .copied()
+                .with_context(|| format!("the console says {said:?}"))
         })
     }
 

@@ -17,6 +17,7 @@ pub mod etcd;
 pub mod firmware;
 pub mod gaps;
 pub mod group;
+pub mod ipxe;
 pub mod kubernetes;
 pub mod kv;
 pub mod latency;

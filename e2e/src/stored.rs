@@ -108,7 +108,8 @@ fn curl(port: u16, path: &str, options: &[&str]) -> anyhow::Result<String> {
     curl_url(&format!("http://127.0.0.1:{port}{path}"), options)
 }
 
-fn curl_url(url: &str, options: &[&str]) -> anyhow::Result<String> {
+/// Requests a URL with curl, and returns the body regardless of the status.
+pub fn curl_url(url: &str, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new(stock("curl", "curl")?);
     command.args(["-sS", "--max-time", "30"]).args(options);
     let output = command.args(["--noproxy", "*", url]).output();

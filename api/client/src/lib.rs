@@ -4,6 +4,7 @@
 //! and their [`Timeouts`]. [`leader::Leader`] adds leader discovery and retries.
 
 mod body;
+mod boot;
 mod config;
 mod devices;
 pub mod leader;

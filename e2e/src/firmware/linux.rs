@@ -13,10 +13,10 @@ pub(super) const KERNEL: &str = "linux";
 /// The file name of the initramfs.
 pub(super) const INITRAMFS: &str = "initramfs";
 
-/// The init script. It checks the only large file in the initramfs.
+/// The init script. It checks the only large file in the initramfs, and prints `/answers` if the loader has added it.
 const INIT: &str = "#!/bin/busybox sh
 /bin/busybox mount -t proc proc /proc
-echo \"Linux runs: $(/bin/busybox sha256sum /bin/busybox) $(/bin/busybox cat /proc/cmdline) all here\"
+echo \"Linux runs: $(/bin/busybox sha256sum /bin/busybox) $(/bin/busybox cat /proc/cmdline /answers 2>/dev/null | /bin/busybox xargs) all here\"
 exec /bin/busybox sleep 1d
 ";
 

@@ -1,7 +1,8 @@
 //! A seeded campaign that crosses features: pairs of mishaps befall a group with protected data, a witness and an edge
-//! cache, while three [oracles](Oracle) watch from outside. It must run in its own namespaces.
+//! cache, while [oracles](Oracle) watch from outside. It must run in its own namespaces.
 
 mod clients;
+mod installations;
 mod oracles;
 mod site;
 mod steps;
@@ -14,6 +15,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
+use installations::Installations;
 pub use oracles::Oracle;
 use oracles::Oracles;
 use site::Site;
@@ -48,7 +50,7 @@ pub fn campaign(
         // Both steps hit one machine. Two lost disks would need an administrator's decision.
         let victim = random.random_range(site::VOTERS);
         let what = format!("{service}, seed {seed}, round {round}: {steps:?} on machine {victim}");
-        let played = play(&mut site, &oracles, steps, victim);
+        let played = play(&mut site, &oracles, (round, steps), victim);
         oracles
             .check()
             .and(played)
@@ -58,14 +60,28 @@ pub fn campaign(
     Ok(drawn.into_iter().collect())
 }
 
-fn play(site: &mut Site, oracles: &Oracles, steps: [Step; 2], victim: usize) -> anyhow::Result<()> {
+fn play(
+    site: &mut Site,
+    oracles: &Oracles,
+    (round, steps): (usize, [Step; 2]),
+    victim: usize,
+) -> anyhow::Result<()> {
+    let boots = site.service == ServiceKind::Tftp;
+    let mut installations = boots.then(|| Installations::assign(site, round)).transpose()?;
     site.take_image(victim)?;
+    installations
+        .iter()
+        .try_for_each(|installations| installations.cancel(site))?;
     site.write()?;
     for step in steps {
         step.cause(site, victim)?;
+        installations.iter_mut().try_for_each(Installations::boot)?;
         oracles.await_agreement()?;
     }
     oracles.check()?;
     site.repair()?;
-    site.check_data()
+    site.check_data()?;
+    installations.map_or(Ok(()), |installations| {
+        installations.finish(steps.contains(&Step::Restore))
+    })
 }

@@ -16,6 +16,7 @@ use crate::AdcUser;
 use crate::adc::tls::{client_config, key_print};
 use crate::adc_user::AdcIdentity;
 use crate::clock::{DEADLINE, eventually};
+use crate::ipxe::Ticket;
 use crate::machines::Machines;
 
 /// Where a group gets its data from.
@@ -66,10 +67,35 @@ pub fn check_machine(machines: &mut Machines, service: ServiceKind, origin: Orig
     start(machines, service, "")?;
     check(machines, service).context("after a restart")?;
     if service == ServiceKind::Tftp {
-        boot_file("booted/mac-525400000002")?;
-        selects("525400000002__", "local disk").context("after the one-time boot")?;
+        check_one_time_boot(machines, origin)?;
     }
     Ok(())
+}
+
+/// The pending boot starts once. After this agent's restore, it first waits for the administrator.
+fn check_one_time_boot(machines: &Machines, origin: Origin) -> anyhow::Result<()> {
+    let (server, machine) = (format!("{HOST}:80"), "525400000002__");
+    let dir = format!("--dir {DISK}/tftp");
+    eventually("the assignment is migrated", DEADLINE, || {
+        run(machines, &format!("devices show 525400000002 {dir}"))
+    })?;
+    if matches!(origin, Origin::Archive | Origin::Backup) {
+        ensure!(
+            Ticket::select(&server, machine)?.is_none(),
+            "a restore has armed the boot"
+        );
+        run(machines, &format!("devices resume --all {dir}"))?;
+        ensure!(
+            Ticket::select(&server, machine)?
+                .context("the boot still waits")?
+                .confirm(&server)?
+        );
+    } else {
+        selects(machine, "set quorate-once ")?;
+        // A machine that has loaded its script before the upgrade reports like this.
+        boot_file("booted/mac-525400000002")?;
+    }
+    boots_its_disk(machine).context("after the one-time boot")
 }
 
 fn start_from(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
@@ -180,12 +206,15 @@ fn selects(identity: &str, expected: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn boots_its_disk(identity: &str) -> anyhow::Result<()> {
+    selects(identity, &boot_file("local.ipxe")?)
+}
+
 fn check_profiles() -> anyhow::Result<()> {
     selects("525400000001__", "profiles/linux/boot.ipxe")?;
-    selects("525400000002__", "set quorate-once mac-525400000002")?;
-    selects("525400000003__", "profiles/rescue/boot.ipxe")?;
-    selects("525400000003__41", "local disk")?;
-    selects(&format!("525400000003_{UUID}_"), "local disk")?;
+    selects("525400000005__", "profiles/rescue/boot.ipxe")?;
+    boots_its_disk("525400000003__41")?;
+    boots_its_disk(&format!("525400000004_{UUID}_"))?;
     let script = boot_file("profiles/linux/boot.ipxe")?;
     ensure!(script.contains(" quiet"), "{script}");
     let kernel = script

@@ -12,7 +12,8 @@ fn commands_need_no_flags_in_a_pod_of_each_kind() -> anyhow::Result<()> {
     let _operator = Operator::start(&space)?;
     let tftp = [
         ("profiles assign local default", "boots"),
-        ("files ls", "start.ipxe"),
+        ("profiles ls", "default"),
+        ("files ls --json", "[]"),
         ("devices --json", "devices"),
     ];
     for (kind, name, own) in [

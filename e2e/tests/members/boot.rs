@@ -124,12 +124,14 @@ fn profiles_are_stored_from_urls_replaced_and_removed() {
         )?;
         ensure!(!check("files ls", 0, "-second")?.contains("-first"));
         check("devices", 0, "MISSED NAME")?;
+        site.servers.put(1, "page", b"<!DOCTYPE html>")?;
+        check(&format!("boot {url}/page --profile q"), 1, "page is a web page")?;
         check("profiles assign q default", 1, "there is no profile `q`")?;
         check("profiles assign p default --once", 1, "name each machine")?;
         check("profiles rm p", 1, &format!("{MAC} boots the profile `p`"))?;
         check(&format!("profiles unassign {MAC}"), 0, "")?;
         check("profiles rm p", 0, "")?;
-        ensure!(!check("files ls", 0, "start.ipxe")?.contains("profiles/"));
+        ensure!(!check("files ls", 0, "loaders/")?.contains("profiles/"));
         let page = std::process::Command::new("curl")
             .args(["-sS", "http://10.0.0.2:9401/"])
             .output()?;

@@ -175,6 +175,7 @@ fn commands_work_through_one_follower_and_list_without_a_quorum() {
                 ("files put /var/lib/quorate/file a/100%?", "7 bytes"),
                 ("files get a/100%?", "content"),
                 ("files rm a/100%?", ""),
+                ("files put /var/lib/quorate/file kept", "7 bytes"),
                 ("profiles assign local default", "boots"),
                 (
                     "backup --archive /var/lib/quorate/archive --backup named",
@@ -203,7 +204,7 @@ fn last_machine_lists_its_copy(machines: &mut Machines) -> anyhow::Result<()> {
     machines.kill(2);
     machines.kill(3);
     for (line, part) in [
-        ("files ls", "start.ipxe"),
+        ("files ls", "kept"),
         ("files history", "a/100%?"),
         ("profiles ls", "default"),
         ("members ls", "10.0.0.3"),

@@ -68,11 +68,11 @@ fn the_debian_guide_starts_an_unattended_installation() {
             ensure!(output.status.success(), "{output:?}");
 
             let machine = site.power_on(Firmware::Ipxe, &["-m", "1024"])?;
-            site.has_request(2, "booted/mac-525400123456", "complete")?;
+            site.has_request(2, "/booted/", "complete")?;
             site.has_request(2, "preseed.cfg", "complete")?;
             drop(machine);
             let _again = site.power_on(Firmware::Ipxe, &[])?;
-            site.has_request(2, "iPXE", "local")
+            site.has_request(2, "local.ipxe", "complete")
         },
     )
     .unwrap();

@@ -13,6 +13,8 @@ mod adc_virtual_ip;
 mod admin;
 mod archive;
 mod boot;
+mod boot_networks;
+mod boot_records;
 mod caches;
 mod command_line;
 mod damage;

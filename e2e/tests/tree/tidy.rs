@@ -98,9 +98,10 @@ const ARROWS: &str = "
     etcd-snapshot:;
     kv-client: kv kv-api replication;
     tftp-protocol:;
-    tftp-files: replication tftp-protocol;
+    tftp-inventory:;
+    tftp-files: replication tftp-inventory tftp-protocol;
     tftp-sources: outbound replication tftp-files;
-    tftp-boot: replication tftp-files;
+    tftp-boot: replication tftp-files tftp-inventory;
     tftp-rules: replication tftp-boot tftp-files tftp-protocol;
     tftp-requests: replication tftp-boot tftp-files tftp-protocol tftp-rules;
     tftp-server: front replication tftp-boot tftp-files tftp-protocol tftp-requests tftp-rules;
@@ -245,6 +246,9 @@ fn stem(path: &Path, depth: usize) -> Option<&str> {
 fn is_pure(path: &Path) -> bool {
     let kv = Path::new("node-agent/services/kv");
     if PURE_IN_KV.iter().any(|pure| path.starts_with(kv.join(pure))) {
+        return true;
+    }
+    if path.starts_with("node-agent/services/tftp/inventory") {
         return true;
     }
     if let Ok(inside) = path.strip_prefix("node-agent/services") {

@@ -44,6 +44,7 @@ const ROUTES: &[(&str, Access, Access)] = &[
     ("/v1/files/", Rules(&[Read, Files]), Token(&[Files])),
     ("/v1/names", Rules(&[Read, Files]), Never),
     ("/v1/devices", Rules(&[Read, Files]), Never),
+    ("/v1/boot/", Rules(&[Read, Files]), Token(&[Files])),
     ("/v1/content/", Token(&[Read, Files, Backup]), Never),
     ("/v1/trash", Token(&[Read, Files]), Never),
     ("/v1/trash/undelete", Never, Token(&[Files])),

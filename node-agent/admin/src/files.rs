@@ -82,6 +82,10 @@ pub trait FileStore: Send + Sync + 'static {
     fn missing(&self) -> Vec<String>;
     /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
     fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
+    /// The group's boot devices and profiles.
+    fn boot(&self) -> Option<&dyn crate::boot::BootInventory> {
+        None
+    }
     /// The group's trash; `None` on an edge cache.
     fn trash(&self) -> Option<&dyn Trash> {
         None

@@ -8,6 +8,7 @@ mod access;
 mod archived;
 mod backup;
 mod body;
+pub mod boot;
 mod changes;
 mod config;
 pub mod devices;
@@ -215,6 +216,7 @@ pub fn router(admin: Admin) -> Router {
         .merge(files::routes())
         .merge(trash::routes())
         .merge(devices::routes())
+        .merge(boot::routes())
         .merge(hub::routes())
         .merge(backup::routes())
         .merge(recovery::routes())

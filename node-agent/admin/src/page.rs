@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use futures::future::BoxFuture;
+use operator_api::admin::boot::{BootDevicesQuery, Selection};
 use operator_api::admin::devices::DevicesQuery;
 use prometheus::proto::MetricFamily;
 use replication::{NodeStatus, RecentEntry};
@@ -15,9 +16,24 @@ pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Resp
         ..DevicesQuery::default()
     };
     let devices = admin.devices_for(reader, query).await.ok();
+    let mut boots = Vec::new();
+    for only in [Selection::Recent, Selection::Waiting] {
+        let query = BootDevicesQuery {
+            only,
+            ..BootDevicesQuery::default()
+        };
+        boots.extend(
+            admin
+                .boot_devices(reader, query, true)
+                .await
+                .unwrap_or_default()
+                .into_iter()
+                .take(DEVICES_SHOWN),
+        );
+    }
     page.response(
         admin.status_for(reader),
-        devices,
+        devices.map(|devices| (devices, boots)),
         admin.restricted(reader).is_some()
             || admin
                 .config

@@ -21,10 +21,10 @@ pub enum Command {
     /// Store, read, list and remove the files of a TFTP group.
     #[cfg(feature = "tftp")]
     Files(crate::files::Args),
-    /// List, assign and remove the boot profiles of a TFTP group.
+    /// List, show, import, assign and remove the boot profiles of a TFTP group.
     #[cfg(feature = "tftp")]
     Profiles(crate::profiles::Args),
-    /// Show which device requested which file from a TFTP group, and the names most often missed.
+    /// Show which device requested which file from a TFTP group; list, show, import and change its boot devices.
     #[cfg(feature = "tftp")]
     Devices(crate::devices::Args),
     /// List a chat hub's users and bans, and moderate it.

@@ -1,9 +1,15 @@
-//! `quorate-agent devices`: shows which device requested which file from a TFTP group.
+//! `quorate-agent devices`: shows which device requested which file from a TFTP group. Its subcommands manage the
+//! records of the devices that boot from the group.
+
+mod commands;
+mod import;
+mod records;
 
 use std::io::Write;
 
 use admin_client::leader::Leader;
 use base::printable;
+use operator_api::admin::boot::Selection;
 use operator_api::admin::devices::{DEVICES_MAX, DeviceRequest, Devices, DevicesQuery};
 use operator_api::config::ServiceKind;
 
@@ -11,6 +17,7 @@ use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
+pub(crate) use records::{Editor, check_known, edits, explain_older_group, list, report, warn_of_waiting};
 
 /// The arguments of `quorate-agent devices`.
 #[derive(Debug, clap::Args)]
@@ -26,10 +33,15 @@ pub struct Args {
     /// Print JSON.
     #[arg(long)]
     json: bool,
+    #[command(subcommand)]
+    command: Option<commands::Command>,
 }
 
 /// Runs the command against any member.
 pub async fn run(args: Args) -> anyhow::Result<()> {
+    if let Some(command) = args.command {
+        return command.run(args.target.leader(ServiceKind::Tftp)?).await;
+    }
     let query = DevicesQuery {
         matching: args.matching.unwrap_or_default(),
         limit: Some(args.limit),
@@ -38,7 +50,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let devices = fetch(&source, &query).await?;
     let text = match args.json {
         true => listing::json(&devices, source.is_stale())?,
-        false => render(&devices, query.matching.is_empty()),
+        false => render(&devices, query.matching.is_empty()) + &stages(&source, &devices).await?,
     };
     Ok(output::stdout().write_all(text.as_bytes())?)
 }
@@ -48,6 +60,31 @@ pub async fn fetch(leader: &Leader, query: &DevicesQuery) -> anyhow::Result<Devi
     leader
         .ask(|client, _| async move { client.devices(query).await })
         .await
+}
+
+/// The stages of the shown devices that boot from the group. An older group has none.
+async fn stages(source: &Leader, shown: &Devices) -> anyhow::Result<String> {
+    warn_of_waiting(&list(source, Selection::Waiting).await.unwrap_or_default())?;
+    let macs = Vec::from_iter(shown.devices.iter().filter_map(|device| device.mac.as_ref()));
+    let mut recent = list(source, Selection::Recent).await.unwrap_or_default();
+    recent.retain(|device| {
+        let mut identifiers = device
+            .identifiers
+            .iter()
+            .chain(&device.learned)
+            .chain([&device.name]);
+        identifiers.any(|identifier| macs.contains(&identifier))
+    });
+    Ok(if recent.is_empty() {
+        String::new()
+    } else {
+        format!("\n{}", commands::stages(&recent))
+    })
+}
+
+fn time(unix_ms: u64) -> String {
+    let time = jiff::Timestamp::from_millisecond(i64::try_from(unix_ms).unwrap_or_default());
+    time.unwrap_or_default().strftime("%m-%d %H:%M:%S").to_string()
 }
 
 fn render(devices: &Devices, shows_missed: bool) -> String {
@@ -86,7 +123,6 @@ fn render(devices: &Devices, shows_missed: bool) -> String {
 /// A request's time, protocol, name, file, progress and result, safe for a terminal.
 #[must_use]
 pub fn row(request: &DeviceRequest) -> [String; 6] {
-    let time = jiff::Timestamp::from_millisecond(i64::try_from(request.unix_ms).unwrap_or_default());
     let file = match request.file.as_str() {
         "" => "-",
         same if same == request.name.trim_start_matches('/') => "same",
@@ -101,6 +137,6 @@ pub fn row(request: &DeviceRequest) -> [String; 6] {
         "" => request.end.clone(),
         reason => format!("{}: {reason}", request.end),
     };
-    let time = time.unwrap_or_default().strftime("%m-%d %H:%M:%S").to_string();
+    let time = time(request.unix_ms);
     [&time, &request.protocol, &request.name, file, &bytes, &result].map(|text| printable(text).to_string())
 }

@@ -26,6 +26,8 @@ pub mod profiles;
 pub mod progress;
 pub mod recover;
 pub mod services;
+#[cfg(feature = "tftp")]
+mod sheet;
 pub mod status;
 pub mod table;
 pub mod target;

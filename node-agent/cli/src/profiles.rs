@@ -1,27 +1,23 @@
-//! `quorate-agent profiles`: lists, assigns and removes the boot profiles of a TFTP group. [`crate::boot`] stores them.
+//! `quorate-agent profiles`: lists, shows, assigns and removes the boot profiles of a TFTP group. [`crate::boot`] stores
+//! them.
 
-use std::collections::BTreeMap;
+mod import;
+
 use std::io::Write;
+use std::path::PathBuf;
 
 use admin_client::leader::Leader;
-use anyhow::{Context, anyhow, bail, ensure};
-use futures::{StreamExt, TryStreamExt, stream};
-use operator_api::admin::FileInfo;
+use anyhow::{bail, ensure};
+use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, DeviceEdit, Selection};
 use operator_api::admin::devices::DevicesQuery;
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use tftp::boot::{self, Assignment, Device, ProfileName, script};
+use tftp::boot::inventory::DeviceName;
+use tftp::boot::{self, Device, ProfileName};
 
-use crate::listing;
-use crate::output;
+use crate::devices::{self, Editor};
 use crate::target::Target;
-use crate::{devices, files, table};
-
-/// Maximum number of assignments that are read concurrently.
-const READS_MAX: usize = 16;
-/// An assignment with more bytes is an administrator's own script, and is not read.
-const ASSIGNMENT_BYTES_MAX: u64 = 1024;
+use crate::{listing, output, table};
 
 /// The arguments of `quorate-agent profiles`.
 #[derive(Debug, clap::Args)]
@@ -40,22 +36,35 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Show a profile's loader, kernel, command line and attached files.
+    Show {
+        /// The profile's name.
+        profile: ProfileName,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// Choose what devices boot.
     Assign {
         /// A profile's name; `local` for the local disk; `raspberry-pi` for the files that a Pi requests by itself.
         profile: String,
-        /// A MAC address, a UUID, `serial:TEXT`, or `default` for all devices without an assignment.
+        /// A MAC address, a UUID, `serial:TEXT`, a device's name, or `default` for all devices without an assignment.
         #[arg(value_name = "DEVICE", required = true)]
-        devices: Vec<Device>,
+        devices: Vec<DeviceName>,
         /// Return each device to its local disk once it has loaded the profile.
         #[arg(long)]
         once: bool,
     },
     /// Remove the assignments of devices. The default profile then applies to them.
     Unassign {
-        /// A MAC address, a UUID, `serial:TEXT`, or `default`.
+        /// A MAC address, a UUID, `serial:TEXT`, a device's name, or `default`.
         #[arg(value_name = "DEVICE", required = true)]
-        devices: Vec<Device>,
+        devices: Vec<DeviceName>,
+    },
+    /// Store a profile for each row of a CSV file with the columns name, kernel, initrd, cmdline, script, attach and loader.
+    Import {
+        /// The CSV file. Paths in it are relative to its directory.
+        sheet: PathBuf,
     },
     /// Remove a profile that is assigned to no device.
     Rm {
@@ -67,230 +76,167 @@ enum Command {
 /// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut leader = args.target.leader(ServiceKind::Tftp)?;
-    if let Command::Ls { .. } = args.command {
+    if let Command::Ls { .. } | Command::Show { .. } = args.command {
         leader = listing::source(&leader, ServiceKind::Tftp).await?;
     }
-    let stored = BootFiles::read(leader).await?;
-    match args.command {
-        Command::Ls { json } => Ok(output::stdout().write_all(stored.listing(json).await?.as_bytes())?),
+    let text = match args.command {
+        Command::Ls { json } => list(&leader, json).await?,
+        Command::Show { profile, json } => {
+            let name = &profile.to_string();
+            let shown = leader
+                .ask(|client, _| async move { client.boot_profile(name).await })
+                .await?;
+            if json {
+                listing::json(&shown, leader.is_stale())?
+            } else {
+                render(name, &shown)
+            }
+        }
         Command::Assign {
             profile,
             devices,
             once,
-        } => {
-            check_once(&devices, once)?;
-            let assignment = match (profile.as_str(), once) {
-                ("local", false) => Assignment::Local,
-                ("raspberry-pi", false) => Assignment::RaspberryPi,
-                ("local" | "raspberry-pi", true) => bail!("--once needs a stored profile, not `{profile}`"),
-                (_, false) => Assignment::Always(profile.parse()?),
-                (_, true) => Assignment::Once(profile.parse()?),
-            };
-            assignment
-                .profile()
-                .map_or(Ok(()), |profile| stored.require(profile))?;
-            stored.assign(&assignment, &devices).await
+        } => return assign(&leader, (&profile, once), &devices).await,
+        Command::Unassign { devices } => return unassign(&leader, &devices).await,
+        Command::Import { sheet } => return crate::progress::shown(import::run(&leader, &sheet)).await,
+        Command::Rm { profile } => {
+            let name = &profile.to_string();
+            return leader
+                .ask(|client, _| async move { client.remove_boot_profile(name).await })
+                .await;
         }
-        Command::Unassign { devices } => {
-            if let Some(device) = devices.iter().find(|device| !stored.has(device.path().as_str())) {
-                bail!("{device} has no assignment, so nothing was changed: see `quorate-agent profiles ls`");
-            }
-            for device in devices {
-                files::remove(&stored.leader, device.path().as_str(), None).await?;
-            }
-            Ok(())
-        }
-        Command::Rm { profile } => stored.remove(&profile).await,
-    }
+    };
+    Ok(output::stdout().write_all(text.as_bytes())?)
 }
 
 /// Refuses a one-time default, which the first machine would use up.
-pub(crate) fn check_once(devices: &[Device], once: bool) -> anyhow::Result<()> {
+pub(crate) fn check_once(devices: &[DeviceName], once: bool) -> anyhow::Result<()> {
     ensure!(
-        !(once && devices.contains(&Device::Default)),
+        !(once && devices.contains(&DeviceName::Identifier(Device::Default))),
         "--once cannot apply to `default`: name each machine"
     );
     Ok(())
 }
 
-/// A group's boot files, as they were when the command started.
-pub(crate) struct BootFiles {
-    pub(crate) leader: Leader,
-    files: BTreeMap<String, FileInfo>,
+/// Assigns devices, and warns of those that ProxyDHCP will not answer.
+pub(crate) async fn assign(
+    leader: &Leader,
+    (profile, once): (&str, bool),
+    devices: &[DeviceName],
+) -> anyhow::Result<()> {
+    check_once(devices, once)?;
+    let edits = devices::edits(devices, DeviceAction::Assign)
+        .into_iter()
+        .map(|edit| DeviceEdit {
+            profile: Some(profile.to_owned()),
+            once,
+            ..edit
+        });
+    let edited = Editor::new(leader).apply(&Vec::from_iter(edits)).await?;
+    devices::report(&edited)?;
+    if devices.is_empty() || profile == "local" {
+        return Ok(());
+    }
+    warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
 }
 
-impl BootFiles {
-    pub(crate) async fn read(leader: Leader) -> anyhow::Result<Self> {
-        let (files, is_filtered) = leader
-            .ask(|client, _| async move { client.files().await })
-            .await?;
-        ensure!(
-            !is_filtered,
-            "boot profiles need the group's token: pass it with --token-file"
-        );
-        let files = files.into_iter().filter(|file| file.path.starts_with(boot::ROOT));
-        let files = files.map(|file| (file.path.clone(), file)).collect();
-        Ok(Self { leader, files })
-    }
+/// Warns if ProxyDHCP will not answer the devices that were just assigned.
+pub(crate) async fn warn_of_proxy_dhcp(leader: &Leader, needs_answer_all: bool) -> anyhow::Result<()> {
+    let query = DevicesQuery {
+        limit: Some(0),
+        ..DevicesQuery::default()
+    };
+    let warning = match devices::fetch(leader, &query).await.map(|group| group.proxy_dhcp) {
+        Ok(Some(dhcp)) if dhcp.answer_all || !needs_answer_all => return Ok(()),
+        Ok(Some(_)) => format!("{WHY_ANSWER_ALL}: set `proxyDhcp.answerAll`"),
+        Ok(None) => format!(
+            "ProxyDHCP is off: set the option `proxyDhcp`, or let your DHCP server send iPXE to {}",
+            boot::START
+        ),
+        Err(error) => format!("cannot check that ProxyDHCP is on: {error:#}"),
+    };
+    Ok(writeln!(output::stderr(), "warning: {warning}")?)
+}
 
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.files.contains_key(name)
-    }
-
-    /// The files with this prefix, each with the rest of its name.
-    pub(crate) fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a FileInfo)> {
-        let files = self.files.values();
-        files.filter_map(move |file| Some((file.path.strip_prefix(prefix)?, file)))
-    }
-
-    /// Stores a small file.
-    pub(crate) async fn put(&self, name: &str, content: &[u8]) -> anyhow::Result<()> {
-        let stored = self.leader.ask(|client, _| async move {
-            let body = stream::iter([Ok(content.to_vec().into())]);
-            client.put_file(name, None, content.len() as u64, body).await
-        });
-        stored.await.map(drop).with_context(|| format!("storing {name}"))
-    }
-
-    /// Stores a small file, unless the group had it already.
-    pub(crate) async fn update(&self, name: &str, content: &[u8]) -> anyhow::Result<()> {
-        match self.files.get(name) {
-            Some(file) if file.sha256 == hex::encode(Sha256::digest(content)) => Ok(()),
-            _ => self.put(name, content).await,
-        }
-    }
-
-    /// Assigns devices, and warns of those that ProxyDHCP will not answer.
-    pub(crate) async fn assign(&self, assignment: &Assignment, devices: &[Device]) -> anyhow::Result<()> {
-        self.update(boot::START, script::START.as_bytes()).await?;
-        self.update(boot::LOCAL, Assignment::Local.script(&Device::Default).as_bytes())
-            .await?;
-        for device in devices {
-            self.put(device.path().as_str(), assignment.script(device).as_bytes())
-                .await?;
-            writeln!(
-                output::stdout(),
-                "{} boots {assignment}",
-                base::printable(&device.to_string())
-            )?;
-        }
-        let query = DevicesQuery {
-            limit: Some(0),
-            ..DevicesQuery::default()
-        };
-        let warning = match devices::fetch(&self.leader, &query)
-            .await
-            .map(|group| group.proxy_dhcp)
+async fn unassign(leader: &Leader, devices: &[DeviceName]) -> anyhow::Result<()> {
+    let editor = Editor::new(leader);
+    // One edit for each device would find a machine's second port unassigned already.
+    for edit in devices::edits(devices, DeviceAction::Unassign) {
+        let tried = editor.try_out(std::slice::from_ref(&edit)).await?;
+        if tried
+            .iter()
+            .any(|edited| edited.former.is_none() && !edited.had_script)
         {
-            _ if devices.is_empty() || *assignment == Assignment::Local => return Ok(()),
-            Ok(Some(dhcp)) if dhcp.answer_all || !devices.iter().any(needs_answer_all) => return Ok(()),
-            Ok(Some(_)) => format!("{WHY_ANSWER_ALL}: set `proxyDhcp.answerAll`"),
-            Ok(None) => format!(
-                "ProxyDHCP is off: set the option `proxyDhcp`, or let your DHCP server send iPXE to {}",
-                boot::START
-            ),
-            Err(error) => format!("cannot check that ProxyDHCP is on: {error:#}"),
-        };
-        Ok(writeln!(output::stderr(), "warning: {warning}")?)
-    }
-
-    fn require(&self, profile: &ProfileName) -> anyhow::Result<()> {
-        ensure!(
-            self.has(&profile.script_path()),
-            "there is no profile `{profile}`: `quorate-agent boot --profile {profile}` stores one"
-        );
-        Ok(())
-    }
-
-    /// Each device's assignment; `None` for an administrator's own script.
-    async fn assignments(&self) -> anyhow::Result<Vec<(Device, Option<Assignment>)>> {
-        let files = self.below(boot::DEVICES);
-        let files = files.filter_map(|(name, file)| Some((Device::from_file_name(name)?, file)));
-        let reads = stream::iter(files).map(|(device, file)| async move {
-            let mut script = Vec::new();
-            if file.size <= ASSIGNMENT_BYTES_MAX {
-                let response = self.leader.ask(|client, _| async move {
-                    // A read by name waits for a leader.
-                    match self.leader.is_stale() {
-                        true => client.content(&file.sha256).await,
-                        false => client.get_file(&file.path).await,
-                    }
-                });
-                let mut chunks = response.await?.chunks();
-                while let Some(chunk) = chunks.next().await {
-                    script.extend(chunk.map_err(|error| anyhow!("reading {}: {error}", file.path))?);
-                }
-            }
-            let assignment = Assignment::parse(&script, &device);
-            Ok((device, assignment))
-        });
-        reads.buffered(READS_MAX).try_collect().await
-    }
-
-    async fn listing(&self, is_json: bool) -> anyhow::Result<String> {
-        let names = self
-            .below(boot::PROFILES)
-            .filter_map(|(name, _)| name.strip_suffix("/boot.ipxe"));
-        let profiles = names.map(|name| {
-            let directory = format!("{}{name}/", boot::PROFILES);
-            let bytes: u64 = self.below(&directory).map(|(_, file)| file.size).sum();
-            (name, bytes)
-        });
-        let assignments = self.assignments().await?.into_iter();
-        if is_json {
-            let profiles =
-                Vec::from_iter(profiles.map(|(name, bytes)| json!({"name": name, "bytes": bytes})));
-            let devices = Vec::from_iter(
-                assignments.map(|(device, assignment)| device_json(&device, assignment.as_ref())),
-            );
-            return Ok(listing::json(
-                &json!({"profiles": profiles, "devices": devices}),
-                self.leader.is_stale(),
-            )?);
+            let device = base::printable(&edit.device);
+            bail!("{device} has no assignment, so nothing was changed: see `quorate-agent profiles ls`");
         }
-        let profiles = profiles.map(|(name, bytes)| [name.to_owned(), bytes.to_string()]);
-        let devices = assignments.map(|(device, assignment)| {
-            let boots = assignment.map_or_else(
-                || format!("the script {}", device.path()),
-                |boots| boots.to_string(),
-            );
-            [device.to_string(), boots]
-        });
-        Ok(format!(
-            "{}\n{}",
-            table::render(["PROFILE", "BYTES"], &Vec::from_iter(profiles)),
-            table::render(["DEVICE", "BOOTS"], &Vec::from_iter(devices))
-        ))
     }
-
-    async fn remove(&self, profile: &ProfileName) -> anyhow::Result<()> {
-        let directory = profile.directory();
-        ensure!(
-            self.below(&directory).next().is_some(),
-            "there is no profile `{profile}`"
-        );
-        for (device, assignment) in self.assignments().await? {
-            ensure!(
-                assignment.as_ref().and_then(Assignment::profile) != Some(profile),
-                "{device} boots the profile `{profile}`: assign it another one first"
-            );
-        }
-        for (_, file) in self.below(&directory) {
-            files::remove(&self.leader, &file.path, None).await?;
-        }
-        Ok(())
-    }
+    devices::report(
+        &editor
+            .apply(&devices::edits(devices, DeviceAction::Unassign))
+            .await?,
+    )
 }
 
-/// `profile` is as `profiles assign` takes it, and null for an administrator's own script.
-fn device_json(device: &Device, assignment: Option<&Assignment>) -> Value {
-    let profile = assignment.map(|assignment| match assignment {
-        Assignment::Always(profile) | Assignment::Once(profile) => profile.to_string(),
-        Assignment::Local => "local".to_owned(),
-        Assignment::RaspberryPi => "raspberry-pi".to_owned(),
-    });
-    let once = matches!(assignment, Some(Assignment::Once(_)));
-    json!({"device": device.to_string(), "profile": profile, "once": once})
+async fn list(leader: &Leader, is_json: bool) -> anyhow::Result<String> {
+    let stored = leader
+        .ask(|client, _| async move { client.boot_profiles().await })
+        .await;
+    let stored = stored.map_err(devices::explain_older_group)?;
+    let mut records = devices::list(leader, Selection::All).await?;
+    records.retain(|device| device.assignment.is_some());
+    if is_json {
+        let scripts = stored
+            .scripts
+            .keys()
+            .map(|device| json!({"device": device, "profile": null, "once": false}));
+        let devices = Vec::from_iter(records.iter().flat_map(device_json).chain(scripts));
+        return Ok(listing::json(
+            &json!({"profiles": stored.profiles, "devices": devices}),
+            leader.is_stale(),
+        )?);
+    }
+    devices::warn_of_waiting(&records)?;
+    let profiles = stored
+        .profiles
+        .into_iter()
+        .map(|profile| [profile.name, profile.bytes.to_string()]);
+    let scripts = stored
+        .scripts
+        .into_iter()
+        .map(|(device, path)| [device, format!("the script {path}")]);
+    let devices = records
+        .iter()
+        .map(|device| [device.name.clone(), device.boots()])
+        .chain(scripts);
+    Ok(format!(
+        "{}\n{}",
+        table::render(["PROFILE", "BYTES"], &Vec::from_iter(profiles)),
+        table::render(["DEVICE", "BOOTS"], &Vec::from_iter(devices))
+    ))
+}
+
+/// One object for each identifier. `profile` is what the next boot gets, as `profiles assign` takes it.
+fn device_json(device: &BootDevice) -> impl Iterator<Item = Value> {
+    let next = device
+        .assignment
+        .as_ref()
+        .filter(|own| own.started_unix_ms.is_none() && own.waiting.is_none());
+    let (profile, once) = next.map_or(("local", false), |own| (own.profile.as_str(), own.once));
+    let identifiers = device.identifiers.iter();
+    identifiers.map(move |identifier| json!({"device": identifier, "profile": profile, "once": once}))
+}
+
+fn render(name: &str, profile: &BootProfile) -> String {
+    let row = |field: &str, value: &str| [field.to_owned(), value.to_owned()];
+    let mut rows = vec![row("loader", profile.loader.as_deref().unwrap_or("ipxe"))];
+    rows.extend(profile.script.iter().map(|script| row("script", script)));
+    rows.extend(profile.kernel.iter().map(|kernel| row("kernel", kernel)));
+    rows.extend(profile.initrds.iter().map(|initrd| row("initrd", initrd)));
+    rows.extend((!profile.cmdline.is_empty()).then(|| row("cmdline", &profile.cmdline)));
+    let files = profile.files.iter();
+    rows.extend(files.map(|(name, file)| row(if file.template { "template" } else { "file" }, name)));
+    table::render(["profile", name], &rows)
 }
 
 /// Why some assignments take effect only if ProxyDHCP answers all devices.
@@ -298,6 +244,9 @@ pub const WHY_ANSWER_ALL: &str = "ProxyDHCP recognises devices only by MAC addre
                                   `default` takes effect only if it answers all devices";
 
 /// Whether ProxyDHCP cannot tell from a request that it comes from this device.
-pub(crate) const fn needs_answer_all(device: &Device) -> bool {
-    matches!(device, Device::Serial(_) | Device::Default)
+pub(crate) const fn needs_answer_all(device: &DeviceName) -> bool {
+    matches!(
+        device,
+        DeviceName::Identifier(Device::Serial(_) | Device::Default)
+    )
 }

@@ -60,15 +60,17 @@ pub(super) fn of_leader(config: &MemberConfig) -> Vec<Port> {
             ports.extend(of_every_member(config));
             if tftp.proxy_dhcp.is_some() && config.cache.is_none() {
                 let at = |ip, port| Port::new(Protocol::ProxyDhcp, SocketAddr::new(ip, port), false);
-                match config.leader_addresses().find(IpAddr::is_ipv4) {
-                    Some(ip) => ports.extend(PROXY_DHCP_PORTS.map(|port| at(ip, port))),
-                    // Port 67 then takes only broadcasts.
-                    None => ports.push(at(
-                        Some(tftp.listen.ip())
-                            .filter(IpAddr::is_ipv4)
-                            .unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+                let virtual_ips = Vec::from_iter(config.leader_addresses().filter(IpAddr::is_ipv4));
+                for ip in &virtual_ips {
+                    ports.extend(PROXY_DHCP_PORTS.map(|port| at(*ip, port)));
+                }
+                if virtual_ips.is_empty() {
+                    // Without CAP_NET_RAW, port 67 then takes only broadcasts.
+                    let own = Some(tftp.listen.ip()).filter(IpAddr::is_ipv4);
+                    ports.push(at(
+                        own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
                         PROXY_DHCP_PORTS[1],
-                    )),
+                    ));
                 }
             }
             ports
@@ -200,8 +202,13 @@ impl Port {
             Ipv6Addr::UNSPECIFIED.into()
         };
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-        socket.connect(self.address).await?;
-        socket.send(self.transcript().0.as_bytes()).await?;
+        // ProxyDHCP reads port 67 without binding it, so Linux calls it unreachable. Only a connected socket hears that.
+        if (self.protocol, self.address.port()) != (Protocol::ProxyDhcp, PROXY_DHCP_PORTS[0]) {
+            socket.connect(self.address).await?;
+        }
+        socket
+            .send_to(self.transcript().0.as_bytes(), self.address)
+            .await?;
         let mut response = Vec::with_capacity(RESPONSE_BYTES_MAX);
         socket.recv_buf(&mut response).await?;
         Ok(String::from_utf8_lossy(&response).into_owned())

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use cli::boot::{Profile, ProfileArgs};
 use cli::target::Target;
@@ -71,7 +71,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         tokio::select! {
             biased;
             ended = &mut group => ended.context("running the boot server, which needs port 69"),
-            Err(error) = serve(profile, &target, &screen) => {
+            Err(error) = serve(profile, args.listen, &target, &screen) => {
                 // Stop as on Ctrl-C, so that the member has exited before its directory is removed.
                 rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TERM)?;
                 group.await.and(Err(error))
@@ -104,7 +104,12 @@ fn member(directory: &Path, listen: Option<Ipv4Addr>, answer_all: bool) -> anyho
 }
 
 /// Stores the profile, and then prints each request when its state changes.
-async fn serve(profile: Profile, target: &Target, screen: &Screen) -> anyhow::Result<Infallible> {
+async fn serve(
+    profile: Profile,
+    listen: Option<Ipv4Addr>,
+    target: &Target,
+    screen: &Screen,
+) -> anyhow::Result<Infallible> {
     // `local` writes the group's description while it starts, and ends if that fails.
     let leader = loop {
         match target.leader(ServiceKind::Tftp) {
@@ -113,6 +118,16 @@ async fn serve(profile: Profile, target: &Target, screen: &Screen) -> anyhow::Re
         }
     };
     profile.store(leader.clone()).await?;
+    // No other member could take over, so an alarm of ProxyDHCP means that no machine would boot.
+    let alarm = leader.status().await?.detail.and_then(|detail| detail.alarm);
+    if let Some(alarm) = alarm.filter(|alarm| alarm.contains("ProxyDHCP cannot answer")) {
+        bail!("{alarm}");
+    }
+    let port = ServiceKind::Tftp.service_port();
+    let listen = listen.filter(|address| !address.is_unspecified());
+    for address in listen.map_or_else(cli::boot::own_addresses, |address| vec![address]) {
+        screen.say(&format!("serving tftp://{address}/ and http://{address}:{port}/"));
+    }
     screen.say("ready: start the machines with network boot; Ctrl-C stops the server");
     let mut printed = BTreeSet::new();
     loop {

@@ -10,11 +10,13 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
+use futures::future::BoxFuture;
 use health::Lacks;
 use kubernetes_client::Route;
 use listenfd::ListenFd;
@@ -79,10 +81,11 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let admin = Adapter::new(
         files.clone(),
         replica.clone(),
-        controls,
+        (controls, metrics.clone()),
         sources.control(),
         cache.is_some(),
     );
+    let migration = migrate(&files, &replica, cache.is_some());
     let started = Started {
         node,
         config: live,
@@ -92,6 +95,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
             tokio::select! {
                 ended = async { tokio::try_join!(served, web).map(drop) } => ended,
                 never = sources.run() => match never {},
+                never = migration => match never {},
             }
         }),
         client_address: client_address.to_string(),
@@ -106,6 +110,14 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     match cache {
         Some(cache) => cache::beside(cache, started, registry),
         None => Ok(started),
+    }
+}
+
+/// Migrates the boot scripts of earlier releases. An edge cache gets the result from its group.
+fn migrate(files: &Files, replica: &Replica<TftpState>, is_cache: bool) -> BoxFuture<'static, Infallible> {
+    match is_cache {
+        true => Box::pin(std::future::pending()),
+        false => Box::pin(tftp::boot::migrate::run(files.clone(), replica.clone())),
     }
 }
 

@@ -23,6 +23,7 @@ use axum::http::header;
 use axum::response::{Html, IntoResponse, Response};
 use futures::future::BoxFuture;
 use operator_api::admin::MemberStatus;
+use operator_api::admin::boot::BootDevice;
 use operator_api::admin::devices::Devices;
 use operator_api::config::ServiceKind;
 use prometheus::proto::MetricFamily;
@@ -78,7 +79,7 @@ impl Page {
     pub async fn response(
         &self,
         status: MemberStatus,
-        devices: Option<Devices>,
+        devices: Option<(Devices, Vec<BootDevice>)>,
         hides_names: bool,
     ) -> Response {
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
@@ -116,7 +117,7 @@ struct PageData<'a> {
     log: Result<&'a [RecentEntry], &'a str>,
     history: &'a Recorded,
     /// `None` if the service has no devices, or the caller may not see them.
-    devices: Option<&'a Devices>,
+    devices: Option<&'a (Devices, Vec<BootDevice>)>,
     now: Now,
     version: &'a str,
     /// Whether to hide names in the log, because they may be files that the caller may not read.

@@ -29,6 +29,8 @@ pub enum Oracle {
     Access,
     /// The verdict is "down" exactly while a client cannot read and write, give or take 10 s.
     Verdict,
+    /// No one-time boot starts twice, or after its cancellation.
+    Boot,
 }
 
 struct Seen {

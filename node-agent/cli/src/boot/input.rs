@@ -9,7 +9,9 @@ use anyhow::{Context, ensure};
 use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 use tempfile::{NamedTempFile, TempPath};
-use tftp::boot::script::is_name_character;
+use tftp::boot::inventory::is_name_character;
+
+use super::content::{Content, HEAD_BYTES};
 
 /// Size limit for a download. The largest initrds, which hold a whole live system, have about 2 GiB.
 const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;
@@ -18,13 +20,15 @@ const NAME_CHARS_MAX: usize = 40;
 /// Hex digits of the SHA-256 in a stored name.
 const DIGEST_CHARS: usize = 12;
 
-/// A file that is not empty.
+/// A file that has been read once.
 #[derive(Debug)]
 pub(super) struct Input {
     /// The last part of the path or URL.
     name: String,
     place: Place,
     sha256: String,
+    /// `None` for an empty file.
+    content: Option<Content>,
 }
 
 #[derive(Debug)]
@@ -35,8 +39,19 @@ enum Place {
 }
 
 impl Input {
-    /// Reads a file, or downloads a URL.
+    /// Reads a file, or downloads a URL. An empty file is an error.
     pub(super) async fn open(given: &str) -> anyhow::Result<Self> {
+        let input = Self::open_maybe_empty(given).await?;
+        ensure!(
+            input.content.is_some(),
+            "reading {}: the file is empty",
+            input.name
+        );
+        Ok(input)
+    }
+
+    /// Like [`Input::open`], for files such as cloud-init's `meta-data`, which may be empty.
+    pub(super) async fn open_maybe_empty(given: &str) -> anyhow::Result<Self> {
         if !given.starts_with("http://") && !given.starts_with("https://") {
             let name = given.rsplit('/').next().unwrap_or_default();
             return Self::hashed(name, Place::Given(given.into()))
@@ -76,7 +91,9 @@ impl Input {
         let (mut file, mut hash, mut buffer) = (File::open(place.path())?, Sha256::new(), vec![0; 256 << 10]);
         let metadata = file.metadata()?;
         ensure!(metadata.is_file(), "it is not a regular file");
-        ensure!(metadata.len() > 0, "the file is empty");
+        let mut head = Vec::new();
+        (&mut file).take(HEAD_BYTES as u64).read_to_end(&mut head)?;
+        hash.update(&head);
         while let read @ 1.. = file.read(&mut buffer)? {
             hash.update(&buffer[..read]);
         }
@@ -84,7 +101,16 @@ impl Input {
             name: name.to_owned(),
             place,
             sha256: hex::encode(hash.finalize()),
+            content: (!head.is_empty()).then(|| Content::of(&head)),
         })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn content(&self) -> Content {
+        self.content.unwrap_or(Content::Other)
     }
 
     pub(super) fn path(&self) -> &Path {

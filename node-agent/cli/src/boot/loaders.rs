@@ -1,20 +1,29 @@
 //! Finds iPXE's builds on this machine. Distributions name them differently, so each is identified by its header.
+//! Also builds the GRUB with which iPXE starts the local disk.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, ensure};
-use tftp::boot::Platform;
+use tftp::boot::{Platform, local_disk};
 
+use super::{BootFiles, program};
 use crate::output;
-use crate::profiles::BootFiles;
 
 /// Where the packages of Debian, Fedora and Arch install iPXE.
 const SYSTEM_DIRS: [&str; 2] = ["/usr/lib/ipxe", "/usr/share/ipxe"];
-/// Size limit for a build. With all drivers, iPXE has about 1 MiB.
-const LOADER_BYTES_MAX: u64 = 16 << 20;
+/// Where distributions install GRUB's modules, by platform.
+const GRUB_DIRS: [(Platform, &str); 2] = [
+    (Platform::UefiX64, "/usr/lib/grub/x86_64-efi"),
+    (Platform::UefiArm64, "/usr/lib/grub/arm64-efi"),
+];
+/// The tool that builds a GRUB, as Debian and Fedora name it.
+const GRUB_TOOLS: [&str; 2] = ["grub-mkstandalone", "grub2-mkstandalone"];
+/// Size limit for a build. With all drivers, iPXE has about 1 MiB, and GRUB 4 MiB.
+pub(super) const LOADER_BYTES_MAX: u64 = 16 << 20;
 
 /// One build of iPXE for each platform that has one.
 #[derive(Debug)]
@@ -43,7 +52,7 @@ impl Loaders {
                 let build = fs::read(&file).with_context(|| format!("reading {}", file.display()))?;
                 if let Some(platform) = is_bios
                     .then_some(Platform::Bios)
-                    .or_else(|| uefi_platform(&build))
+                    .or_else(|| program::platform(&build))
                 {
                     builds.entry(platform).or_insert(build);
                 }
@@ -62,7 +71,8 @@ impl Loaders {
         })
     }
 
-    pub(super) async fn store(&self, stored: &BootFiles) -> anyhow::Result<()> {
+    /// Fails unless this machine or the group has a build.
+    pub(super) fn require(&self, stored: &BootFiles) -> anyhow::Result<()> {
         let lacks =
             |platform: &Platform| !self.builds.contains_key(platform) && !stored.has(platform.loader());
         ensure!(
@@ -71,42 +81,81 @@ impl Loaders {
                 .all(lacks),
             "iPXE is missing: install the package `ipxe` (Fedora: `ipxe-bootimgs`), or name a directory with --loaders"
         );
+        Ok(())
+    }
+
+    pub(super) async fn store(&self, stored: &BootFiles) -> anyhow::Result<()> {
         for (platform, build) in &self.builds {
             if self.is_chosen || !stored.has(platform.loader()) {
                 stored.update(platform.loader(), build).await?;
                 writeln!(output::stdout(), "stored iPXE as {}", platform.loader())?;
             }
         }
+        for (platform, modules) in GRUB_DIRS.map(|(platform, dir)| (platform, Path::new(dir))) {
+            let wanted = local_disk::loader(platform).filter(|name| self.is_chosen || !stored.has(name));
+            let Some(name) = wanted.filter(|_| modules.join("modinfo.sh").is_file()) else {
+                continue;
+            };
+            // Machines reach their disks without it too, only later.
+            match build_disk_loader(modules) {
+                Ok(build) => {
+                    stored.update(name, &build).await?;
+                    writeln!(output::stdout(), "stored GRUB as {name}")?;
+                }
+                Err(error) => writeln!(output::stderr(), "warning: cannot build {name}: {error:#}")?,
+            }
+        }
         Ok(())
     }
 }
 
+/// Builds a GRUB that needs no network, and starts the system on the local disk.
+fn build_disk_loader(modules: &Path) -> anyhow::Result<Vec<u8>> {
+    let dir = tempfile::tempdir().context("creating a temporary directory")?;
+    fs::write(dir.path().join("script"), format!("{}exit\n", local_disk::GRUB))
+        .context("writing a temporary file")?;
+    let run = |tool: &&str| {
+        let mut command = Command::new(tool);
+        command.current_dir(dir.path()).arg("--directory").arg(modules);
+        command.args([
+            "--format",
+            &name_of(modules),
+            "--output=build",
+            "--locales=",
+            "--fonts=",
+            "--themes=",
+        ]);
+        command.args([
+            "--install-modules",
+            local_disk::GRUB_MODULES,
+            "--modules",
+            local_disk::GRUB_MODULES,
+        ]);
+        command.arg("boot/grub/grub.cfg=script").output().ok()
+    };
+    let output = GRUB_TOOLS
+        .iter()
+        .find_map(run)
+        .context("grub-mkstandalone is not installed")?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    fs::read(dir.path().join("build")).context("reading the build")
+}
+
 /// The entries of a directory; none if it is no readable directory.
-fn entries(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
 }
 
-fn name_of(file: &Path) -> String {
+pub(super) fn name_of(file: &Path) -> String {
     file.file_name()
         .unwrap_or_default()
         .to_string_lossy()
         .to_lowercase()
-}
-
-/// Reads the machine type of a PE file (UEFI specification §2.1.1).
-fn uefi_platform(program: &[u8]) -> Option<Platform> {
-    let header = u32::from_le_bytes(*program.get(0x3c..)?.first_chunk()?);
-    let machine = program
-        .get(usize::try_from(header).ok()?..)?
-        .strip_prefix(b"PE\0\0")?;
-    match u16::from_le_bytes(*machine.first_chunk()?) {
-        0x014c => Some(Platform::UefiX86),
-        0x8664 => Some(Platform::UefiX64),
-        0x01c2 => Some(Platform::UefiArm32),
-        0xaa64 => Some(Platform::UefiArm64),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

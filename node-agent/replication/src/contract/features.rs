@@ -58,6 +58,8 @@ features! {
         "members run from their own files until the first `config apply`; the others are refused";
     VolatileTable = 10, "small TFTP downloads without a disk flush",
         "each download goes through the log";
+    BootInventory = 11, "boot devices and profiles as records",
+        "machines boot as assigned, but one-time boots wait, and changes of profiles and assignments are refused";
 }
 
 #[cfg(test)]

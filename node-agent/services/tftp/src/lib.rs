@@ -5,9 +5,10 @@
 //! | crate | job |
 //! |---|---|
 //! | `tftp-protocol` | pure: packets, and the state machines of a download and an upload |
+//! | `tftp-inventory` | pure: the records of devices and profiles, and the rules of one-time boots |
 //! | `tftp-files` | the replicated file store, and the edge cache |
 //! | `tftp-sources` | copies files from directories and URLs into the group |
-//! | `tftp-boot` | boot profiles, their assignment to devices, and each device's recent requests |
+//! | `tftp-boot` | the scripts for profiles and assignments, and each device's recent requests |
 //! | `tftp-rules` | maps a requested name to a file; access, upload rules and templates |
 //! | `tftp-requests` | the settings in force, the metrics and the request log |
 //! | `tftp-server`, `tftp-http`, `tftp-proxy-dhcp` | the three front ends, none of which uses another |
@@ -22,7 +23,8 @@ pub use server::{
 pub use tftp_boot::{self as boot, history};
 pub use tftp_files::{content, path, state};
 pub use tftp_protocol::{netascii, packet};
-pub use tftp_rules::template::TemplateRequest;
+pub use tftp_rules::boot::{BootFault, WebPort};
+pub use tftp_rules::template::{TemplateRequest, sheet_rows};
 pub use tftp_sources as sources;
 
 /// The three front ends, and their settings.

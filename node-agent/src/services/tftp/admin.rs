@@ -1,11 +1,13 @@
 //! Connects the group's files to the admin API (`/v1/files`).
 
+mod boot;
 mod trash;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use admin_server::files::{ByteStream, FileError, FileStore};
+use admin_server::boot::BootInventory;
+use admin_server::files::{Author, Batch, ByteStream, FileError, FileStore};
 use admin_server::trash::Trash;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -17,7 +19,7 @@ use tftp::names::map_file::NameRequest;
 use tftp::path::FilePath;
 use tftp::sources::SourceControl;
 use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
-use tftp::{Controls, Preview, TemplateRequest};
+use tftp::{Controls, Metrics, Preview, TemplateRequest};
 
 /// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
 const PAGE_FILES_MAX: usize = 256;
@@ -29,6 +31,7 @@ pub(super) struct Adapter {
     files: Files,
     replica: Replica<TftpState>,
     controls: Controls,
+    metrics: Metrics,
     sources: SourceControl,
     /// Whether this process is an edge cache, whose files are read-only.
     is_cache: bool,
@@ -38,7 +41,7 @@ impl Adapter {
     pub(super) fn new(
         files: Files,
         replica: Replica<TftpState>,
-        controls: Controls,
+        (controls, metrics): (Controls, Metrics),
         sources: SourceControl,
         is_cache: bool,
     ) -> Self {
@@ -46,6 +49,7 @@ impl Adapter {
             files,
             replica,
             controls,
+            metrics,
             sources,
             is_cache,
         }
@@ -112,6 +116,10 @@ fn put_error(error: PutError) -> FileError {
 }
 
 impl FileStore for Adapter {
+    fn boot(&self) -> Option<&dyn BootInventory> {
+        Some(self)
+    }
+
     fn trash(&self) -> Option<&dyn Trash> {
         (!self.is_cache).then_some(self)
     }

@@ -33,7 +33,7 @@ pub(super) fn history(
             omitted: devices.len().saturating_sub(limit),
             devices: devices.into_iter().take(limit).map(device).collect(),
             missed: missed.collect(),
-            proxy_dhcp: dhcp.borrow().map(|dhcp| ProxyDhcp {
+            proxy_dhcp: dhcp.borrow().as_ref().map(|dhcp| ProxyDhcp {
                 answer_all: dhcp.answers_all,
             }),
         }

@@ -9,7 +9,7 @@ use operator_api::config::{NameRule, Template, TftpSettings};
 use tftp::names::map_file::MapFile;
 use tftp::names::{Action, Names, RuleSettings};
 use tftp::path::FilePath;
-use tftp::{Naming, Users};
+use tftp::{Naming, Users, WebPort};
 
 pub(super) fn naming(
     tftp: &TftpSettings,
@@ -32,7 +32,11 @@ pub(super) fn naming(
     let users = users_file
         .map(|file| Reloadable::load("users file", vec![file], |contents| Users::parse(&contents[0])));
     let users = users.transpose().map_err(|reason| anyhow!(reason))?;
-    let naming = Naming::new(map_file, names, tftp.ignore_case).with_users(users);
+    let mut naming = Naming::new(map_file, names, tftp.ignore_case).with_users(users);
+    naming.web = tftp.http.as_ref().map(|http| WebPort {
+        port: http.listen.port(),
+        has_tls: http.tls.is_some(),
+    });
     let uploads = tftp.uploads.iter();
     let naming = naming.with_write_only(uploads.map(|rule| (rule.prefix.as_str(), rule.write_only)));
     Ok(naming.with_template_workers(template_worker))
@@ -78,7 +82,7 @@ fn rule(rule: &NameRule) -> anyhow::Result<tftp::names::NameRule> {
             window_size_max: rule.window_size_max,
             ignored_options: ignored.map(|name| name.to_ascii_lowercase()).collect(),
             tables: rule.template.as_ref().map(tables).transpose()?,
-            groups: Vec::new(),
+            ..RuleSettings::default()
         },
     })
 }

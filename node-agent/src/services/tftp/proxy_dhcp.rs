@@ -28,7 +28,7 @@ pub(super) fn beside(
         reconfigure: Arc::new(move |effective: &Effective| {
             reconfigure(effective)?;
             let options = options(&effective.config);
-            updates.send_if_modified(|current| std::mem::replace(current, options) != options);
+            updates.send_if_modified(|current| std::mem::replace(current, options.clone()) != options);
             Ok(())
         }),
         serving: Box::pin(async move {
@@ -47,8 +47,10 @@ fn options(config: &MemberConfig) -> Option<ProxyDhcpOptions> {
         return None;
     };
     let configured = tftp.proxy_dhcp.filter(|_| config.cache.is_none())?;
-    let mut addresses = config.addresses.iter();
-    let virtual_ip = addresses.find_map(|address| address.split('/').next()?.parse().ok());
+    let virtual_ips = Vec::from_iter(config.leader_addresses().filter_map(|address| match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }));
     let own = match tftp.listen.ip().to_canonical() {
         IpAddr::V4(address) => address,
         IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
@@ -56,7 +58,10 @@ fn options(config: &MemberConfig) -> Option<ProxyDhcpOptions> {
     let plain_http = tftp.http.as_ref().filter(|http| http.tls.is_none());
     Some(ProxyDhcpOptions {
         answers_all: configured.answer_all,
-        address: virtual_ip.map_or(ServerAddress::Own(own), ServerAddress::Virtual),
+        address: match virtual_ips.is_empty() {
+            true => ServerAddress::Own(own),
+            false => ServerAddress::Virtual(virtual_ips),
+        },
         tftp_port: tftp.listen.port(),
         http_port: plain_http.map(|http| http.listen.port()),
     })

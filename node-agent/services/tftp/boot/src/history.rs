@@ -171,7 +171,8 @@ impl History {
             for (index, record) in records.iter().enumerate() {
                 last = record.mac.or(last);
                 let next = || records.range(index..).find_map(|later| later.mac);
-                let is_loader = record.protocol != Protocol::Dhcp && crate::precedes_identity(&record.name);
+                let is_loader =
+                    record.protocol != Protocol::Dhcp && crate::route::precedes_identity(&record.name);
                 let mac = if is_loader {
                     next().or(last)
                 } else {

@@ -1,116 +1,232 @@
+use std::collections::BTreeMap;
+
 use expect_test::expect;
 use replication::{LogTime, State as _};
-use tftp_files::state::{Command, NewFile};
+use tftp_files::path::FilePath;
+use tftp_files::state::{Command, ContentHash, NewFile, Outcome, TftpState};
+use tftp_inventory::{
+    Action, Attachment, Change, Choice, Edit, Hold, Loader, Meaning, Migrated, Profile, Start, Target,
+};
 
-use super::script::{Cmdline, InvalidProfile, kernel_profile};
+use super::history::{Protocol, RequestRecord};
+use super::route::{Generated, is_void, route};
+use super::script::{Cmdline, InvalidCmdline, kernel_profile};
+use super::stage::Stage;
 use super::*;
 
 const MAC: &str = "52:54:00:12:34:56";
 const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
 
-fn state(assignments: &[(&str, Assignment)]) -> TftpState {
-    let files = assignments.iter().map(|(device, assignment)| {
-        let device: Device = device.parse().unwrap();
-        let script = assignment.script(&device);
-        NewFile {
-            path: device.path(),
-            content: ContentHash(Sha256::digest(&script).into()),
-            size: script.len() as u64,
-        }
-    });
-    let (mut state, time) = (TftpState::default(), LogTime { unix_ms: 1, index: 1 });
-    let command = Command::Put {
-        files: files.collect(),
-        files_max: 100,
-        content_bytes_max: 1 << 20,
+#[derive(Default)]
+struct Group {
+    state: TftpState,
+    index: u64,
+}
+
+fn machine() -> Identity {
+    Identity::parse(&format!("525400123456_{UUID}_")).unwrap()
+}
+
+fn debian() -> ProfileName {
+    "debian".parse().unwrap()
+}
+
+impl Group {
+    fn with_profile() -> Self {
+        let mut group = Self::default();
+        group.put("quorate-boot/profiles/debian/1-ks.j2");
+        let answers = Attachment {
+            stored: "1-ks.j2".to_owned(),
+            is_template: true,
+        };
+        let profile = Profile {
+            loader: Loader::Ipxe,
+            start: Start::Script("ks".to_owned()),
+            files: BTreeMap::from([("ks".to_owned(), answers)]),
+            is_unnamed: false,
+        };
+        group.change(Change::PutProfile(debian(), profile));
+        group
+    }
+
+    fn apply(&mut self, command: Command) -> Outcome {
+        self.index += 1;
+        let index = self.index;
+        self.state.apply(LogTime { unix_ms: 1, index }, command)
+    }
+
+    fn put(&mut self, path: &str) {
+        let file = NewFile {
+            path: FilePath::try_new(path).unwrap(),
+            content: ContentHash([1; 32]),
+            size: 1,
+        };
+        self.apply(Command::Put {
+            files: vec![file],
+            files_max: 100,
+            content_bytes_max: 1 << 20,
+        });
+    }
+
+    fn change(&mut self, change: Change) {
+        let outcome = self.apply(Command::Boot(Box::new(change)));
+        assert!(matches!(outcome, Outcome::Boot(Ok(_))), "{outcome:?}");
+    }
+
+    fn assign(&mut self, device: &str, target: Target) {
+        let edit = Edit {
+            variables: BTreeMap::from([("of".to_owned(), Some(device.to_owned()))]),
+            ..Edit::of(device.parse().unwrap(), Action::Assign(target))
+        };
+        self.change(Change::Edit {
+            edits: vec![edit],
+            request: self.index,
+            is_dry_run: false,
+        });
+    }
+
+    fn generated(&self, name: &str) -> Option<Generated> {
+        route(&self.state, &format!("/{ROOT}{name}"))?.generated
+    }
+
+    /// Restores the state from its snapshot, as from a backup.
+    fn restore(&mut self) {
+        self.index += 1000;
+        self.state.count_from(self.index);
+        self.state = TftpState::restore(&self.state.snapshot()).unwrap();
+    }
+}
+
+#[test]
+fn default_profile_applies_to_unknown_machines_but_makes_none_known() {
+    let mut group = Group::with_profile();
+    group.assign("default", Target::Always(debian()));
+    assert_eq!(Standing::of(&group.state, &machine()), Standing::Unknown);
+    assert!(script::selection(&group.state, &machine(), 1).ends_with("/profiles/debian/boot.ipxe\n"));
+    group.assign(UUID, Target::Local);
+    assert_eq!(Standing::of(&group.state, &machine()), Standing::Local);
+    assert_eq!(script::selection(&group.state, &machine(), 1), local_disk::IPXE);
+}
+
+#[test]
+fn ticket_in_the_selection_is_confirmed_and_turns_void_when_it_is_cancelled() {
+    let mut group = Group::with_profile();
+    let lagging = TftpState::restore(&group.state.snapshot()).unwrap();
+    group.assign(MAC, Target::Once(debian()));
+    let script = script::selection(&group.state, &machine(), 7);
+    let ticket = script
+        .lines()
+        .find_map(|line| line.strip_prefix("set quorate-once "))
+        .unwrap();
+    let Some(Generated::Receipt(Some(ticket))) =
+        group.generated(&format!("for/{}/booted/{ticket}", machine()))
+    else {
+        panic!("{script}");
     };
-    state.apply(time, command);
-    state
-}
-
-fn debian() -> Assignment {
-    Assignment::Always("debian".parse().unwrap())
-}
-
-#[test]
-fn the_most_specific_assignment_is_selected() {
-    let name = format!("/quorate-boot/select/525400123456_{UUID}_{}", hex::encode("A/1 "));
-    let mut assigned = Vec::new();
-    assert_eq!(stored_name(&state(&assigned), &name).unwrap(), LOCAL);
-    let swapped = "33221100-5544-7766-8899-aabbccddeeff";
-    for device in ["default", "serial:A/1", swapped, UUID, MAC] {
-        assigned.push((device, debian()));
-        let expected = device.parse::<Device>().unwrap().path();
-        assert_eq!(stored_name(&state(&assigned), &name).unwrap(), expected.as_str());
-    }
-    let other = stored_name(&state(&assigned), "quorate-boot/select/525400000001__");
-    assert_eq!(other.unwrap(), "quorate-boot/devices/default");
-    assert_eq!(stored_name(&state(&assigned), "select/525400123456__"), None);
-}
-
-#[test]
-fn a_default_profile_makes_no_device_known() {
-    let identity = Identity::parse(&format!("525400123456_{UUID}_")).unwrap();
-    let standing = |assignments: &[_]| Standing::of(&state(assignments), &identity);
-    assert_eq!(standing(&[("default", debian())]), Standing::Unknown);
-    assert_eq!(standing(&[(UUID, debian())]), Standing::Assigned);
+    group.change(Change::Confirm(ticket.clone()));
+    assert!(!is_void(&group.state, &ticket) && !is_void(&lagging, &ticket));
+    group.assign(MAC, Target::Local);
+    assert!(is_void(&group.state, &ticket));
     assert_eq!(
-        standing(&[(UUID, debian()), (MAC, Assignment::Local)]),
-        Standing::Local
+        group.generated("booted/x/index.html"),
+        Some(Generated::Receipt(None))
     );
 }
 
 #[test]
-fn devices_are_read_in_any_spelling_and_found_by_their_file() {
-    for spelling in ["52-54-00-AB-cd-EF", "5254.00ab.cdef", "525400ABCDEF"] {
-        assert_eq!(
-            spelling.parse::<Device>().unwrap().to_string(),
-            "52:54:00:ab:cd:ef"
-        );
-    }
-    for text in [MAC, UUID, "serial:../a b", "default"] {
-        let device: Device = text.parse().unwrap();
-        let file = device.path();
-        assert_eq!(
-            Device::from_file_name(&file.as_str()[DEVICES.len()..]),
-            Some(device)
-        );
-    }
-    for text in ["", "52:54:00:12:34", "serial:", "CZ123"] {
-        assert_eq!(text.parse::<Device>(), Err(InvalidDevice));
-    }
+fn stored_profile_script_is_served_but_cannot_skip_the_confirmation() {
+    let mut group = Group::with_profile();
+    assert_eq!(
+        group.generated("profiles/debian/boot.ipxe"),
+        Some(Generated::Profile(debian(), None))
+    );
+    group.put(&debian().script_path());
+    assert_eq!(group.generated("profiles/debian/boot.ipxe"), None);
+    let wrapper = Generated::Text(script::script_profile("boot.ipxe"));
+    assert_eq!(
+        group.generated("profiles/debian/quorate-once.ipxe"),
+        Some(wrapper)
+    );
 }
 
-/// Groups keep these files, and the server recognises them by their exact bytes.
 #[test]
-fn stored_assignments_keep_their_meaning() {
-    let (device, once) = (MAC.parse().unwrap(), Assignment::Once("debian".parse().unwrap()));
-    let all = [Assignment::Local, Assignment::RaspberryPi, debian(), once];
-    let scripts = all.each_ref().map(|assignment| assignment.script(&device));
-    expect![[r#"
-        #!ipxe
-        # The firmware boots the local disk.
-        #!ipxe
-        # The firmware of a Raspberry Pi loads its own files.
-        #!ipxe
-        chain --timeout 5000 ../profiles/debian/boot.ipxe
-        #!ipxe
-        set quorate-once mac-525400123456
-        chain --timeout 5000 ../profiles/debian/boot.ipxe
-    "#]]
-    .assert_eq(&scripts.concat());
+fn restore_holds_a_pending_boot_also_if_the_backup_has_it_as_a_script() {
+    let mut group = Group::with_profile();
+    group.assign(MAC, Target::Once(debian()));
+    group.restore();
+    assert_eq!(group.state.boot_choice(&machine()), Choice::Held(Hold::Restored));
+
+    let (mut group, device) = (Group::default(), Device::Mac(machine().mac));
+    group.put(&device.script_path());
+    group.restore();
+    group.change(Change::Migrate(vec![Migrated {
+        path: device.script_path(),
+        version: 1,
+        meaning: Meaning::Assignment(device, Target::Once(debian())),
+    }]));
+    assert_eq!(group.state.boot_choice(&machine()), Choice::Held(Hold::Restored));
+    assert_eq!(group.state.files().len(), 0);
+}
+
+#[test]
+fn templates_get_the_variables_only_of_a_machine_that_has_their_profile() {
+    let mut group = Group::with_profile();
+    group.assign(UUID, Target::Local);
+    assert!(!variables::may_render(&group.state, &debian(), &machine()));
+    group.assign("default", Target::Local);
+    group.assign(UUID, Target::Once(debian()));
+    assert!(variables::may_render(&group.state, &debian(), &machine()));
+    let variables = variables::of(group.state.inventory(), &debian(), Some(&machine()), "http://s");
+    expect![""].assert_eq(&String::from_iter(
+        variables.iter().map(|(name, value)| format!("{name}={value}\n")),
+    ));
+}
+
+#[test]
+fn stage_follows_the_requests_and_keeps_a_failure_during_retries() {
+    let mut requests = Vec::new();
+    let mut after = |protocol, name: &str, end: &str| {
+        let name = format!("{ROOT}{name}");
+        requests.push(RequestRecord {
+            id: 0,
+            unix_ms: 0,
+            protocol,
+            address: None,
+            mac: None,
+            file: if end == "complete" {
+                name.clone()
+            } else {
+                String::new()
+            },
+            name,
+            bytes: 0,
+            size: 0,
+            end: end.to_owned(),
+            reason: "why".to_owned(),
+        });
+        stage::of(&requests).unwrap()
+    };
+    let failed = Stage::Failed("quorate-boot/profiles/p/linux: why".to_owned());
+    assert_eq!(after(Protocol::Dhcp, "", "answered"), Stage::Offered);
+    assert_eq!(after(Protocol::Tftp, "start.ipxe", "complete"), Stage::Loading);
+    assert_eq!(after(Protocol::Http, "profiles/p/linux", "not_found"), failed);
+    assert_eq!(after(Protocol::Http, "failed/0x2d0c613b", "complete"), failed);
+    assert_eq!(after(Protocol::Http, "profiles/p/boot.ipxe", "complete"), failed);
+    assert_eq!(after(Protocol::Http, "booted/1", "complete"), Stage::Started);
     assert_eq!(
-        scripts.map(|script| Assignment::parse(script.as_bytes(), &device)),
-        all.map(Some)
+        after(Protocol::Http, "profiles/p/vendor-data", "not_found"),
+        Stage::Started
     );
-    assert_eq!(Assignment::parse(b"#!ipxe\nchain a/b/c\n", &device), None);
+    let stage = after(Protocol::Http, "failed/0x2e008001", "complete");
+    assert!(matches!(stage, Stage::Failed(why) if why.contains("check that it is a kernel")));
+    assert_eq!(after(Protocol::Http, "local.ipxe", "complete"), Stage::Local);
 }
 
 #[test]
 fn a_command_line_never_becomes_ipxe_commands() {
     for text in ["a ; shell", "a || b", "a && b", "a #b", "a\\", "a\u{1b}"] {
         assert!(
-            matches!(text.parse::<Cmdline>(), Err(InvalidProfile::Syntax(_))),
+            matches!(text.parse::<Cmdline>(), Err(InvalidCmdline::Syntax(_))),
             "{text}"
         );
     }
@@ -118,7 +234,4 @@ fn a_command_line_never_becomes_ipxe_commands() {
     let script = kernel_profile("k", &["i".to_owned()], &cmdline);
     let kernel = "kernel --timeout 5000 k initrd=initrd0 ds=nocloud;s=x shell --- quiet";
     assert_eq!(script.lines().nth(1), Some(kernel));
-    for name in ["", "..", "a/b", "a b", "local"] {
-        assert_eq!(name.parse::<ProfileName>(), Err(InvalidProfile::Name));
-    }
 }

@@ -7,6 +7,7 @@
 
 mod background;
 mod batch;
+mod boot;
 mod cache;
 mod change;
 mod error;
@@ -16,6 +17,7 @@ mod group;
 mod import;
 mod lag;
 mod list;
+mod mirror;
 mod open;
 mod partial;
 mod peer;
@@ -46,6 +48,7 @@ use crate::content::{BlobWriter, ContentError, ContentStore, Sealed};
 use crate::path::FilePath;
 use crate::state::{Actor, Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
 
+pub use boot::{BootError, BootReport};
 pub use cache::{Cache, FileCacheOptions, FileCacheStatus, FileUpstream};
 pub use change::{FILES_PER_ENTRY_MAX, StagedChange};
 pub use error::{GetError, PutError, RemoveError};
@@ -102,6 +105,8 @@ struct Inner<G: Group> {
     limits: watch::Sender<FileLimits>,
     sharing: watch::Sender<Option<Sharing>>,
     reviewer: Mutex<Option<review::Reviewer<G>>>,
+    /// Set on an edge cache.
+    upstream: Mutex<Option<boot::Upstream>>,
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
     /// Whether the last garbage collection has kept content only for the trash.
@@ -187,6 +192,7 @@ impl<G: Group> FilesOf<G> {
             limits: watch::Sender::new(limits),
             sharing: watch::Sender::new(None),
             reviewer: Mutex::default(),
+            upstream: Mutex::default(),
             lag: Mutex::default(),
             pins: Mutex::default(),
             has_trash_on_disk: AtomicBool::new(false),

@@ -1,10 +1,11 @@
-//! The replicated state machine of the TFTP service: the files and the running downloads. Pure.
+//! The replicated state machine of the TFTP service: the files, the running downloads and the boot inventory. Pure.
 //!
 //! The state holds no file data. Files and sessions reference content by SHA-256, and [`crate::content`] stores it on
 //! each member's disk. Content is *referenced* while a file or a live session points to it, so a download keeps its
 //! version when the file is replaced or removed. Any member may delete unreferenced content, but keeps that of the
 //! trash while it has room.
 
+mod boot;
 mod command;
 mod describe;
 mod folded;
@@ -23,6 +24,7 @@ use std::ops::Bound;
 
 use replication::{EntrySummary, LogTime, RestoreError, State};
 use serde::{Deserialize, Serialize};
+use tftp_inventory::Inventory;
 
 pub use command::{Command, NewFile, Outcome};
 pub use hash::{ContentHash, ParseHashError};
@@ -56,6 +58,7 @@ pub struct TftpState {
     origins: Origins,
     source_records: BTreeMap<String, SourceRecord>,
     trash: trash::Trash,
+    inventory: Inventory,
     /// Whether an entry of log format 7 has been applied.
     is_extended: bool,
     /// Set only while a [`Command::By`] is being applied.
@@ -440,6 +443,7 @@ impl State for TftpState {
             } => self.undelete(at, &ids, files_max, content_bytes_max),
             Command::Purge { ids } => self.purge(&ids),
             Command::Source { source, change } => self.change_source(at, &source, change),
+            Command::Boot(change) => self.change_boot(at, *change),
         }
     }
 
@@ -456,6 +460,7 @@ impl State for TftpState {
     }
 
     fn count_from(&mut self, number: u64) {
+        self.note_restore(number);
         if self.is_extended {
             self.source_records.clear();
             self.trash.count_from(number);

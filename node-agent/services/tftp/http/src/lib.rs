@@ -217,7 +217,7 @@ impl HttpServer {
             Err(response) => return (response, None),
         };
         let path = match named {
-            Resolution::File(path, terms) if terms.tables.is_some() => {
+            Resolution::File(path, terms) if terms.tables.is_some() || terms.generated.is_some() => {
                 return self.render((request, client), (path, terms), declined).await;
             }
             Resolution::File(path, _) => path,
@@ -231,9 +231,6 @@ impl HttpServer {
         };
         let is_upload = self.controls.settings().uploads.covers(&path);
         let media = Media::of([path.as_str(), &request.name], is_upload);
-        if let Err(why) = tftp_boot::once::confirm(&self.files, &request.name).await {
-            return (HttpResponse::text(Status::Unavailable, why), None);
-        }
         match self.files.open(&path).await {
             Ok(file) => (
                 request.respond(&file.version, media),

@@ -1,16 +1,17 @@
-//! Responds with a rendered template.
+//! Responds with a rendered template, or a generated boot script.
 
 use std::net::IpAddr;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tftp_files::path::FilePath;
+use tftp_rules::boot::BootFault;
 use tftp_rules::names::RuleSettings;
 use tftp_rules::template::TemplateRequest;
 use tftp_rules::templates::RenderError;
 
 use super::{BodySource, HttpServer, version_of};
-use crate::message::{HttpResponse, Media, Request, Status};
+use crate::message::{HttpResponse, Media, Method, Request, Status};
 
 impl HttpServer {
     /// Renders the template `path`. If it declines the request, as the `declined` ones have, the request is handled
@@ -29,13 +30,24 @@ impl HttpServer {
                 ..TemplateRequest::new(&request.name, client, request.server.map(|server| server.ip()))
             };
             let naming = self.controls.settings().naming.clone();
+            let respond = |bytes, path: FilePath| {
+                // A template's own extension often says only that it is a template.
+                let media = Media::of([&request.name, path.as_str()], true);
+                let response = request.respond(&version_of(&bytes), media);
+                (response, Some(BodySource::Memory(bytes, Some(path))))
+            };
+            if let Some(generated) = &terms.generated {
+                let is_get = request.method == Method::Get;
+                return match naming
+                    .generate(&self.files, (&path, generated), &asked, is_get)
+                    .await
+                {
+                    Ok(bytes) => respond(bytes, path),
+                    Err(fault) => (boot_refusal(&fault), None),
+                };
+            }
             match naming.render(&self.files, &path, &terms, &asked).await {
-                Ok(bytes) => {
-                    // A template's own extension often says only that it is a template.
-                    let media = Media::of([&request.name, path.as_str()], true);
-                    let response = request.respond(&version_of(&bytes), media);
-                    (response, Some(BodySource::Memory(bytes, Some(path))))
-                }
+                Ok(bytes) => respond(bytes, path),
                 Err(RenderError::Declined(_)) => {
                     self.respond(request, client, &[declined, &[path]].concat()).await
                 }
@@ -47,4 +59,13 @@ impl HttpServer {
         }
         .boxed()
     }
+}
+
+fn boot_refusal(fault: &BootFault) -> HttpResponse {
+    let status = match fault {
+        BootFault::Unavailable(_) => Status::Unavailable,
+        BootFault::Refused(_) => Status::Conflict,
+        BootFault::Faulty(_) => Status::ServerError,
+    };
+    HttpResponse::text(status, &fault.to_string())
 }

@@ -1,8 +1,12 @@
 //! The ProxyDHCP server. Every member listens, so that a new leader can answer at once, and only the member that serves
-//! TFTP answers. `message.rs` has the protocol.
+//! TFTP answers. `message.rs` has the protocol, `networks.rs` picks the server's address, and `decision.rs` the file.
 
+mod decision;
 mod message;
+mod networks;
 mod socket;
+mod stall;
+mod udp;
 
 use std::convert::Infallible;
 use std::io;
@@ -13,28 +17,36 @@ use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use replication::Replica;
 use tftp_boot::history::{Protocol, RequestRecord};
-use tftp_boot::{Platform, Standing};
-use tftp_files::path::FilePath;
+use tftp_boot::{Platform, Standing, grub};
 use tftp_files::state::TftpState;
 use tftp_protocol::packet::{PROBE_MODE, PROBE_RESPONSE};
 use tftp_requests::{Controls, Metrics, request_log};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
-use tracing::info;
+use tracing::{info, warn};
 
+use crate::decision::{Decision, Unanswered, decide};
 use crate::message::{BootRequest, Client, PROXY_PORT, SERVER_PORT, Server};
-use socket::{Arrival, DhcpSocket};
+use crate::networks::Delivery;
+use crate::socket::{Arrival, DhcpSocket};
+
+pub use networks::ServerAddress;
 
 const HEALTH_PART: &str = "ProxyDHCP";
 /// The only port at which firmware looks for a TFTP server.
 const TFTP_PORT: u16 = 69;
 /// Delay before the ports are opened again after an error.
 const OPEN_RETRY: Duration = Duration::from_secs(1);
+/// How often the history is searched for machines that have stalled, and how many times after the last offer.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const STALL_CHECKS: usize = 24;
 /// The size of an Ethernet frame's payload. Boot clients send less than half of it.
 const MESSAGE_BYTES_MAX: usize = 1500;
+const WITHOUT_RAW_SOCKET: &str = "without CAP_NET_RAW, ProxyDHCP answers relays only at a virtual IP, and dnsmasq on \
+                                  this machine needs `bind-interfaces`";
 
 /// Configuration of the ProxyDHCP server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyDhcpOptions {
     /// Whether devices without an assignment of their own get an answer too.
     pub answers_all: bool,
@@ -46,24 +58,13 @@ pub struct ProxyDhcpOptions {
     pub http_port: Option<u16>,
 }
 
-/// The address that ProxyDHCP names as the boot server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ServerAddress {
-    /// The group's virtual IP. DHCP relays can forward to it.
-    Virtual(Ipv4Addr),
-    /// The address that the TFTP server listens on. If it is unspecified: that of the interface that the client is on.
-    Own(Ipv4Addr),
-}
-
 /// Tells network boot clients where to boot from. It never hands out an IP address.
 pub struct ProxyDhcp {
     replica: Replica<TftpState>,
     controls: Controls,
     metrics: Metrics,
+    offered: Notify,
 }
-
-/// Why a boot client gets no answer: a value of the label `result`, and details for the administrator.
-type Unanswered = (&'static str, String);
 
 impl ProxyDhcp {
     /// Creates the server for the TFTP server with these `controls` and `metrics`.
@@ -73,6 +74,7 @@ impl ProxyDhcp {
             replica,
             controls,
             metrics,
+            offered: Notify::const_new(),
         }
     }
 
@@ -83,9 +85,9 @@ impl ProxyDhcp {
     ) -> BoxFuture<'static, Infallible> {
         Box::pin(async move {
             loop {
-                let current = *options.borrow_and_update();
+                let current = options.borrow_and_update().clone();
                 let serving = async {
-                    match current {
+                    match &current {
                         Some(current) => self.serve_with(current).await,
                         None => self.replica.health().well(HEALTH_PART),
                     }
@@ -94,12 +96,13 @@ impl ProxyDhcp {
                 tokio::select! {
                     Ok(()) = options.changed() => {}
                     never = serving => return never,
+                    never = self.report_stalls() => return never,
                 }
             }
         })
     }
 
-    async fn serve_with(&self, options: ProxyDhcpOptions) {
+    async fn serve_with(&self, options: &ProxyDhcpOptions) {
         let (health, port) = (self.replica.health(), options.tftp_port);
         if port != TFTP_PORT {
             let why =
@@ -108,7 +111,7 @@ impl ProxyDhcp {
         }
         loop {
             let served = async {
-                let sockets = open(options.address)?;
+                let sockets = open(&options.address)?;
                 health.well(HEALTH_PART);
                 try_join_all(sockets.iter().map(|socket| self.receive(socket, options))).await
             };
@@ -119,61 +122,90 @@ impl ProxyDhcp {
         }
     }
 
-    async fn receive(&self, socket: &DhcpSocket, options: ProxyDhcpOptions) -> io::Result<()> {
+    async fn receive(&self, socket: &DhcpSocket, options: &ProxyDhcpOptions) -> io::Result<()> {
         let mut buffer = [0; MESSAGE_BYTES_MAX];
         loop {
-            let (length, arrival) = socket.receive(&mut buffer).await?;
-            let serves = (self.replica.lease().is_valid() || *self.controls.read_only.borrow())
-                && self.replica.rules().is_ok();
-            if serves && buffer[..length] == *PROBE_MODE.as_bytes() {
+            let (payload, arrival) = socket.receive(&mut buffer).await?;
+            let serves = self.serves();
+            if serves && payload == PROBE_MODE.as_bytes() {
                 // The sender reports a lost response.
                 socket
                     .send(PROBE_RESPONSE.as_bytes(), arrival.local, arrival.from, &arrival)
                     .ok();
-            } else if let Some(request) =
-                BootRequest::decode(&buffer[..length], socket.port()).filter(|_| serves)
-                && let Some(address) = server_address(options.address, &request, &arrival)
-            {
-                let server = Server {
-                    address,
-                    http_port: options.http_port,
-                };
-                let answered = self.admit(&request, options).and_then(|()| {
-                    let response = request.respond(server).map_err(|why| ("unsupported", why))?;
-                    let sent = socket.send(&response, address, request.destination(arrival.from), &arrival);
-                    sent.map_err(|error| ("failed", error.to_string()))
-                });
-                self.note(&request, &arrival, answered);
+            } else if let Some(request) = BootRequest::decode(payload, socket.port()).filter(|_| serves) {
+                self.answer(socket, request, &arrival, options);
             }
         }
     }
 
-    /// Checks that the device may boot, and that the group has the file for it.
-    fn admit(&self, request: &BootRequest<'_>, options: ProxyDhcpOptions) -> Result<(), Unanswered> {
-        self.replica.local(|state| {
-            match Standing::of(state, &request.identity) {
-                Standing::Local => {
-                    return Err(("local", "the device is assigned to its local disk".to_owned()));
-                }
-                Standing::Unknown if !options.answers_all => {
-                    return Err(("unknown", "no profile is assigned to the device".to_owned()));
-                }
-                Standing::Unknown | Standing::Assigned => {}
+    fn answer(
+        &self,
+        socket: &DhcpSocket,
+        mut request: BootRequest<'_>,
+        arrival: &Arrival,
+        options: &ProxyDhcpOptions,
+    ) {
+        let delivery = Delivery {
+            local: arrival.local,
+            is_broadcast: arrival.is_broadcast,
+            is_relayed: request.is_relayed(),
+            subnets: if arrival.is_broadcast {
+                arrival.subnets()
+            } else {
+                Vec::new()
+            },
+        };
+        let Some(address) = options.address.choose(&delivery) else {
+            let standing = self.replica.local(|state| Standing::of(state, &request.identity));
+            let is_expected = matches!(standing, Standing::Assigned | Standing::RaspberryPi);
+            if let Some(why) = options.address.why_unserved(&delivery).filter(|_| is_expected) {
+                self.note(&request, arrival, Err(("other_network", why)));
             }
-            let is_stored = |file| FilePath::try_new(file).is_ok_and(|path| state.lookup(&path).is_some());
-            match request.file().filter(|file| !is_stored(file)) {
-                Some(file) => Err((
-                    "no_loader",
-                    format!("{file} is missing: see `quorate-agent boot --loaders`"),
-                )),
-                None => Ok(()),
+            return;
+        };
+        let server = Server {
+            address,
+            http_port: options.http_port,
+        };
+        let answered = self.admit(&request, options).and_then(|decision| {
+            request.client = decision.client;
+            let refusal = if decision.is_local { "local" } else { "unsupported" };
+            let response = request
+                .respond(server, &decision.file)
+                .map_err(|why| (refusal, why))?;
+            let sent = socket.send(&response, address, request.destination(arrival.from), arrival);
+            sent.map_err(|error| ("failed", error.to_string()))?;
+            self.offered.notify_one();
+            match decision.client {
+                Client::UBoot(_) => Err(("unsupported", u_boot_remedy(&decision.file, address))),
+                _ => Ok(decision),
             }
-        })
+        });
+        self.note(&request, arrival, answered);
     }
 
-    fn note(&self, request: &BootRequest<'_>, arrival: &Arrival, answered: Result<(), Unanswered>) {
-        let file = request.file().filter(|_| answered.is_ok()).unwrap_or_default();
-        let (result, reason) = answered.err().unwrap_or(("answered", String::new()));
+    /// Checks that the device may boot, and that the group has the file for it.
+    fn admit(&self, request: &BootRequest<'_>, options: &ProxyDhcpOptions) -> Result<Decision, Unanswered> {
+        let asking = (request.client, &request.identity);
+        let decision = self
+            .replica
+            .local(|state| decide(state, asking, options.answers_all))?;
+        let is_left =
+            |record: &RequestRecord, now_ms| grub::leaves_to_firmware(record, request.identity.mac, now_ms);
+        if decision.is_local && decision.file.ends_with(grub::SHIM) && self.metrics.request_log().has(is_left)
+        {
+            let why = "GRUB has found no system on the disks, or several, so the firmware chooses";
+            return Err(("local", why.to_owned()));
+        }
+        Ok(decision)
+    }
+
+    fn note(&self, request: &BootRequest<'_>, arrival: &Arrival, answered: Result<Decision, Unanswered>) {
+        let (result, file, reason) = match answered {
+            Ok(decision) if decision.is_local => ("local", decision.file, decision.remark),
+            Ok(decision) => ("answered", decision.file, decision.remark),
+            Err((result, reason)) => (result, String::new(), reason),
+        };
         let (mac, client) = (request.identity.mac, client_name(request.client));
         let uuid = request.identity.uuid.map(tracing::field::display);
         info!(%mac, uuid, client, file, result, reason, "ProxyDHCP request");
@@ -181,40 +213,91 @@ impl ProxyDhcp {
         let address = (!request.is_discover).then(|| (*arrival.from.ip()).into());
         self.metrics.request_log().note(RequestRecord {
             mac: Some(mac),
-            file: file.to_owned(),
+            file,
             end: result.to_owned(),
             reason,
             ..request_log::record(Protocol::Dhcp, address, client)
         });
     }
+
+    /// Adds the likely cause to the history of each machine that has stopped after an offer.
+    async fn report_stalls(&self) -> Infallible {
+        loop {
+            self.offered.notified().await;
+            for _ in 0..STALL_CHECKS {
+                sleep(STALL_CHECK_INTERVAL).await;
+                let metrics = self.metrics.clone();
+                if self.serves() {
+                    // It fails only while the process ends.
+                    base::blocking(move || note_stalls(&metrics)).await.ok();
+                }
+            }
+        }
+    }
+
+    fn serves(&self) -> bool {
+        (self.replica.lease().is_valid() || *self.controls.read_only.borrow()) && self.replica.rules().is_ok()
+    }
 }
 
-/// Opens the ports. None is bound to port 67 of the machine's own addresses, where it would take the unicast packets of
-/// a DHCP server on the same machine.
-fn open(address: ServerAddress) -> io::Result<Vec<DhcpSocket>> {
-    let mut sockets = vec![DhcpSocket::bind(Ipv4Addr::BROADCAST, SERVER_PORT)?];
-    match address {
-        ServerAddress::Virtual(address) => {
-            sockets.push(DhcpSocket::bind(address, SERVER_PORT)?);
-            sockets.push(DhcpSocket::bind(address, PROXY_PORT)?);
+fn note_stalls(metrics: &Metrics) {
+    for device in metrics.history().devices() {
+        let record = request_log::record(Protocol::Dhcp, None, "no request");
+        if let Some((mac, reason)) = device.mac.zip(stall::cause(&device.requests, record.unix_ms)) {
+            info!(%mac, reason, "a network boot has stalled");
+            metrics.request_log().note(RequestRecord {
+                mac: Some(mac),
+                end: stall::STALLED.to_owned(),
+                reason,
+                ..record
+            });
         }
-        ServerAddress::Own(address) => sockets.push(DhcpSocket::bind(address, PROXY_PORT)?),
+    }
+}
+
+fn u_boot_remedy(file: &str, server: Ipv4Addr) -> String {
+    let file = if file.is_empty() {
+        "quorate-boot/loaders/CPU.efi"
+    } else {
+        file
+    };
+    format!(
+        "U-Boot ignores ProxyDHCP, so the DHCP server must name the file (dnsmasq: dhcp-boot={file},,{server})"
+    )
+}
+
+/// Opens the ports. The error names the remedy if another process has one of them.
+fn open(address: &ServerAddress) -> io::Result<Vec<DhcpSocket>> {
+    let (served, virtual_ips) = match address {
+        ServerAddress::Virtual(addresses) => (&addresses[..], &addresses[..]),
+        ServerAddress::Own(address) => (std::slice::from_ref(address), &[][..]),
+    };
+    let mut sockets = bind_all(
+        served,
+        PROXY_PORT,
+        "stop the other PXE server, such as dnsmasq with `pxe-service`",
+    )?;
+    match DhcpSocket::raw(SERVER_PORT) {
+        Ok(socket) => sockets.push(socket),
+        Err(error) => {
+            // None is bound to the machine's own addresses, where it would take the unicast packets of a DHCP server.
+            let addresses = [&[Ipv4Addr::BROADCAST], virtual_ips].concat();
+            let remedy = "grant this process CAP_NET_RAW, or set `bind-interfaces` in dnsmasq";
+            sockets.extend(bind_all(&addresses, SERVER_PORT, remedy)?);
+            warn!(%error, "{WITHOUT_RAW_SOCKET}");
+        }
     }
     Ok(sockets)
 }
 
-/// The address to name in the response; `None` for a broadcast in a network that the server does not serve.
-fn server_address(
-    configured: ServerAddress,
-    request: &BootRequest<'_>,
-    arrival: &Arrival,
-) -> Option<Ipv4Addr> {
-    let address = match configured {
-        ServerAddress::Own(address) if address.is_unspecified() => arrival.local,
-        ServerAddress::Own(address) | ServerAddress::Virtual(address) => address,
-    };
-    let is_broadcast = request.is_discover && !request.is_relayed();
-    (!is_broadcast || arrival.is_on_link(address)).then_some(address)
+fn bind_all(addresses: &[Ipv4Addr], port: u16, remedy: &str) -> io::Result<Vec<DhcpSocket>> {
+    let sockets = addresses.iter().map(|address| DhcpSocket::bind(*address, port));
+    sockets
+        .collect::<io::Result<_>>()
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::AddrInUse => io::Error::new(error.kind(), format!("{error}; {remedy}")),
+            _ => error,
+        })
 }
 
 const fn client_name(client: Client) -> &'static str {
@@ -224,6 +307,7 @@ const fn client_name(client: Client) -> &'static str {
         Client::Http(_) => "UEFI HTTP",
         Client::Ipxe { .. } => "iPXE",
         Client::RaspberryPi => "Raspberry Pi",
+        Client::UBoot(_) => "U-Boot",
         Client::Unsupported(_) => "unknown firmware",
     }
 }

@@ -17,25 +17,32 @@ pub(crate) const PROXY_PORT: u16 = 4011;
 const CLIENT_PORT: u16 = 68;
 /// Relays may drop shorter messages (RFC 1542 §2.1).
 const MESSAGE_BYTES_MIN: usize = 300;
+/// Maximum length of a boot file's name: its field has 128 bytes, and ends with a zero (RFC 2131 §2).
+const FILE_BYTES_MAX: usize = 127;
 
 /// Option 43 for a BIOS: skip boot server discovery, and load `file` (PXE 2.1, table 2-1).
 const LOAD_FILE: &[u8] = b"\x06\x01\x08\xff";
 /// Option 43 for a Raspberry Pi, which looks for this menu item. The model 3B needs the three spaces.
 const PI_MENU: &[u8] = b"\x06\x01\x03\x0a\x04\x00PXE\x09\x17\x00\x00\x14Raspberry Pi Boot   \xff";
-/// The MAC address prefixes of Raspberry Pis, which otherwise look like a BIOS.
-const PI_PREFIXES: [[u8; 3]; 6] = [
+/// MAC address prefixes of Raspberry Pis, which otherwise look like a BIOS. An assignment identifies the others.
+const PI_PREFIXES: [[u8; 3]; 7] = [
     [0xb8, 0x27, 0xeb],
     [0xdc, 0xa6, 0x32],
     [0xe4, 0x5f, 0x01],
     [0x28, 0xcd, 0xc1],
     [0xd8, 0x3a, 0xdd],
     [0x2c, 0xcf, 0x67],
+    [0x88, 0xa2, 0x9e],
 ];
 /// The option in which iPXE lists its features, and those that matter here (iPXE's `features.h`).
 const IPXE_FEATURES: u8 = 175;
 const FEATURE_HTTP: u8 = 0x13;
 const FEATURE_BZIMAGE: u8 = 0x18;
 const FEATURE_EFI: u8 = 0x24;
+/// The value of that option that ranks a response above the DHCP server's, whose boot file iPXE would otherwise run.
+const IPXE_PRIORITY: &[u8] = b"\x01\x01\x01";
+/// U-Boot's value of option 94: version 0.0 of the network interface. In all else it poses as UEFI firmware.
+const U_BOOT_INTERFACE: &[u8] = b"\x01\x00\x00";
 /// The option for the prefix of further boot files (RFC 5071 §5).
 const PATH_PREFIX: u8 = 210;
 
@@ -53,6 +60,19 @@ pub(crate) enum Client {
     RaspberryPi,
     /// Firmware with this unknown value of option 93.
     Unsupported(u16),
+    /// U-Boot, with its platform if it states one. Few builds read a proxy's offer.
+    UBoot(Option<Platform>),
+}
+
+impl Client {
+    /// The platform of firmware that loads a program.
+    pub(crate) const fn platform(self) -> Option<Platform> {
+        match self {
+            Self::Pxe(platform) | Self::Http(platform) => Some(platform),
+            Self::UBoot(platform) => platform,
+            Self::Ipxe { .. } | Self::RaspberryPi | Self::Unsupported(_) => None,
+        }
+    }
 }
 
 /// Where clients reach the group.
@@ -115,25 +135,16 @@ impl<'a> BootRequest<'a> {
         }
     }
 
-    /// The group's file that this client is to load; `None` if it picks its own.
-    pub(crate) const fn file(&self) -> Option<&'static str> {
-        match self.client {
-            Client::Pxe(platform) | Client::Http(platform) => Some(platform.loader()),
-            Client::Ipxe { .. } => Some(tftp_boot::START),
-            Client::RaspberryPi | Client::Unsupported(_) => None,
-        }
-    }
-
-    /// Encodes the OFFER or ACK. The error tells the administrator why this client cannot boot.
-    pub(crate) fn respond(&self, server: Server) -> Result<Vec<u8>, String> {
-        let (address, file) = (server.address, self.file().unwrap_or_default());
+    /// Encodes the OFFER or ACK of the group's `file`. The error tells the administrator why this client cannot boot.
+    pub(crate) fn respond(&self, server: Server, file: &str) -> Result<Vec<u8>, String> {
+        let address = server.address;
         let http = server.http_port.map(|port| format!("http://{address}:{port}/"));
         let vendor = |options: &[u8]| Some(DhcpOption::VendorExtensions(options.to_vec()));
         let (file, extra) = match self.client {
             Client::Pxe(Platform::Bios) => (file.to_owned(), vendor(LOAD_FILE)),
             // Some UEFI firmware drops an offer with option 43. Without it, all ask again on the proxy's port.
             Client::Pxe(_) if self.is_discover => (String::new(), None),
-            Client::Pxe(_) => (file.to_owned(), None),
+            Client::Pxe(_) | Client::UBoot(_) => (file.to_owned(), None),
             Client::Http(_) => {
                 let http = http.ok_or("UEFI HTTP boot needs the option `http`, without TLS")?;
                 (format!("{http}{file}"), None)
@@ -149,7 +160,17 @@ impl<'a> BootRequest<'a> {
             Client::RaspberryPi => (String::new(), vendor(PI_MENU)),
             Client::Unsupported(code) => return Err(format!("client architecture {code} is not supported")),
         };
+        if file.len() > FILE_BYTES_MAX {
+            return Err(format!(
+                "shorten the name of the profile or its loader: DHCP allows {FILE_BYTES_MAX} bytes for {file}"
+            ));
+        }
         let mut response = self.response(address);
+        if let Client::Ipxe { .. } = self.client {
+            response
+                .opts_mut()
+                .insert(raw(IPXE_FEATURES.into(), IPXE_PRIORITY.to_vec()));
+        }
         if !file.is_empty() {
             response.set_fname_str(&file);
         }
@@ -202,11 +223,16 @@ impl<'a> BootRequest<'a> {
 fn client(message: &borrowed::Message<'_>, mac: Mac) -> Option<Client> {
     let class = option(message, OptionCode::ClassIdentifier)?;
     let is_http = class.starts_with(b"HTTPClient");
-    if !is_http && !class.starts_with(b"PXEClient") {
-        return None;
+    let architecture = option(message, OptionCode::ClientSystemArchitecture);
+    let architecture = architecture.and_then(|value| Some(u16::from_be_bytes(*value.first_chunk()?)));
+    if class.starts_with(b"U-Boot") {
+        return Some(Client::UBoot(
+            architecture
+                .and_then(platform)
+                .filter(|platform| *platform != Platform::Bios),
+        ));
     }
-    let architecture = option(message, OptionCode::ClientSystemArchitecture)?;
-    let architecture = u16::from_be_bytes(*architecture.first_chunk()?);
+    let architecture = architecture.filter(|_| is_http || class.starts_with(b"PXEClient"))?;
     if option(message, OptionCode::UserClass).is_some_and(|class| class.ends_with(b"iPXE")) {
         let features = option(message, IPXE_FEATURES.into());
         let has = |feature: u8| {
@@ -220,21 +246,29 @@ fn client(message: &borrowed::Message<'_>, mac: Mac) -> Option<Client> {
             });
         }
     }
-    // The values are IANA's for option 93. RFC 4578 swaps 7 and 9, and x86-64 firmware uses both.
-    let platform = match architecture {
-        0 if PI_PREFIXES.iter().any(|prefix| mac.0.starts_with(prefix)) => return Some(Client::RaspberryPi),
-        0 => Platform::Bios,
-        6 | 15 => Platform::UefiX86,
-        7 | 9 | 16 => Platform::UefiX64,
-        10 | 18 => Platform::UefiArm32,
-        11 | 19 => Platform::UefiArm64,
-        other => return Some(Client::Unsupported(other)),
-    };
-    Some(if is_http {
-        Client::Http(platform)
-    } else {
-        Client::Pxe(platform)
+    let is_u_boot =
+        option(message, OptionCode::ClientNetworkInterface).is_some_and(|value| value == U_BOOT_INTERFACE);
+    Some(match platform(architecture) {
+        None => Client::Unsupported(architecture),
+        Some(Platform::Bios) if PI_PREFIXES.iter().any(|prefix| mac.0.starts_with(prefix)) => {
+            Client::RaspberryPi
+        }
+        Some(platform) if is_http => Client::Http(platform),
+        Some(platform) if is_u_boot && platform != Platform::Bios => Client::UBoot(Some(platform)),
+        Some(platform) => Client::Pxe(platform),
     })
+}
+
+/// The values are IANA's for option 93. RFC 4578 swaps 7 and 9, and x86-64 firmware uses both.
+const fn platform(architecture: u16) -> Option<Platform> {
+    match architecture {
+        0 => Some(Platform::Bios),
+        6 | 15 => Some(Platform::UefiX86),
+        7 | 9 | 16 => Some(Platform::UefiX64),
+        10 | 18 | 21 => Some(Platform::UefiArm32),
+        11 | 19 | 22 => Some(Platform::UefiArm64),
+        _ => None,
+    }
 }
 
 /// Reads an option's bytes. The library's typed decoding stops at the first malformed option, which old ROMs send.

@@ -48,11 +48,12 @@ const UPLOADS: [&str; 7] = [
 ];
 
 /// The values of the label `result` of ProxyDHCP requests.
-const DHCP_REQUESTS: [&str; 6] = [
+const DHCP_REQUESTS: [&str; 7] = [
     "answered",
     "failed",
     "local",
     "no_loader",
+    "other_network",
     "unknown",
     "unsupported",
 ];

@@ -4,6 +4,7 @@
 //! [`names`] and [`template`] are pure. [`Naming`] applies them to the group's files, and renders templates in worker
 //! processes.
 
+pub mod boot;
 mod memory;
 pub mod names;
 pub mod naming;

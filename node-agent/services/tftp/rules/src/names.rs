@@ -69,6 +69,8 @@ pub struct RuleSettings {
     pub tables: Option<Vec<FilePath>>,
     /// The named capture groups of all matching patterns, with the captured text.
     pub groups: Vec<(String, String)>,
+    /// The response, if the name is one that the server generates for booting machines. No rule sets it.
+    pub generated: Option<Box<tftp_boot::route::Generated>>,
 }
 
 /// The result of resolving a requested name.
@@ -497,7 +499,7 @@ mod tests {
                 rule 1 (``) matches and keeps the name
                 rule 2 (`^a`) matches and keeps the name
                 the file `a` exists
-                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [] })
+                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [], generated: None })
             "#]],
         );
     }

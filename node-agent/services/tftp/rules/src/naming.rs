@@ -13,6 +13,7 @@ use tftp_files::state::TftpState;
 use tftp_protocol::packet::REQUEST_BYTES_MAX;
 
 use super::Uploads;
+use super::boot::WebPort;
 use super::memory::ResponseMemory;
 use super::templates::Templates;
 use super::users::Users;
@@ -37,6 +38,8 @@ pub struct Naming {
     pub templates: Templates,
     /// The memory budget of rendered templates and listings.
     pub memory: ResponseMemory,
+    /// The group's HTTP port, if it has one.
+    pub web: Option<WebPort>,
 }
 
 impl Naming {
@@ -51,6 +54,7 @@ impl Naming {
             write_only: Vec::new(),
             templates: Templates::default(),
             memory: ResponseMemory::default(),
+            web: None,
         }
     }
 
@@ -122,14 +126,42 @@ impl Naming {
             return Resolution::Missing(None);
         };
         let asked = NameRequest { name, ..asked };
-        let stored = tftp_boot::stored_name(state, asked.name);
-        if let Some(stored) = &stored {
-            note(format_args!("the boot assignments select `{stored}`"));
-        }
+        let Some(route) = tftp_boot::route::route(state, name) else {
+            return self.resolve_file(state, (asked, None), login, declined, note);
+        };
+        note(format_args!(
+            "for network boot, the name means `{}`",
+            route.name.escape_debug()
+        ));
         let asked = NameRequest {
-            name: stored.as_deref().unwrap_or(asked.name),
+            name: &route.name,
             ..asked
         };
+        let virtual_file = route.generated.as_ref().map(|_| route.name.as_str());
+        match (
+            self.resolve_file(state, (asked, virtual_file), login, declined, note),
+            route.generated,
+        ) {
+            // A rule's fallback for all names must not tell a machine that its one-time boot is recorded.
+            (Resolution::File(path, mut terms), Some(generated))
+                if path.as_str() == route.name || generated.is_verdict() =>
+            {
+                terms.generated = Some(Box::new(generated));
+                Resolution::File(path, terms)
+            }
+            (named, _) => named,
+        }
+    }
+
+    /// Applies the rules to a name. `virtual_file` counts as existing.
+    fn resolve_file(
+        &self,
+        state: &TftpState,
+        (asked, virtual_file): (NameRequest<'_>, Option<&str>),
+        login: &Login,
+        declined: &[FilePath],
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Resolution {
         let is_folded = Cell::new(false);
         let write_only = RefCell::new(None);
         let find = |path: &FilePath| {
@@ -138,7 +170,8 @@ impl Naming {
                 write_only.replace(Some(path.clone()));
                 return None;
             }
-            let found = self.find(state, path);
+            let found = (virtual_file == Some(path.as_str())).then(|| path.clone());
+            let found = found.or_else(|| self.find(state, path));
             let found = found.filter(|found| !self.is_write_only(found) && !declined.contains(found));
             found.inspect(|found| is_folded.set(found != path))
         };

@@ -2,6 +2,7 @@
 //!
 //! A change of these files that would make a template fail is refused; see `review`.
 
+mod attached;
 mod faults;
 mod guard;
 mod inputs;

@@ -13,6 +13,7 @@ use tftp_protocol::netascii;
 use tftp_protocol::packet::{self, ErrorCode, Mode, Request};
 use tftp_protocol::refusal::Refusal;
 use tftp_requests::LiveSettings;
+use tftp_rules::boot::BootFault;
 use tftp_rules::names::map_file::NameRequest;
 use tftp_rules::names::{Login, Resolution, RuleSettings};
 use tftp_rules::template::TemplateRequest;
@@ -166,9 +167,6 @@ pub(crate) async fn open(
             return uncommitted(&context, key, &error);
         }
     }
-    if let Err(why) = tftp_boot::once::confirm(&context.options.files, &request.path).await {
-        return Opened::Refused(Refusal::new(ErrorCode::NotDefined, why, "busy"));
-    }
     for _ in 0..REOPEN_MAX {
         let (fixed, rendered) = match agree(&context, key, &request, &wanted).await {
             Ok((fixed, Record::Log(rendered))) => (fixed, rendered),
@@ -286,10 +284,6 @@ async fn agree(
 ) -> Result<(NewSession, Record), Refusal> {
     let (wanted, bytes) = render(context, key, request, wanted).await?;
     let ReadRequest { path, mode, .. } = &wanted;
-    let file = context
-        .replica
-        .local(|state| state.lookup(path))
-        .ok_or_else(|| missing(context, path))?;
     let rendered = match bytes {
         Some(mut bytes) if bytes.len() <= volatile::RENDERED_BYTES_MAX && context.volatile.admit(&key) => {
             let content = ContentHash::of(&bytes);
@@ -304,9 +298,12 @@ async fn agree(
         Some(bytes) => Some(store_rendered(context, key, path, bytes).await?),
         None => None,
     };
-    let (content, size) = rendered.as_ref().map_or((file.content, file.size), |rendered| {
-        (rendered.content, rendered.size)
-    });
+    let file = || context.replica.local(|state| state.lookup(path));
+    let stored = rendered
+        .as_ref()
+        .map(|rendered| (rendered.content, rendered.size));
+    let stored = stored.or_else(|| file().map(|file| (file.content, file.size)));
+    let (content, size) = stored.ok_or_else(|| missing(context, path))?;
     let unreadable = |error: String| unreadable(path, &error);
     let store = &context.options.store;
     // The conversion reads the whole content, and may find that it is damaged.
@@ -372,7 +369,7 @@ pub(super) fn unreadable(path: &FilePath, error: &str) -> Refusal {
     )
 }
 
-/// Renders the file for this client, if the name rules mark it as a template. If the template declines the request, the
+/// Renders the file for this client, if the name rules mark it as a template, or generates a boot script. If the template declines the request, the
 /// rules' next name takes its place. Returns the file that the client gets, with its bytes if it is a template.
 pub(super) async fn render(
     context: &Context,
@@ -381,9 +378,15 @@ pub(super) async fn render(
     wanted: &ReadRequest,
 ) -> Result<(ReadRequest, Option<Bytes>), Refusal> {
     let (mut wanted, mut declined) = (wanted.clone(), Vec::new());
-    while wanted.terms.tables.is_some() {
+    while wanted.terms.tables.is_some() || wanted.terms.generated.is_some() {
         let asked = TemplateRequest::new(&request.path, key.client(), Some(key.local().ip()));
         let (naming, files) = (context.settings().naming.clone(), &context.options.files);
+        if let Some(generated) = &wanted.terms.generated {
+            let bytes = naming
+                .generate(files, (&wanted.path, generated), &asked, true)
+                .await;
+            return Ok((wanted, Some(bytes.map_err(boot_refusal)?)));
+        }
         match naming.render(files, &wanted.path, &wanted.terms, &asked).await {
             Ok(bytes) => return Ok((wanted, Some(bytes))),
             Err(RenderError::Declined(_)) => declined.push(wanted.path),
@@ -392,6 +395,14 @@ pub(super) async fn render(
         wanted = check_without(context, key, request, &declined)?;
     }
     Ok((wanted, None))
+}
+
+fn boot_refusal(fault: BootFault) -> Refusal {
+    match fault {
+        BootFault::Unavailable(why) => Refusal::new(ErrorCode::NotDefined, why, "busy"),
+        BootFault::Refused(why) => Refusal::new(ErrorCode::AccessViolation, why, "refused"),
+        BootFault::Faulty(why) => Refusal::new(ErrorCode::NotDefined, why, "not_made"),
+    }
 }
 
 /// Stores the rendered template `path` on a quorum.

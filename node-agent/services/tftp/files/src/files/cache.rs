@@ -31,6 +31,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+use super::boot::Upstream;
 use super::list::{self, List, Part};
 use super::peer::{ContentResponse, Request, decode_listed, decode_response, encode_request};
 use super::{FilesOf, Group, lock};
@@ -197,6 +198,11 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         (own, near): (String, Vec<(String, L)>),
         options: FileCacheOptions,
     ) -> Self {
+        let upstream = link.clone();
+        *lock(&files.inner.upstream) = Some(Upstream(Arc::new(move |request| {
+            let link = upstream.clone();
+            Box::pin(async move { link.ask(0, request, None).await })
+        })));
         let inner = Inner {
             files,
             link,
@@ -225,6 +231,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         tokio::select! {
             never = self.watch_list() => never,
             never = self.keep_fetching() => never,
+            never = self.inner.files.keep_mirroring(&self.inner.link, &self.inner.options.prefixes) => never,
         }
     }
 

@@ -23,9 +23,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+use super::boot::BootReport;
 use super::change::Change;
 use super::forward::{Declined, ForwardedPut};
 use super::list::{self, List, Listed};
+use super::mirror::Cursor;
 use super::recent_lists::Query;
 use super::{FilesOf, Group, Inner, Pin, partial, sharing};
 use crate::content::{BlobKey, BlobWriter, CHUNK_BYTES, ContentError};
@@ -44,13 +46,13 @@ const WORKING_EVERY: Duration = Duration::from_secs(1);
 const WAN_MESSAGE_BYTES: usize = 16 << 10;
 
 /// Timeout of an edge cache's long poll. The response then confirms that its list is current.
-const LIST_WAIT: Duration = Duration::from_secs(60);
+pub(super) const LIST_WAIT: Duration = Duration::from_secs(60);
 
 /// Delay between a change and the response to a long poll, because changes come in bursts.
-const LIST_DEBOUNCE: Duration = Duration::from_millis(100);
+pub(super) const LIST_DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// How often a member checks during a long poll that it is still in contact with the leader.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A request about content. Members of different versions exchange it, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +86,13 @@ pub(super) enum Request {
     Record(String, SourceChange),
     /// Store these contents on disk. Members before log format 10 refuse it.
     Store(Vec<Bytes>),
+    /// Commit a booting machine's report. Only the leader accepts it. Members before log format 11 refuse this and the
+    /// following variants.
+    Report(BootReport),
+    /// Like `Report`, from an edge cache. Any member passes it to the leader.
+    RelayReport(BootReport),
+    /// Long poll for the devices and profiles that have changed; see `mirror.rs`.
+    Inventory(Option<Cursor>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,6 +272,11 @@ impl<G: Group> FilesOf<G> {
                 with_keepalives(async move { files.handle_record(source, change).await })
             }
             Ok(Request::Store(contents)) => with_keepalives(self.clone().handle_store(contents)),
+            Ok(Request::Report(report)) => with_keepalives(self.clone().handle_report(report, false)),
+            Ok(Request::RelayReport(report)) => with_keepalives(self.clone().handle_report(report, true)),
+            Ok(Request::Inventory(known)) => {
+                self.clone().handle_inventory(known, sharing::has_rules(request))
+            }
             Err(reason) => refused(&reason),
         }
     }

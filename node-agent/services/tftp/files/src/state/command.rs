@@ -1,6 +1,7 @@
 //! The commands in the Raft log, and their outcomes. Pure.
 
 use serde::{Deserialize, Serialize};
+use tftp_inventory::{Change, Edited, Refusal};
 
 use super::{Actor, ContentHash, NewSession, SessionId, SourceChange};
 use crate::path::FilePath;
@@ -124,6 +125,8 @@ pub enum Command {
         /// The change.
         change: SourceChange,
     },
+    /// Changes devices or profiles, and removes the files that this makes obsolete. It needs log format 11.
+    Boot(Box<Change>),
 }
 
 /// The metadata of a file to be stored.
@@ -177,4 +180,6 @@ pub enum Outcome {
     OfAnother,
     /// Rejected: the file already exists.
     Exists,
+    /// The result of a [`Command::Boot`].
+    Boot(Result<Vec<Edited>, Refusal>),
 }

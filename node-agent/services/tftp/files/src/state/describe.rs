@@ -1,6 +1,7 @@
 //! Human-readable descriptions of commands, for inspecting the Raft log.
 
 use replication::EntrySummary;
+use tftp_inventory::Change;
 
 use super::{Command, NewFile};
 
@@ -33,6 +34,7 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
             EntrySummary::of(ids.iter().map(|_| ("file purged from the trash", None::<&str>)))
         }
         Command::Source { source, .. } => EntrySummary::of([("state of a source recorded", Some(source))]),
+        Command::Boot(change) => EntrySummary::of([(describe_boot(change), None::<&str>)]),
         Command::Remove { path } => EntrySummary::of([("file removed", Some(path))]),
         Command::RemoveFrom { source, path } => EntrySummary::of([(
             "file removed from its source",
@@ -52,5 +54,18 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
         Command::Close { sessions } => {
             EntrySummary::of(sessions.iter().map(|_| ("download ended", None::<&str>)))
         }
+    }
+}
+
+const fn describe_boot(change: &Change) -> &'static str {
+    match change {
+        Change::Edit { is_dry_run: true, .. } => "change of boot devices tried",
+        Change::Edit { .. } => "boot devices changed",
+        Change::PutProfile(..) => "boot profile stored",
+        Change::RemoveProfile(_) => "boot profile removed",
+        Change::Observe(_) => "identifiers of a machine recorded",
+        Change::Confirm(_) => "one-time boot reported",
+        Change::Migrate(_) => "boot scripts migrated",
+        Change::Mirror { .. } => "boot devices and profiles copied",
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use replication::RestoreError;
 use serde::{Deserialize, Serialize};
+use tftp_inventory::Inventory;
 
 use super::origin::Origins;
 use super::{ContentHash, FileVersion, Holder, SessionRecord, TftpState};
@@ -15,6 +16,8 @@ pub(super) const SNAPSHOT_VERSION: u8 = 1;
 pub(super) const SNAPSHOT_VERSION_SOURCED: u8 = 2;
 /// The version byte of a snapshot that also has the trash and the sources' records; since log format 7.
 const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
+/// The version byte of a snapshot that also has the boot inventory; since log format 11.
+const SNAPSHOT_VERSION_INVENTORY: u8 = 4;
 
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
@@ -41,8 +44,11 @@ impl TftpState {
         };
         if self.is_extended {
             let parts = (snapshot, &self.origins.0, &self.source_records, &self.trash);
-            return postcard::to_extend(&parts, vec![SNAPSHOT_VERSION_EXTENDED])
-                .expect("serializing into a Vec cannot fail when all lengths are known");
+            let bytes = match self.has_inventory() {
+                true => postcard::to_extend(&(parts, &self.inventory), vec![SNAPSHOT_VERSION_INVENTORY]),
+                false => postcard::to_extend(&parts, vec![SNAPSHOT_VERSION_EXTENDED]),
+            };
+            return bytes.expect("serializing into a Vec cannot fail when all lengths are known");
         }
         let origins = self.origins.snapshot();
         let version = match origins {
@@ -58,10 +64,10 @@ impl TftpState {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
         let unreadable = |reason: String| RestoreError { reason };
         let (version, body) = match bytes.split_first() {
-            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_EXTENDED, body)) => (*version, body),
+            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_INVENTORY, body)) => (*version, body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_EXTENDED}"
+                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_INVENTORY}"
                 )));
             }
             None => return Err(unreadable("TFTP state is empty".to_owned())),
@@ -99,11 +105,16 @@ impl TftpState {
         state.files_changed = state.files_changed.max(snapshot.content_changed);
         if version == SNAPSHOT_VERSION_SOURCED {
             state.origins = Origins::restore(rest)?;
-        } else if version == SNAPSHOT_VERSION_EXTENDED {
-            let (origins, records, trash) = postcard::from_bytes(rest)
+        } else if version >= SNAPSHOT_VERSION_EXTENDED {
+            let ((origins, records, trash), rest) = postcard::take_from_bytes(rest)
                 .map_err(|error| unreadable(format!("the sources or the trash do not decode: {error}")))?;
             (state.is_extended, state.origins, state.source_records) = (true, Origins(origins), records);
             state.restore_trash(trash);
+            if version == SNAPSHOT_VERSION_INVENTORY {
+                state.inventory = postcard::from_bytes(rest)
+                    .map(Inventory::indexed)
+                    .map_err(|error| unreadable(format!("the boot inventory does not decode: {error}")))?;
+            }
         }
         Ok(state)
     }

@@ -36,9 +36,20 @@ fn discover(mac: [u8; 6], class: &str, architecture: u8, more: &[(u8, &[u8])]) -
     )
 }
 
+/// The response that leads to iPXE.
+fn respond(request: &BootRequest<'_>, server: Server) -> Result<Vec<u8>, String> {
+    request.respond(
+        server,
+        request
+            .client
+            .platform()
+            .map_or(tftp_boot::START, Platform::loader),
+    )
+}
+
 /// The response's file and options, after checking the fields that all responses share.
 fn describe(request: &[u8], port: u16, server: Server) -> String {
-    let response = match BootRequest::decode(request, port).map(|request| request.respond(server)) {
+    let response = match BootRequest::decode(request, port).map(|request| respond(&request, server)) {
         None => return "ignored".to_owned(),
         Some(Err(why)) => return why,
         Some(Ok(response)) => response,
@@ -114,14 +125,45 @@ fn each_kind_of_client_gets_its_own_answer() {
         HTTP: [http://10.0.0.100:80/quorate-boot/loaders/x86_64.efi] 53=\x02 60=HTTPClient
         arm64 HTTP: [http://10.0.0.100:80/quorate-boot/loaders/arm64.efi] 53=\x02 60=HTTPClient
         HTTP is off: UEFI HTTP boot needs the option `http`, without TLS
-        iPXE: [tftp://10.0.0.100/quorate-boot/start.ipxe] 53=\x02 60=PXEClient 210=http://10.0.0.100:80/quorate-boot/
-        iPXE without HTTP: [tftp://10.0.0.100/quorate-boot/start.ipxe] 53=\x02 60=PXEClient
+        iPXE: [tftp://10.0.0.100/quorate-boot/start.ipxe] 53=\x02 60=PXEClient 175=\x01\x01\x01 210=http://10.0.0.100:80/quorate-boot/
+        iPXE without HTTP: [tftp://10.0.0.100/quorate-boot/start.ipxe] 53=\x02 60=PXEClient 175=\x01\x01\x01
         iPXE without bzImage: [quorate-boot/loaders/bios.kpxe] 43=\x06\x01\x08\xff 53=\x02 60=PXEClient
         Pi: [] 43=\x06\x01\x03\n\x04\x00PXE\t\x17\x00\x00\x14Raspberry Pi Boot   \xff 53=\x02 60=PXEClient
         RISC-V: client architecture 27 is not supported
         a laptop: ignored
         for the DHCP server: ignored
     "#]].assert_eq(&lines.concat());
+}
+
+#[test]
+fn u_boot_is_recognised_also_when_it_poses_as_uefi() {
+    for (class, architecture, interface, client) in [
+        (
+            "U-Boot.armv8",
+            22,
+            [1, 0, 0],
+            Client::UBoot(Some(Platform::UefiArm64)),
+        ),
+        (
+            "PXEClient",
+            11,
+            [1, 0, 0],
+            Client::UBoot(Some(Platform::UefiArm64)),
+        ),
+        ("PXEClient", 11, [1, 3, 0], Client::Pxe(Platform::UefiArm64)),
+        ("PXEClient", 0, [1, 0, 0], Client::Pxe(Platform::Bios)),
+    ] {
+        let bytes = discover(PC, class, architecture, &[(94, &interface)]);
+        assert_eq!(BootRequest::decode(&bytes, SERVER_PORT).unwrap().client, client);
+    }
+}
+
+#[test]
+fn a_file_whose_name_exceeds_its_field_is_refused() {
+    let bytes = discover(PC, "PXEClient", 0, &[]);
+    let request = BootRequest::decode(&bytes, SERVER_PORT).unwrap();
+    assert!(request.respond(SERVER, &"f".repeat(FILE_BYTES_MAX)).is_ok());
+    assert!(request.respond(SERVER, &"f".repeat(FILE_BYTES_MAX + 1)).is_err());
 }
 
 #[test]
@@ -134,7 +176,7 @@ fn a_relay_gets_the_offer_and_its_own_option() {
     assert_eq!(destination(&bytes).to_string(), "10.8.0.1:67");
     let response = BootRequest::decode(&bytes, SERVER_PORT)
         .unwrap()
-        .respond(SERVER)
+        .respond(SERVER, "")
         .unwrap();
     let response = borrowed::Message::new(&response).unwrap();
     assert_eq!(response.giaddr(), Ipv4Addr::new(10, 8, 0, 1));
@@ -155,7 +197,7 @@ proptest! {
         for (place, byte) in changes {
             bytes[place] = byte;
         }
-        if let Some(Ok(response)) = BootRequest::decode(&bytes[..length], SERVER_PORT).map(|request| request.respond(SERVER)) {
+        if let Some(Ok(response)) = BootRequest::decode(&bytes[..length], SERVER_PORT).map(|request| respond(&request, SERVER)) {
             prop_assert_eq!(&response[16..20], [0; 4], "a proxy offers no address");
         }
     }

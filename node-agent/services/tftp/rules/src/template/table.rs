@@ -127,6 +127,42 @@ impl Table {
     }
 }
 
+fn is_mac(value: &Value) -> bool {
+    value.as_str().and_then(parse_mac).is_some()
+}
+
+fn add_nested_rows(value: &Value, depth: usize, rows: &mut Vec<Row>) {
+    let items = (value.kind() == ValueKind::Seq).then(|| value.try_iter().ok());
+    let items = items.into_iter().flatten().flatten().map(|item| {
+        let mac = map::entries(&item).map(|(_, cell)| cell).find(is_mac);
+        (mac, item)
+    });
+    let entries = map::entries(value).map(|(key, item)| (Some(key.clone()).filter(is_mac), item));
+    for (mac, item) in entries.chain(items) {
+        match mac {
+            // The caller has the entries at the top.
+            Some(_) if depth == 0 && is_mapping(value) => {}
+            Some(mac) => rows.push(Row {
+                key: mac.to_string(),
+                alias: None,
+                value: item,
+            }),
+            None if depth < DEVICE_DEPTH_MAX && item.as_object().is_some() => {
+                add_nested_rows(&item, depth + 1, rows)
+            }
+            None => {}
+        }
+    }
+}
+
+/// Reads a CSV file as a template's table is read. Returns the header and the rows, each with the number of its line.
+///
+/// # Errors
+/// When the file is no CSV text. The message is meant for its author.
+pub fn sheet_rows(bytes: Vec<u8>) -> Result<Vec<(usize, Vec<String>)>, String> {
+    sheet::rows(&decode(bytes)?)
+}
+
 /// Decodes UTF-8 or UTF-16. Nothing in a file says which code page it has, and a wrong guess would garble names.
 fn decode(mut bytes: Vec<u8>) -> Result<String, String> {
     let byte_order_mark: &[u8] = match bytes[..] {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use replication::{Leadership, NodeId};
 use socket2::{Domain, Socket, Type};
 use tftp_files::content::{BlobKey, CHUNK_BYTES, ContentError};
-use tftp_files::state::{NewSession, SessionKey, TransferMode};
+use tftp_files::state::{ContentHash, NewSession, SessionKey, TransferMode};
 use tftp_protocol::packet::{self, ErrorCode, Packet, Request};
 use tftp_protocol::refusal::Refusal;
 use tftp_protocol::transfer::{End, Input, Output, Position, ResumeState, Transfer, wire_number};
@@ -334,20 +334,23 @@ async fn prepare(
 ) -> Result<(NewSession, Content), Refusal> {
     let (wanted, rendered) = open::render(context, key, request, wanted).await?;
     let ReadRequest { path, mode, .. } = &wanted;
-    let file = context.replica.local(|state| state.lookup(path));
-    let file = file.ok_or_else(|| open::missing(context, path))?;
-    let session = |size| open::new_session(context, key, request, &wanted, (file.content, size));
+    let session = |content, size| open::new_session(context, key, request, &wanted, (content, size));
     let Some(mut bytes) = rendered else {
-        let opened = stored(context, &session(file.size)).await;
+        let file = context.replica.local(|state| state.lookup(path));
+        let file = file.ok_or_else(|| open::missing(context, path))?;
+        let opened = stored(context, &session(file.content, file.size)).await;
         let (content, size) = opened.map_err(|error| open::unreadable(path, &error))?;
-        return Ok((session(size), content));
+        return Ok((session(file.content, size), content));
     };
     if *mode == TransferMode::Netascii {
         let mut text = Vec::new();
         tftp_protocol::netascii::encode(&bytes, &mut text);
         bytes = text.into();
     }
-    Ok((session(bytes.len() as u64), Content::Rendered(bytes)))
+    Ok((
+        session(ContentHash::of(&bytes), bytes.len() as u64),
+        Content::Rendered(bytes),
+    ))
 }
 
 /// Opens a session's content in the store. Also returns its length on the wire, in bytes.

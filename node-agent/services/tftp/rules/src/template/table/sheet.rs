@@ -103,6 +103,16 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
     Ok((rows.finish(misses), flaw))
 }
 
+/// Returns the header and the rows below it, each with the number of its line.
+pub(super) fn rows(text: &str) -> Result<Vec<(usize, Vec<String>)>, String> {
+    let (layout, records) = Layout::find(text)?;
+    let records =
+        records.skip_while(|record| record.as_ref().is_ok_and(|title| title.line < layout.header.line));
+    records
+        .map(|record| record.map(|record| (record.line, record.cells)))
+        .collect()
+}
+
 impl Layout {
     /// Returns the layout with the separator that fits best, and the file's records.
     fn find(text: &str) -> Result<(Self, Records<'_>), String> {

@@ -4,10 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use tftp_files::path::FilePath;
 use uuid::Uuid;
 
-use super::DEVICES;
+use crate::{DEVICES, placeholder};
 
 /// Maximum length of a serial number in bytes, which is the limit of strings up to SMBIOS 2.6.
 const SERIAL_BYTES_MAX: usize = 64;
@@ -32,8 +31,8 @@ impl fmt::Display for Mac {
     }
 }
 
-/// What a profile is assigned to.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One identifier of a device. It is stored on disk, so only append variants.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Device {
     /// The machine that boots from this network card.
     Mac(Mac),
@@ -51,16 +50,42 @@ pub enum Device {
 pub struct InvalidDevice;
 
 impl Device {
-    /// The file that holds this device's assignment.
+    /// The file in which an administrator can store an iPXE script for this device.
     #[must_use]
-    pub fn path(&self) -> FilePath {
-        let bounded =
-            |name: String| FilePath::try_new(&name[..name.len().min(tftp_files::path::PATH_BYTES_MAX)]);
-        bounded(format!("{DEVICES}{}", self.file_name())).expect("the name has only letters, digits and `-`")
+    pub fn script_path(&self) -> String {
+        format!("{DEVICES}{}", self.file_name())
     }
 
-    /// Serial numbers are in hex, because they may contain any character.
-    pub(super) fn file_name(&self) -> String {
+    /// Whether this is a UUID or serial number that a vendor has left the same on many boards.
+    #[must_use]
+    pub fn is_placeholder(&self) -> bool {
+        match self {
+            Self::Uuid(uuid) => placeholder::is_uuid(*uuid) || placeholder::is_uuid(swapped(*uuid)),
+            Self::Serial(serial) => placeholder::is_serial(serial),
+            Self::Mac(_) | Self::Default => false,
+        }
+    }
+
+    /// The same value for both byte orders of a UUID.
+    pub(crate) fn canonical(&self) -> Self {
+        match self {
+            Self::Uuid(uuid) => Self::Uuid(swapped(*uuid).min(*uuid)),
+            other => other.clone(),
+        }
+    }
+
+    /// This identifier, and for a UUID also its other byte order.
+    pub(crate) fn spellings(self) -> impl Iterator<Item = Self> {
+        let other = match self {
+            Self::Uuid(uuid) => Some(Self::Uuid(swapped(uuid))),
+            _ => None,
+        };
+        [self].into_iter().chain(other)
+    }
+
+    /// The identifier in file names and URLs. Serial numbers are in hex, because they may contain any character.
+    #[must_use]
+    pub fn file_name(&self) -> String {
         match self {
             Self::Mac(mac) => format!("mac-{}", hex::encode(mac.0)),
             Self::Uuid(uuid) => format!("uuid-{uuid}"),
@@ -69,7 +94,7 @@ impl Device {
         }
     }
 
-    /// The device whose assignment has this name below [`DEVICES`].
+    /// The inverse of [`Device::file_name`].
     #[must_use]
     pub fn from_file_name(name: &str) -> Option<Self> {
         match name.split_once('-') {
@@ -108,7 +133,7 @@ impl fmt::Display for Device {
 }
 
 /// What a booting machine states about itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The address of the network card that it boots from.
     pub mac: Mac,
@@ -120,7 +145,8 @@ pub struct Identity {
 
 impl Identity {
     /// Parses `MAC_UUID_SERIAL`, with the serial number in hex. The last two may be empty.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('_');
         Some(Self {
             mac: Mac::parse(parts.next()?)?,
@@ -129,17 +155,27 @@ impl Identity {
         })
     }
 
-    /// The devices that this machine may be known as, in order of precedence.
-    pub(super) fn devices(&self) -> impl Iterator<Item = Device> {
-        // SMBIOS 2.6 changed the byte order of a UUID's first three fields, and firmware uses both orders.
-        let uuids = self
-            .uuid
-            .map(|uuid| [uuid, Uuid::from_bytes_le(uuid.into_bytes())]);
+    /// The stated identifiers, the most specific first.
+    pub fn devices(&self) -> impl Iterator<Item = Device> + use<> {
         [Device::Mac(self.mac)]
             .into_iter()
-            .chain(uuids.into_iter().flatten().map(Device::Uuid))
+            .chain(self.uuid.map(Device::Uuid))
             .chain(self.serial.clone().map(Device::Serial))
     }
+}
+
+/// The form that [`Identity::parse`] reads.
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let uuid = self.uuid.map(|uuid| uuid.to_string()).unwrap_or_default();
+        let serial = hex::encode(self.serial.as_deref().unwrap_or_default());
+        write!(f, "{}_{uuid}_{serial}", hex::encode(self.mac.0))
+    }
+}
+
+/// SMBIOS 2.6 changed the byte order of a UUID's first three fields, and firmware uses both orders.
+fn swapped(uuid: Uuid) -> Uuid {
+    Uuid::from_bytes_le(uuid.into_bytes())
 }
 
 fn serial_from_hex(digits: &str) -> Option<String> {

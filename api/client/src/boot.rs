@@ -1,0 +1,63 @@
+//! Requests about the devices and profiles of network boot. All go to the leader.
+
+use hyper::{Method, header};
+use operator_api::admin::boot::{
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, Selection,
+};
+
+use crate::{AdminClient, Body, ClientError, LIST_BYTES_MAX, MESSAGE_BYTES_MAX, encoded};
+
+impl AdminClient {
+    /// `GET /v1/boot/devices`: one page of the devices.
+    pub async fn boot_devices(&self, query: &BootDevicesQuery) -> Result<Vec<BootDevice>, ClientError> {
+        let only = match query.only {
+            Selection::All => "all",
+            Selection::Waiting => "waiting",
+            Selection::Recent => "recent",
+        };
+        let query = format!("?after={}&only={only}", encoded(&query.after));
+        let request = self.request_with(Method::GET, &["v1", "boot", "devices"], &query)?;
+        self.json(self.send(request, Body::new("")).await?, LIST_BYTES_MAX)
+            .await
+    }
+
+    /// `GET /v1/boot/devices/DEVICE`: the device with this name or identifier.
+    pub async fn boot_device(&self, device: &str) -> Result<BootDevice, ClientError> {
+        self.get(&["v1", "boot", "devices", device], MESSAGE_BYTES_MAX)
+            .await
+    }
+
+    /// `POST /v1/boot/devices`: creates, changes, assigns or removes devices.
+    pub async fn edit_boot_devices(&self, body: &DeviceEdits) -> Result<Vec<DeviceEdited>, ClientError> {
+        self.json(
+            self.post(&["v1", "boot", "devices"], body).await?,
+            MESSAGE_BYTES_MAX,
+        )
+        .await
+    }
+
+    /// `GET /v1/boot/profiles`: all profiles.
+    pub async fn boot_profiles(&self) -> Result<BootProfiles, ClientError> {
+        self.get(&["v1", "boot", "profiles"], LIST_BYTES_MAX).await
+    }
+
+    /// `GET /v1/boot/profiles/NAME`.
+    pub async fn boot_profile(&self, name: &str) -> Result<BootProfile, ClientError> {
+        self.get(&["v1", "boot", "profiles", name], MESSAGE_BYTES_MAX)
+            .await
+    }
+
+    /// `PUT /v1/boot/profiles/NAME`: creates or replaces a profile whose files are stored.
+    pub async fn put_boot_profile(&self, name: &str, profile: &BootProfile) -> Result<(), ClientError> {
+        let body = serde_json::to_vec(profile).map_err(|error| ClientError::Invalid(error.to_string()))?;
+        let request = self.request(Method::PUT, &["v1", "boot", "profiles", name])?;
+        let request = request.header(header::CONTENT_TYPE, "application/json");
+        self.send(request, Body::new(body)).await.map(drop)
+    }
+
+    /// `DELETE /v1/boot/profiles/NAME`: removes a profile that no device will boot, with its files.
+    pub async fn remove_boot_profile(&self, name: &str) -> Result<(), ClientError> {
+        let request = self.request(Method::DELETE, &["v1", "boot", "profiles", name])?;
+        self.send(request, Body::new("")).await.map(drop)
+    }
+}

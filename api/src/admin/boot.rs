@@ -1,0 +1,233 @@
+//! The bodies of `/v1/boot`: the devices and profiles of network boot.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of devices in a page, and of edits in a request.
+pub const PAGE_DEVICES_MAX: usize = 500;
+/// Maximum size of a request in bytes: room for that many devices with the largest variables.
+pub const REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// The query of `GET /v1/boot/devices`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct BootDevicesQuery {
+    /// The name of the last device of the previous page. Empty for the first page.
+    pub after: String,
+    /// Which devices to list.
+    pub only: Selection,
+}
+
+/// Which devices a listing has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Selection {
+    /// All, by name.
+    #[default]
+    All,
+    /// Those whose one-time boot waits for an administrator, by name.
+    Waiting,
+    /// One page of those that have booted recently, the latest first. It includes machines without a record.
+    Recent,
+}
+
+/// One device.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BootDevice {
+    /// Its name, or else the identifier by which it was first named.
+    pub name: String,
+    /// The MAC addresses, UUID and `serial:TEXT` that an administrator has stated.
+    pub identifiers: Vec<String>,
+    /// Those that its boots have presented besides.
+    pub learned: Vec<String>,
+    /// The variables for templates; `None` for a reader without a token.
+    pub variables: Option<BTreeMap<String, String>>,
+    /// What it boots; `None` for the default profile.
+    pub assignment: Option<BootAssignment>,
+    /// How far its latest boot has come; `None` if the members remember none.
+    pub stage: Option<BootStage>,
+    /// Why its profile cannot be rendered for it. Only `GET /v1/boot/devices/DEVICE` checks that.
+    pub problem: Option<String>,
+}
+
+/// What a device was told to boot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BootAssignment {
+    /// A profile's name, `local` or `raspberry-pi`.
+    pub profile: String,
+    /// Whether it is for one boot.
+    pub once: bool,
+    /// The log index that made the assignment.
+    pub generation: u64,
+    /// When the one boot started, in milliseconds since the Unix epoch. The device then boots its local disk.
+    pub started_unix_ms: Option<u64>,
+    /// Why the one boot waits for an administrator.
+    pub waiting: Option<String>,
+}
+
+/// How far a boot has come.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BootStage {
+    /// `offered`, `loading`, `started`, `local` or `failed`.
+    pub stage: String,
+    /// Why it has failed. Empty otherwise.
+    pub reason: String,
+    /// The time of the device's latest request, in milliseconds since the Unix epoch.
+    pub unix_ms: u64,
+}
+
+/// The body of `POST /v1/boot/devices`. All edits are made, or none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct DeviceEdits {
+    /// At most [`PAGE_DEVICES_MAX`] edits, which are made in this order.
+    pub edits: Vec<DeviceEdit>,
+    /// A random number. A retry with the same number does not arm a one-time boot again.
+    pub request_id: Option<u64>,
+    /// Whether to report the results without changing anything.
+    pub dry_run: bool,
+}
+
+/// A change of one device. A field that is left out stays as it is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct DeviceEdit {
+    /// The device's name or any of its identifiers, or `default`. A new device is created.
+    pub device: String,
+    /// Its new name.
+    pub name: Option<String>,
+    /// Its MAC addresses.
+    pub macs: Option<Vec<String>>,
+    /// Its SMBIOS UUID. Empty removes it.
+    pub uuid: Option<String>,
+    /// Its SMBIOS serial number. Empty removes it.
+    pub serial: Option<String>,
+    /// The variables to set. `None` removes one.
+    pub variables: BTreeMap<String, Option<String>>,
+    /// What happens to its assignment.
+    pub action: DeviceAction,
+    /// For `assign` and `import`: a profile's name, `local` or `raspberry-pi`.
+    pub profile: Option<String>,
+    /// For `assign` and `import`: whether the profile is for one boot.
+    pub once: bool,
+}
+
+/// What a [`DeviceEdit`] does to an assignment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DeviceAction {
+    /// Nothing.
+    #[default]
+    Keep,
+    /// Assigns the profile, and so arms a one-time boot also if one has run.
+    Assign,
+    /// Assigns the profile, unless it is assigned or was the last one imported. Repeating it never installs again.
+    Import,
+    /// Lets a waiting one-time boot run.
+    Resume,
+    /// Removes the assignment.
+    Unassign,
+    /// Removes the device.
+    Remove,
+}
+
+/// The result of one [`DeviceEdit`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DeviceEdited {
+    /// The device's name afterwards.
+    pub name: String,
+    /// Whether the group knew the device.
+    pub existed: bool,
+    /// The assignment that it had.
+    pub former: Option<BootAssignment>,
+    /// Whether a stored script for it was removed.
+    pub had_script: bool,
+    /// The new assignment in words, such as `debian (once)`, if the edit made one.
+    pub assigned: Option<String>,
+    /// Why its profile cannot be rendered for it. A request checks at most 20 devices, and a dry run none.
+    pub problem: Option<String>,
+}
+
+/// The response to `GET /v1/boot/profiles`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BootProfiles {
+    /// The profiles, by name.
+    pub profiles: Vec<ProfileSummary>,
+    /// The devices that boot a stored script, each with that file's name.
+    pub scripts: BTreeMap<String, String>,
+}
+
+/// A profile in a listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ProfileSummary {
+    /// Its name.
+    pub name: String,
+    /// The size of the files in its directory.
+    pub bytes: u64,
+}
+
+/// A profile: the body of `GET` and `PUT /v1/boot/profiles/NAME`. It names files in `quorate-boot/profiles/NAME/`, which
+/// must be uploaded first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct BootProfile {
+    /// The first loader: `ipxe`, which is the default, `shim`, or the name of an attached file.
+    pub loader: Option<String>,
+    /// The kernel's file.
+    pub kernel: Option<String>,
+    /// The files of the initrds.
+    pub initrds: Vec<String>,
+    /// The kernel's command line. It is a template if it contains `{{` or `{%`.
+    pub cmdline: String,
+    /// An iPXE script instead of a kernel: a file, or the name of an attached one.
+    pub script: Option<String>,
+    /// The attached files, by the names under which machines request them.
+    pub files: BTreeMap<String, AttachedFile>,
+    /// Whether the name was derived from the content. Such a profile goes when another takes its last device.
+    pub unnamed: bool,
+}
+
+/// A file that is attached to a profile.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AttachedFile {
+    /// The file that holds its content.
+    pub stored: String,
+    /// Whether it is rendered for each device.
+    #[serde(default)]
+    pub template: bool,
+}
+
+impl BootDevice {
+    /// What the device boots, in words.
+    #[must_use]
+    pub fn boots(&self) -> String {
+        match &self.assignment {
+            None => "-".to_owned(),
+            Some(own) if own.started_unix_ms.is_some() => format!("local, after {} (once)", own.profile),
+            Some(own) if own.waiting.is_some() => format!("local, while {} (once) waits", own.profile),
+            Some(own) if own.once => format!("{} (once)", own.profile),
+            Some(own) => own.profile.clone(),
+        }
+    }
+
+    /// Its stage, and the reason why it has failed or waits. Both may be empty.
+    #[must_use]
+    pub fn progress(&self) -> (&str, &str) {
+        match (
+            self.assignment.as_ref().and_then(|own| own.waiting.as_deref()),
+            &self.stage,
+        ) {
+            (Some(why), _) => ("waiting", why),
+            (None, Some(stage)) => (&stage.stage, &stage.reason),
+            (None, None) => ("", ""),
+        }
+    }
+}

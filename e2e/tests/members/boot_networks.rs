@@ -1,0 +1,338 @@
+//! ProxyDHCP in ordinary networks: with several virtual IPs, behind a relay, and beside dnsmasq.
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use e2e::boot_site::{BootSite, MAC, VIRTUAL_IP};
+use e2e::clock::{DEADLINE, eventually};
+use e2e::namespace::{ip, isolated};
+use e2e::process::Process;
+use e2e::program::stock;
+use serde_json::json;
+use socket2::{Domain, Socket, Type};
+
+/// How long a client waits for an offer before it asks again.
+const RETRY_AFTER: Duration = Duration::from_millis(300);
+const BIOS_LOADER: &str = "quorate-boot/loaders/bios.kpxe";
+
+/// Starts a group of one member with ProxyDHCP and these virtual IPs.
+fn start_member(site: &mut BootSite, addresses: &[&str]) -> anyhow::Result<()> {
+    let service = json!({"kind": "tftp", "proxyDhcp": {}, "http": {"listen": "0.0.0.0:80"}});
+    let fields = json!({"seeds": ["10.0.0.1"], "timing": "edge", "addresses": addresses, "service": service});
+    site.servers.configure(1, &fields)?;
+    site.servers.start_configured(1)?;
+    site.servers.leader(&[1], 1).map(drop)
+}
+
+/// Runs `boot` on the first server, for the small Linux and [`MAC`].
+fn boot(site: &BootSite, more: &[&str]) -> anyhow::Result<String> {
+    let (kernel, initrd) = (site.file("linux"), site.file("initramfs"));
+    site.servers
+        .run(1, &[&["boot", &kernel, &initrd, "--device", MAC], more].concat())
+}
+
+/// Waits until the server shows `text` among the requests of [`MAC`].
+fn devices_show(site: &BootSite, text: &str) -> anyhow::Result<()> {
+    eventually(text, e2e::firmware::BOOT_WITHIN, || {
+        let shown = site.servers.run(1, &["devices", MAC])?;
+        ensure!(shown.contains(text), "{shown}");
+        Ok(())
+    })
+}
+
+/// A BIOS on one of the test's bridges, which asks by itself or through the relay at 10.0.0.254.
+struct Bios {
+    socket: UdpSocket,
+    discover: Vec<u8>,
+    to: SocketAddr,
+}
+
+impl Bios {
+    fn new(bridge: &str, mac: &str, relayed_to: Option<&str>) -> anyhow::Result<Self> {
+        let (port, relay) = relayed_to.map_or((68, [0; 4]), |_| (67, [10, 0, 0, 254]));
+        let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
+        socket.set_broadcast(true)?;
+        socket.bind_device(Some(bridge.as_bytes()))?;
+        socket.set_read_timeout(Some(RETRY_AFTER))?;
+        socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)).into())?;
+        // RFC 2131 §2, with the broadcast flag.
+        let mut discover = vec![1, 1, 6, 0, 1, 2, 3, 4, 0, 0, 0x80];
+        discover.resize(24, 0);
+        discover.extend(relay);
+        for byte in mac.split(':') {
+            discover.push(u8::from_str_radix(byte, 16)?);
+        }
+        discover.resize(236, 0);
+        discover.extend(b"\x63\x82\x53\x63\x35\x01\x01\x3c\x09PXEClient\x5d\x02\0\0\xff");
+        Ok(Self {
+            socket: socket.into(),
+            discover,
+            to: format!("{}:67", relayed_to.unwrap_or("255.255.255.255")).parse()?,
+        })
+    }
+
+    fn ask(&self) -> anyhow::Result<()> {
+        self.socket.send_to(&self.discover, self.to)?;
+        Ok(())
+    }
+
+    /// Waits for an offer from `server` that contains `text`.
+    fn is_offered(&self, server: &str, text: &str) -> anyhow::Result<()> {
+        let server: Ipv4Addr = server.parse()?;
+        eventually(&format!("{server} offers {text}"), DEADLINE, || {
+            self.ask()?;
+            let mut offer = [0; 1500];
+            while self.socket.recv(&mut offer).is_ok() {
+                if offer[20..24] == server.octets() && String::from_utf8_lossy(&offer).contains(text) {
+                    return Ok(());
+                }
+                offer.fill(0);
+            }
+            anyhow::bail!("there is no such offer")
+        })
+    }
+}
+
+fn prints(process: &Process, text: &str) -> anyhow::Result<()> {
+    eventually(text, DEADLINE, || {
+        ensure!(process.output().contains(text), "{}", process.output());
+        Ok(())
+    })
+}
+
+/// Starts dnsmasq on the first server, as a DHCP server with its default sockets and these further arguments.
+fn dnsmasq(site: &BootSite, more: &[&str]) -> anyhow::Result<Process> {
+    let mut command = Command::new("ip");
+    command
+        .args(["netns", "exec", "m1"])
+        .arg(stock("dnsmasq", "dnsmasq-base")?);
+    command.args("--no-daemon --conf-file=/dev/null --port=0 --no-ping --leasefile-ro".split(' '));
+    command
+        .args(["--dhcp-range=10.0.0.20,10.0.0.99", "--dhcp-boot=of-dnsmasq"])
+        .args(more);
+    let process = Process::start("dnsmasq", command, site.scratch().join("dnsmasq.output"))?;
+    prints(&process, "IP range")?;
+    Ok(process)
+}
+
+/// Starts `boot` without a group on the first server, with these arguments for setpriv(1).
+fn one_command(site: &BootSite, privileges: &[&str]) -> anyhow::Result<Process> {
+    let boot = site
+        .servers
+        .command(1, &["boot", "--standalone", &site.file("linux"), "--device", MAC])?;
+    let mut command = Command::new("setpriv");
+    command
+        .args(privileges)
+        .arg(boot.get_program())
+        .args(boot.get_args());
+    Process::start("boot", command, site.scratch().join("boot.output"))
+}
+
+/// A site with one server, in which the test itself can be a DHCP relay.
+fn site_without_dhcp() -> anyhow::Result<BootSite> {
+    let mut site = BootSite::connect(1)?;
+    site.stop_dhcp();
+    Ok(site)
+}
+
+#[test]
+fn a_group_offers_the_virtual_ip_of_each_network_and_reports_other_networks() {
+    let name = "boot_networks::a_group_offers_the_virtual_ip_of_each_network_and_reports_other_networks";
+    isolated(name, || {
+        let mut site = site_without_dhcp()?;
+        site.servers.add_client_network()?;
+        for words in [
+            "link add third type veth peer name eth2 netns m1",
+            "link set third up",
+            "-n m1 addr add 10.3.0.1/24 dev eth2",
+            "-n m1 link set eth2 up",
+            "addr add 10.3.0.254/24 dev third",
+        ] {
+            ip(words)?;
+        }
+        start_member(&mut site, &["10.0.0.100/24", "10.9.0.100/24"])?;
+        boot(&site, &[])?;
+        Bios::new("lan", MAC, None)?.is_offered(VIRTUAL_IP, BIOS_LOADER)?;
+        Bios::new("clients", MAC, None)?.is_offered("10.9.0.100", BIOS_LOADER)?;
+        Bios::new("lan", MAC, Some(VIRTUAL_IP))?.is_offered(VIRTUAL_IP, BIOS_LOADER)?;
+
+        Bios::new("third", MAC, None)?.ask()?;
+        devices_show(&site, "the network 10.3.0.0/24 is not served")?;
+        Bios::new("lan", MAC, Some("10.0.0.1"))?.ask()?;
+        devices_show(&site, "the relay sent the request to 10.0.0.1")?;
+
+        site.servers
+            .run(1, &["profiles", "assign", "raspberry-pi", MAC])?;
+        Bios::new("lan", MAC, None)?.is_offered(VIRTUAL_IP, "Raspberry Pi Boot")?;
+        site.servers.run(1, &["profiles", "assign", "local", MAC])?;
+        Bios::new("lan", MAC, None)?.is_offered(VIRTUAL_IP, BIOS_LOADER)
+    })
+    .unwrap();
+}
+
+#[test]
+fn one_command_and_dnsmasq_both_answer_whichever_starts_first() {
+    isolated(
+        "boot_networks::one_command_and_dnsmasq_both_answer_whichever_starts_first",
+        || {
+            let site = site_without_dhcp()?;
+            let both_answer = || {
+                [None, Some("10.0.0.1")].into_iter().try_for_each(|relayed_to| {
+                    let bios = Bios::new("lan", MAC, relayed_to)?;
+                    bios.is_offered("10.0.0.1", BIOS_LOADER)?;
+                    bios.is_offered("10.0.0.1", "of-dnsmasq")
+                })
+            };
+            let first = dnsmasq(&site, &[])?;
+            let server = one_command(&site, &[])?;
+            prints(&server, "ready: start the machines")?;
+            prints(&server, "http://10.0.0.1:69/")?;
+            both_answer()?;
+            drop(first);
+            let _second = dnsmasq(&site, &[])?;
+            both_answer()
+        },
+    )
+    .unwrap();
+}
+
+#[test]
+fn one_command_without_raw_sockets_names_bind_interfaces_and_then_answers() {
+    let name = "boot_networks::one_command_without_raw_sockets_names_bind_interfaces_and_then_answers";
+    isolated(name, || {
+        let (site, unprivileged) = (
+            site_without_dhcp()?,
+            ["--bounding-set=-net_raw", "--inh-caps=-net_raw"],
+        );
+        let exclusive = dnsmasq(&site, &[])?;
+        let mut server = one_command(&site, &unprivileged)?;
+        let status = server.wait(DEADLINE).with_context(|| server.output())?;
+        let output = server.output();
+        ensure!(
+            !status.success() && output.contains("bind-interfaces") && !output.contains("ready: start"),
+            "{output}"
+        );
+        drop(exclusive);
+        let _sharing = dnsmasq(&site, &["--bind-interfaces"])?;
+        let server = one_command(&site, &unprivileged)?;
+        prints(&server, "ready: start the machines")?;
+        Bios::new("lan", MAC, None)?.is_offered("10.0.0.1", BIOS_LOADER)
+    })
+    .unwrap();
+}
+
+/// The tests with emulated machines.
+mod firmware {
+    use e2e::firmware::{FROM_DISK, Firmware, installed_disk};
+    use e2e::program::unpacked;
+
+    use super::*;
+
+    /// What OVMF prints when it goes on to the next of its network entries, each of which takes a minute.
+    const NEXT_ENTRY: &str = "PXE over IPv6";
+
+    fn site_with_group() -> anyhow::Result<BootSite> {
+        let mut site = BootSite::connect(1)?;
+        start_member(&mut site, &["10.0.0.100/24"])?;
+        Ok(site)
+    }
+
+    /// Powers on a machine with these systems on its disk, and checks whether the disk or the firmware comes next.
+    fn goes_on_to(site: &BootSite, firmware: Firmware, systems: &[&str], next: &str) -> anyhow::Result<()> {
+        let disk = installed_disk(systems, &site.scratch())?;
+        let machine = site.power_on(firmware, &disk.each_ref().map(String::as_str))?;
+        let shown = machine.says_one_of(&[NEXT_ENTRY, FROM_DISK])?;
+        ensure!(shown == next, "{systems:?}: {shown}");
+        Ok(())
+    }
+
+    #[test]
+    fn an_assignment_wins_over_the_dhcp_servers_file_and_local_skips_the_other_network_entries() {
+        let name = "boot_networks::firmware::\
+                    an_assignment_wins_over_the_dhcp_servers_file_and_local_skips_the_other_network_entries";
+        isolated(name, || {
+            let mut site = site_with_group()?;
+            site.configure_dhcp(&["dhcp-boot=another-loader,,10.0.0.100"])?;
+            boot(
+                &site,
+                &["--once", "--cmdline", "console=ttyS0 quiet assignment=wins"],
+            )?;
+            let mut machine = site.power_on(Firmware::Ipxe, &[])?;
+            let file = machine.says_one_of(&["another-loader", "start.ipxe"])?;
+            ensure!(file == "start.ipxe", "iPXE runs {file}");
+            machine.runs_linux("assignment=wins")?;
+            drop(machine);
+            goes_on_to(&site, Firmware::Uefi, &["debian"], FROM_DISK)?;
+            goes_on_to(&site, Firmware::Uefi, &["debian", "other"], NEXT_ENTRY)
+        })
+        .unwrap();
+    }
+
+    #[test]
+    fn secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_the_disk() {
+        let name = "boot_networks::firmware::secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_the_disk";
+        isolated(name, || {
+            let mut site = site_with_group()?;
+            boot(&site, &[])?;
+            let machine = site.power_on(Firmware::SecureBoot, &[])?;
+            machine.says("Access Denied")?;
+            drop(machine);
+            devices_show(&site, "--loader shim")?;
+
+            let signed = unpacked("shim-signed")?.join("usr/lib").display().to_string();
+            let cmdline = "console=ttyS0 quiet text=$root;{#} \"two=a b\"";
+            let printed = boot(
+                &site,
+                &[
+                    "--loader",
+                    "shim",
+                    "--shim-dir",
+                    &signed,
+                    "--once",
+                    "--cmdline",
+                    cmdline,
+                ],
+            )?;
+            let line = printed
+                .split_whitespace()
+                .find(|word| word.starts_with("dhcp-boot="));
+            site.configure_dhcp(&[line.with_context(|| format!("no line for dnsmasq: {printed}"))?])?;
+            let serial = ["-smbios", "type=1,serial=CZ 1/'2"];
+            site.power_on(Firmware::SecureBoot, &serial)?
+                .runs_linux(cmdline)?;
+            devices_show(&site, "_435a20312f2732")?;
+
+            goes_on_to(&site, Firmware::SecureBoot, &["debian"], FROM_DISK)?;
+
+            // GRUB cannot choose among two systems, so it restarts the machine, which then gets no offer.
+            let disk = installed_disk(&["debian", "other"], &site.scratch())?;
+            let hardware = [
+                &disk.each_ref().map(String::as_str)[..],
+                &["-action", "reboot=reset"],
+            ]
+            .concat();
+            let _machine = site.power_on(Firmware::SecureBoot, &hardware)?;
+            devices_show(&site, "the firmware chooses")
+        })
+        .unwrap();
+    }
+
+    #[test]
+    fn u_boot_ignores_the_offer_and_loads_ipxe_with_the_line_that_devices_shows() {
+        let name = "boot_networks::firmware::u_boot_ignores_the_offer_and_loads_ipxe_with_the_line_that_devices_shows";
+        isolated(name, || {
+            let mut site = site_with_group()?;
+            site.configure_dhcp(&["dhcp-boot=,,10.0.0.100"])?;
+            boot(&site, &[])?;
+            let line = "dhcp-boot=quorate-boot/loaders/x86_64.efi,,10.0.0.100";
+            let machine = site.power_on(Firmware::UBoot, &[])?;
+            devices_show(&site, line)?;
+            drop(machine);
+            site.configure_dhcp(&[line])?;
+            site.power_on(Firmware::UBoot, &[])?.says("iPXE initialising")
+        })
+        .unwrap();
+    }
+}

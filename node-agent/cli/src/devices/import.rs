@@ -1,0 +1,218 @@
+//! `quorate-agent devices import`: creates and updates a device for each row of a sheet.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::Path;
+
+use admin_client::leader::Leader;
+use anyhow::{Context, bail, ensure};
+use operator_api::admin::boot::{DeviceAction, DeviceEdit};
+use tftp::boot::inventory::DeviceName;
+use tftp::boot::{Device, Mac};
+
+use super::Editor;
+use crate::output;
+use crate::sheet::{Row, Sheet};
+
+/// What a column holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Column {
+    Name,
+    Macs,
+    Uuid,
+    Serial,
+    Profile,
+    Once,
+    Variable,
+}
+
+pub(super) async fn run(leader: &Leader, path: &Path, is_dry_run: bool) -> anyhow::Result<()> {
+    let edits = edits(&Sheet::read(path)?).with_context(|| format!("reading {}", path.display()))?;
+    let editor = Editor::new(leader);
+    let edited = if is_dry_run {
+        editor.try_out(&edits).await?
+    } else {
+        editor.apply(&edits).await?
+    };
+    super::report(&edited)?;
+    let new = edited.iter().filter(|edited| !edited.existed).count();
+    let assigned = edited.iter().filter(|edited| edited.assigned.is_some()).count();
+    let ending = if is_dry_run {
+        "; this was a dry run, and nothing was changed"
+    } else {
+        ""
+    };
+    writeln!(
+        output::stdout(),
+        "{} devices: {new} new, {assigned} with a new assignment{ending}",
+        edited.len()
+    )?;
+    if assigned > 0 {
+        let is_unrecognisable = |edit: &DeviceEdit| edit.macs.is_none() && edit.uuid.is_none();
+        crate::profiles::warn_of_proxy_dhcp(leader, edits.iter().any(is_unrecognisable)).await?;
+    }
+    Ok(())
+}
+
+impl Column {
+    fn of(name: &str) -> Self {
+        match name.replace('_', "").as_str() {
+            "name" => Self::Name,
+            "uuid" => Self::Uuid,
+            "serial" | "serialnumber" => Self::Serial,
+            "profile" => Self::Profile,
+            "once" => Self::Once,
+            other => match other.trim_end_matches(|last: char| last.is_ascii_digit()) {
+                "mac" | "macs" | "macaddress" | "macaddresses" => Self::Macs,
+                _ => Self::Variable,
+            },
+        }
+    }
+}
+
+fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
+    let has = |wanted| sheet.columns().any(|name| Column::of(name) == wanted);
+    ensure!(
+        [Column::Name, Column::Macs, Column::Uuid, Column::Serial]
+            .into_iter()
+            .any(has),
+        "no column identifies the devices: call one `mac`, `uuid`, `serial` or `name`. The columns are: {}",
+        Vec::from_iter(sheet.columns()).join(", ")
+    );
+    // Otherwise a renamed column would turn each installation into one at every boot.
+    ensure!(
+        has(Column::Profile) == has(Column::Once),
+        "the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`"
+    );
+    let (mut edits, mut lines) = (Vec::new(), BTreeMap::new());
+    for row in &sheet.rows {
+        let (edit, keys) = edit(sheet, row).with_context(|| format!("line {}", row.line))?;
+        for key in keys {
+            if let Some(earlier) = lines
+                .insert(key.clone(), row.line)
+                .filter(|line| *line != row.line)
+            {
+                bail!(
+                    "lines {earlier} and {} both have {}",
+                    row.line,
+                    base::printable(&key.to_string())
+                );
+            }
+        }
+        edits.push(edit);
+    }
+    Ok(edits)
+}
+
+/// Also returns the name and the identifiers, which no other row may have.
+fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>)> {
+    let (mut edit, mut keys, mut once) = (DeviceEdit::default(), Vec::new(), None);
+    for (name, cell) in sheet.cells(row) {
+        let wrong = |what| format!("`{}` in the column `{name}` is not {what}", cell.escape_debug());
+        match Column::of(name) {
+            Column::Variable => drop(edit.variables.insert(name.to_owned(), Some(cell.to_owned()))),
+            _ if cell.is_empty() => {}
+            Column::Name => keys.push(
+                cell.parse()
+                    .ok()
+                    .with_context(|| wrong("a name of letters, digits, `-`, `_` or `.`"))?,
+            ),
+            Column::Macs => {
+                for mac in cell.split([',', ';', ' ', '\n']).filter(|mac| !mac.is_empty()) {
+                    let parsed =
+                        Mac::parse(mac).with_context(|| wrong("a MAC address; format the column as text"))?;
+                    keys.push(DeviceName::Identifier(Device::Mac(parsed)));
+                    edit.macs.get_or_insert_default().push(mac.to_owned());
+                }
+            }
+            Column::Uuid => {
+                let uuid = cell
+                    .parse()
+                    .ok()
+                    .filter(|device| matches!(device, Device::Uuid(_)));
+                keys.push(DeviceName::Identifier(uuid.with_context(|| wrong("a UUID"))?));
+                edit.uuid = Some(cell.to_owned());
+            }
+            Column::Serial => {
+                keys.push(
+                    format!("serial:{cell}")
+                        .parse()
+                        .ok()
+                        .with_context(|| wrong("a serial number"))?,
+                );
+                edit.serial = Some(cell.to_owned());
+            }
+            Column::Profile => (edit.profile, edit.action) = (Some(cell.to_owned()), DeviceAction::Import),
+            Column::Once => once = Some(yes_or_no(cell).with_context(|| wrong("`yes` or `no`"))?),
+        }
+    }
+    if edit
+        .profile
+        .as_deref()
+        .is_some_and(|profile| !matches!(profile, "local" | "raspberry-pi"))
+    {
+        edit.once =
+            once.context("the column `once` is empty: write `yes` for an installation, and else `no`")?;
+    }
+    let is_placeholder =
+        |key: &DeviceName| matches!(key, DeviceName::Identifier(device) if device.is_placeholder());
+    keys.retain(|key| !is_placeholder(key));
+    edit.uuid
+        .take_if(|uuid| uuid.parse().is_ok_and(|key| is_placeholder(&key)));
+    edit.serial.take_if(|serial| {
+        format!("serial:{serial}")
+            .parse()
+            .is_ok_and(|key| is_placeholder(&key))
+    });
+    // A name sorts before any identifier.
+    edit.device = keys
+        .iter()
+        .min()
+        .context("the row has no name, MAC address, UUID or serial number")?
+        .to_string();
+    Ok((edit, keys))
+}
+
+fn yes_or_no(cell: &str) -> Option<bool> {
+    match cell.to_lowercase().as_str() {
+        "yes" | "y" | "true" | "1" | "x" => Some(true),
+        "no" | "n" | "false" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+
+    fn read(text: &str) -> Result<Vec<DeviceEdit>, String> {
+        let edits = Sheet::parse(text.into()).and_then(|sheet| edits(&sheet));
+        edits.map_err(|error| format!("{error:#}\n"))
+    }
+
+    #[test]
+    fn sheet_from_a_spreadsheet_gives_the_edits_of_the_clean_one() {
+        let clean =
+            read("name,mac,profile,once,bmc_mac\na,525400000001 525400000002,debian,yes,x\n").unwrap();
+        assert_eq!((clean[0].macs.as_ref().unwrap().len(), clean[0].once), (2, true));
+        let saved = "\u{feff}sep=;\r\nName;MAC 1;MAC 2;Serial number;Profile;Once;BMC MAC;\r\n\
+                     a;525400000001;\"525400000002\";Default string;debian;TRUE;x;\r\n;;;\r\n";
+        assert_eq!(read(saved).unwrap(), clean);
+    }
+
+    #[test]
+    fn faulty_sheet_is_refused_with_its_cause() {
+        let sheets = [
+            "mac,profile,once\n",
+            "PXE MAC,BMC MAC\n1,2\n",
+            "mac,profile,one time\n525400000001,debian,yes\n",
+            "mac,profile,once\n525400000001,debian,\n",
+            "mac,x\n5.254E+11,1\n",
+            "mac,x\n525400000001,1\n52-54-00-00-00-01,2\n",
+            "mac,x\n525400000001,1,2\n",
+        ];
+        expect![""].assert_eq(&String::from_iter(sheets.map(|sheet| read(sheet).unwrap_err())));
+    }
+}

@@ -1,0 +1,215 @@
+//! Says what a name below `quorate-boot/` means; the crate's documentation lists the names. Pure.
+
+use tftp_files::state::TftpState;
+use tftp_inventory::{
+    Choice, Confirmation, Device, Identity, Loader, PROFILE_SCRIPT, ProfileName, StoredFiles as _,
+};
+
+use crate::offer::effective_choice;
+use crate::script::{self, ONCE_SCRIPT};
+use crate::{LOCAL, ROOT, START, grub, local_disk};
+
+/// The response to a report. iPXE refuses an empty file.
+pub const RECEIPT: &str = "#!ipxe\n";
+
+/// What a request gets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// The name to which the rules apply. Unless the response is generated, this file is served.
+    pub name: String,
+    /// The response, if the server generates it.
+    pub generated: Option<Generated>,
+}
+
+/// A response that the server generates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Generated {
+    /// This text.
+    Text(String),
+    /// The script with this machine's assignment.
+    Selection(Identity),
+    /// The same for GRUB. It holds the profile's script too, so it keeps the choice that the rules were checked for.
+    GrubSelection(Identity, Choice),
+    /// The script that runs a profile, for a machine if the URL names one.
+    Profile(ProfileName, Option<Identity>),
+    /// The routed file, which is a template of this profile.
+    Template(ProfileName, Option<Identity>),
+    /// [`RECEIPT`], once the group has recorded the one-time boot. `None` for a malformed ticket.
+    Receipt(Option<Confirmation>),
+    /// [`RECEIPT`] if the ticket will never be confirmed, and otherwise an error.
+    Void(Option<Confirmation>),
+}
+
+impl Generated {
+    /// Whether success tells the machine something, so that no other file may be served instead.
+    #[must_use]
+    pub const fn is_verdict(&self) -> bool {
+        matches!(self, Self::Receipt(_) | Self::Void(_))
+    }
+}
+
+/// The meaning of a requested name; `None` if it is an ordinary file's.
+#[must_use]
+pub fn route(state: &TftpState, name: &str) -> Option<Route> {
+    let (identity, rest) = split(name)?;
+    let (name, (first, last)) = (
+        format!("{ROOT}{rest}"),
+        rest.split_once('/').unwrap_or((rest, "")),
+    );
+    let text = |text: &str| Some(Generated::Text(text.to_owned()));
+    let generated = match first {
+        "select" => return Some(select(state, Identity::parse(last)?)),
+        "booted" => Some(Generated::Receipt(confirmation(identity.as_ref(), last))),
+        "void" => Some(Generated::Void(confirmation(identity.as_ref(), last))),
+        "started" | "failed" | grub::FIRMWARE => text(RECEIPT),
+        grub::CONFIG => return Some(select_for_grub(state, identity?)),
+        "profiles" => return profile_file(state, last, identity.as_ref()).or_else(|| viewed(identity, name)),
+        _ if state.version(&name).is_some() => None,
+        _ if name == START => text(script::START),
+        grub::START => text(&grub::start()),
+        _ if name == LOCAL => text(local_disk::IPXE),
+        "devices" => Device::from_file_name(last)
+            .and_then(|device| script::assignment(&state.inventory().choice_of(&device, state)))
+            .map(Generated::Text),
+        _ => None,
+    };
+    match generated {
+        Some(_) => Some(Route { name, generated }),
+        None => viewed(identity, name),
+    }
+}
+
+/// The identity that a machine states in a requested name.
+#[must_use]
+pub fn identity_in(name: &str) -> Option<Identity> {
+    let (identity, rest) = split(name)?;
+    identity.or_else(|| Identity::parse(rest.strip_prefix("select/")?))
+}
+
+/// Whether a request for this name confirms a one-time boot, which needs a quorum.
+#[must_use]
+pub fn is_confirmation(name: &str) -> bool {
+    split(name).is_some_and(|(_, rest)| rest.starts_with("booted/"))
+}
+
+/// The last part of the URL that confirms a one-time boot. Its length is fixed, because firmware asks for a file's size
+/// before the file.
+#[must_use]
+pub fn ticket(generation: u64, nonce: u64) -> String {
+    format!("{generation:016x}{nonce:016x}")
+}
+
+/// Whether a device requests this name before it can state its identity: iPXE itself, and the first script.
+pub(crate) fn precedes_identity(name: &str) -> bool {
+    split(name).is_some_and(|(_, rest)| rest.starts_with("loaders/") || rest == "start.ipxe")
+}
+
+/// Splits a name into the identity of `for/IDENTITY/`, and the rest below the root.
+pub(crate) fn split(name: &str) -> Option<(Option<Identity>, &str)> {
+    let rest = name.trim_start_matches('/').strip_prefix(ROOT)?;
+    let viewed = rest.strip_prefix("for/").and_then(|rest| rest.split_once('/'));
+    let viewed = viewed.and_then(|(identity, rest)| Some((Some(Identity::parse(identity)?), rest)));
+    Some(viewed.unwrap_or((None, rest)))
+}
+
+/// The route to an ordinary file, if it was requested below `for/IDENTITY/`.
+fn viewed(identity: Option<Identity>, name: String) -> Option<Route> {
+    identity.map(|_| Route {
+        name,
+        generated: None,
+    })
+}
+
+fn select(state: &TftpState, identity: Identity) -> Route {
+    let name = match effective_choice(state, &identity) {
+        Choice::Script(device) => {
+            return Route {
+                name: device.script_path(),
+                generated: None,
+            };
+        }
+        Choice::Unknown if state.version(LOCAL).is_some() => {
+            return Route {
+                name: LOCAL.to_owned(),
+                generated: None,
+            };
+        }
+        Choice::Unknown | Choice::Local | Choice::RaspberryPi | Choice::Held(_) => LOCAL.to_owned(),
+        _ if state.boot_choice(&identity) == Choice::Unknown => Device::Default.script_path(),
+        Choice::Always(_) | Choice::Once(..) => Device::Mac(identity.mac).script_path(),
+    };
+    Route {
+        name,
+        generated: Some(Generated::Selection(identity)),
+    }
+}
+
+fn select_for_grub(state: &TftpState, identity: Identity) -> Route {
+    let choice = effective_choice(state, &identity);
+    let name = match &choice {
+        Choice::Always(profile) | Choice::Once(profile, _) => profile.script_path(),
+        _ => LOCAL.to_owned(),
+    };
+    Route {
+        name,
+        generated: Some(Generated::GrubSelection(identity, choice)),
+    }
+}
+
+fn profile_file(state: &TftpState, path: &str, identity: Option<&Identity>) -> Option<Route> {
+    let (name, file) = path.split_once('/')?;
+    let name: ProfileName = name.parse().ok()?;
+    let (profile, is_stored) = (
+        state.inventory().profile(&name),
+        state.version(&name.script_path()).is_some(),
+    );
+    let script = |generated| {
+        Some(Route {
+            name: name.script_path(),
+            generated: Some(generated),
+        })
+    };
+    match file {
+        ONCE_SCRIPT if is_stored => script(Generated::Text(script::script_profile(PROFILE_SCRIPT))),
+        PROFILE_SCRIPT if is_stored => None,
+        // Fedora's GRUB looks for its configuration beside itself.
+        grub::CONFIG if profile?.loader == Loader::Shim && !profile?.files.contains_key(file) => {
+            script(Generated::Text(grub::entry()))
+        }
+        ONCE_SCRIPT | PROFILE_SCRIPT => {
+            profile.and(script(Generated::Profile(name.clone(), identity.cloned())))
+        }
+        _ => profile?.files.get(file).map(|attached| Route {
+            name: format!("{}{}", name.directory(), attached.stored),
+            generated: attached
+                .is_template
+                .then(|| Generated::Template(name.clone(), identity.cloned())),
+        }),
+    }
+}
+
+fn confirmation(identity: Option<&Identity>, ticket: &str) -> Option<Confirmation> {
+    if let Some(device) = Device::from_file_name(ticket) {
+        return Some(Confirmation::Script(device));
+    }
+    let (generation, nonce) = ticket
+        .split_at_checked(16)
+        .filter(|(_, nonce)| nonce.len() == 16)?;
+    Some(Confirmation::Ticket {
+        identity: identity?.clone(),
+        generation: u64::from_str_radix(generation, 16).ok()?,
+        nonce: u64::from_str_radix(nonce, 16).ok()?,
+    })
+}
+
+/// Whether this member knows that the group will never confirm the ticket. A member that lags may not know.
+#[must_use]
+pub fn is_void(state: &TftpState, confirmation: &Confirmation) -> bool {
+    let inventory = state.inventory();
+    let is_known = match confirmation {
+        Confirmation::Ticket { generation, .. } => *generation <= inventory.changed(),
+        // A script that is still stored may yet be migrated.
+        Confirmation::Script(device) => state.version(&device.script_path()).is_none(),
+    };
+    is_known && !inventory.accepts(confirmation, state)
+}

@@ -1,0 +1,176 @@
+//! Commits changes of the inventory. A machine's reports reach the leader from any member, and from an edge cache.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use replication::{AskError, Feature, Leadership, ProposeError, ReplyStream};
+use serde::{Deserialize, Serialize};
+use tftp_inventory::{Change, Confirmation, Edited, Identity, Refusal};
+use tokio::time::{sleep, timeout};
+
+use super::forward::{DeclineKind, Declined};
+use super::peer::{ContentResponse, Request, encode_request, next_response};
+use super::{FilesOf, Group, lock};
+use crate::state::{Actor, Command, Outcome, TftpState};
+
+/// How long a change waits for the members' log formats, which a new leader learns within a few heartbeats.
+const FORMAT_WAIT: Duration = Duration::from_secs(3);
+const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a booting machine tells the group. Members exchange it, so only append variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BootReport {
+    /// It has presented these identifiers together.
+    Observed(Identity),
+    /// It has loaded its one-time profile.
+    Loaded(Confirmation),
+}
+
+/// Why the inventory was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum BootError {
+    /// The change does not apply.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// A member cannot read log format 11.
+    #[error("devices, profiles and one-time boots wait until every member of the group is upgraded")]
+    NotUpgraded,
+    /// See [`ProposeError`]. After [`ProposeError::OutcomeUnknown`] the change may still have been made.
+    #[error("could not commit the change to the Raft log")]
+    Propose(#[source] ProposeError),
+    /// Another member was to commit a report, and did not. It may still have been committed.
+    #[error("{0}")]
+    NotRelayed(String),
+}
+
+/// Sends a request from an edge cache to its group.
+#[derive(Clone)]
+pub(super) struct Upstream(pub(super) Arc<AskUpstream>);
+
+type AskUpstream = dyn Fn(Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> + Send + Sync;
+
+impl fmt::Debug for Upstream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Upstream")
+    }
+}
+
+impl<G: Group> FilesOf<G> {
+    /// Reads this member's state, which may be stale. A lock is held meanwhile, so `read` must be short.
+    pub fn local<T>(&self, read: impl FnOnce(&TftpState) -> T) -> T {
+        self.inner.group.local(read)
+    }
+
+    /// Whether all members read the log format of the inventory. They must if the state already needs it.
+    #[must_use]
+    pub fn supports_inventory(&self) -> bool {
+        self.local(TftpState::has_inventory) || self.inner.group.format() >= Feature::BootInventory.format()
+    }
+
+    /// Commits a change of devices or profiles. The files that it removes go to the trash. Leader only.
+    ///
+    /// # Errors
+    /// See [`BootError`].
+    pub async fn change_boot(&self, change: Change) -> Result<Vec<Edited>, BootError> {
+        if let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() {
+            return Err(BootError::Propose(ProposeError::NotLeader { leader }));
+        }
+        let upgraded = async {
+            while !self.supports_inventory() {
+                sleep(FORMAT_CHECK_INTERVAL).await;
+            }
+        };
+        timeout(FORMAT_WAIT, upgraded)
+            .await
+            .map_err(|_| BootError::NotUpgraded)?;
+        let outcome = match change {
+            // A migrated script that came back from the trash would arm its one-time boot again.
+            Change::Migrate(_) => self.inner.group.propose(Command::Boot(Box::new(change))).await,
+            _ => {
+                self.propose_by(Actor::Admin, Command::Boot(Box::new(change)))
+                    .await
+            }
+        };
+        match outcome.map_err(BootError::Propose)? {
+            Outcome::Boot(edited) => edited.map_err(BootError::Refused),
+            _ => Err(BootError::Propose(ProposeError::OutcomeUnknown)),
+        }
+    }
+
+    /// Has the group's leader commit a machine's report. Works on any member, and on an edge cache, whose own log
+    /// must not decide.
+    ///
+    /// # Errors
+    /// [`Refusal::Void`] for a confirmation that does not apply; otherwise the machine should retry.
+    pub async fn report_boot(&self, report: BootReport) -> Result<(), BootError> {
+        let upstream = lock(&self.inner.upstream).clone();
+        let role = *self.inner.group.leadership().borrow();
+        let relayed = match (upstream, role) {
+            (Some(upstream), _) => relay(&upstream, report).await,
+            (None, Leadership::Leader { .. }) => return self.commit_report(report).await,
+            (None, Leadership::Follower { leader }) => {
+                self.request_change(leader, &Request::Report(report)).await
+            }
+        };
+        relayed.map_err(|declined| match declined.kind {
+            DeclineKind::Exists => BootError::Refused(Refusal::Void),
+            _ => BootError::NotRelayed(declined.reason),
+        })
+    }
+
+    async fn commit_report(&self, report: BootReport) -> Result<(), BootError> {
+        let change = match report {
+            BootReport::Observed(identity) => Change::Observe(identity),
+            BootReport::Loaded(confirmation) => Change::Confirm(confirmation),
+        };
+        self.change_boot(change).await.map(drop)
+    }
+
+    /// Handles [`Request::Report`], or with `is_from_cache` [`Request::RelayReport`].
+    pub(super) async fn handle_report(self, report: BootReport, is_from_cache: bool) -> ContentResponse {
+        let committed = match lock(&self.inner.upstream).is_some() {
+            true => return ContentResponse::Declined(Declined::no_leader()),
+            false => {
+                async {
+                    match is_from_cache {
+                        true => self.report_boot(report).await,
+                        false => self.commit_report(report).await,
+                    }
+                }
+            }
+        };
+        match committed.await {
+            Ok(()) => ContentResponse::Changed {
+                index: *self.inner.group.applied().borrow(),
+            },
+            Err(BootError::Refused(refusal)) => {
+                ContentResponse::Declined(Declined::new(DeclineKind::Exists, refusal.to_string()))
+            }
+            Err(error) => {
+                ContentResponse::Declined(Declined::new(DeclineKind::Failed, base::error_chain(&error)))
+            }
+        }
+    }
+}
+
+async fn relay(upstream: &Upstream, report: BootReport) -> Result<(), Declined> {
+    let failed = |reason| {
+        Declined::new(
+            DeclineKind::Failed,
+            format!("this edge cache cannot reach its group: {reason}"),
+        )
+    };
+    let asked = (upstream.0)(encode_request(&Request::RelayReport(report))).await;
+    let mut replies = asked.map_err(|error| failed(error.to_string()))?;
+    loop {
+        match next_response(&mut replies).await.map_err(failed)? {
+            ContentResponse::Working => {}
+            ContentResponse::Changed { .. } => return Ok(()),
+            ContentResponse::Declined(declined) => return Err(declined),
+            other => return Err(failed(format!("unexpected response {other:?}"))),
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! An administrator's changes of devices. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+
+use uuid::Uuid;
+
+use crate::{
+    Action, Applied, Assignment, BYTES_MAX, Device, DeviceName, DeviceRecord, Edit, Edited, IDENTIFIERS_MAX,
+    Inventory, Loader, Mac, Origin, ProfileName, Refusal, StoredFiles, Target, VARIABLE_BYTES_MAX,
+};
+
+/// The edits of one log entry, which can be undone until the last has succeeded.
+struct Transaction<'a> {
+    inventory: &'a mut Inventory,
+    files: &'a dyn StoredFiles,
+    index: u64,
+    request: u64,
+    /// The record that each name had before the first edit.
+    before: BTreeMap<DeviceName, Option<DeviceRecord>>,
+    /// The scripts that new assignments replace.
+    obsolete: Vec<String>,
+    /// The unnamed profiles that have lost a device to another unnamed one.
+    replaced: BTreeSet<ProfileName>,
+}
+
+impl Inventory {
+    pub(crate) fn edit(
+        &mut self,
+        index: u64,
+        edits: Vec<Edit>,
+        (request, is_dry_run): (u64, bool),
+        files: &dyn StoredFiles,
+    ) -> Result<Applied, Refusal> {
+        let bytes = self.bytes;
+        let mut transaction = Transaction {
+            inventory: self,
+            files,
+            index,
+            request,
+            before: BTreeMap::new(),
+            obsolete: Vec::new(),
+            replaced: BTreeSet::new(),
+        };
+        let edited: Result<Vec<_>, _> = edits.into_iter().map(|edit| transaction.edit(edit)).collect();
+        let is_full = transaction.inventory.bytes > BYTES_MAX.max(bytes);
+        let edited = edited.and_then(|edited| if is_full { Err(Refusal::Full) } else { Ok(edited) });
+        let obsolete = match edited.is_ok() && !is_dry_run {
+            true => transaction.commit(),
+            false => transaction.roll_back(),
+        };
+        edited.map(|edited| Applied { edited, obsolete })
+    }
+}
+
+impl Transaction<'_> {
+    fn edit(&mut self, edit: Edit) -> Result<Edited, Refusal> {
+        let found = self.inventory.device(&edit.device).map(|(name, _)| name.clone());
+        let mut record = found
+            .as_ref()
+            .and_then(|name| self.take(name))
+            .unwrap_or_default();
+        let mut name = found.clone().unwrap_or_else(|| edit.device.clone());
+        if let DeviceName::Identifier(device) = &edit.device
+            && found.is_none()
+        {
+            record.add(device.clone(), Origin::Declared);
+        }
+        let has_absorbed = self.identify(&name, &mut record, &edit)?;
+        if found.is_none() && record.identifiers.is_empty() {
+            return Err(Refusal::NoDevice(name));
+        }
+        name = self.rename(name, &record, edit.name)?;
+        for (variable, value) in edit.variables {
+            match value {
+                Some(value) => record.variables.insert(variable, value),
+                None => record.variables.remove(&variable),
+            };
+        }
+        if record.identifiers.len() > IDENTIFIERS_MAX || record.variable_bytes() > VARIABLE_BYTES_MAX {
+            return Err(Refusal::TooLarge(name));
+        }
+        let (former, is_removal) = (record.assignment.clone(), edit.action == Action::Remove);
+        let is_cancellation = is_removal || edit.action == Action::Unassign;
+        let assigned = self.act(&name, &mut record, edit.action)?;
+        let had_script = (is_cancellation || assigned.is_some()) && self.remove_scripts(&record)?;
+        let is_empty = !name.is_given() && record.assignment.is_none() && record.variables.is_empty();
+        if !(is_removal || is_empty && is_cancellation) {
+            self.put(name.clone(), record);
+        }
+        Ok(Edited {
+            name,
+            existed: found.is_some() || has_absorbed || had_script,
+            former,
+            had_script,
+            assigned,
+        })
+    }
+
+    /// Replaces the declared identifiers of each kind that the edit states. Returns whether that absorbed a record.
+    fn identify(
+        &mut self,
+        name: &DeviceName,
+        record: &mut DeviceRecord,
+        edit: &Edit,
+    ) -> Result<bool, Refusal> {
+        let macs = edit.macs.iter().flatten().copied().map(Device::Mac);
+        let stated = macs.chain(edit.uuid.flatten().map(Device::Uuid));
+        let stated = Vec::from_iter(stated.chain(edit.serial.clone().flatten().map(Device::Serial)));
+        let kinds = [
+            edit.macs.is_some().then_some(Device::Mac(Mac([0; 6]))),
+            edit.uuid.is_some().then_some(Device::Uuid(Uuid::nil())),
+            edit.serial.is_some().then_some(Device::Serial(String::new())),
+        ];
+        if record.origin(&Device::Default).is_some()
+            && (kinds.iter().any(Option::is_some) || edit.name.is_some())
+        {
+            return Err(Refusal::Default);
+        }
+        let is_replaced = |own: &Device| {
+            kinds
+                .iter()
+                .flatten()
+                .any(|kind| discriminant(kind) == discriminant(own))
+                && !stated.iter().any(|device| device.canonical() == own.canonical())
+        };
+        // What was learned from the former hardware says nothing about the new.
+        let has_new_hardware = record.declared().any(is_replaced);
+        record.identifiers.retain(|own, origin| match origin {
+            Origin::Declared => !is_replaced(own),
+            Origin::Learned => !has_new_hardware && (matches!(own, Device::Mac(_)) || !is_replaced(own)),
+        });
+        let mut has_absorbed = false;
+        for device in stated {
+            if let Some((holder, held)) = self.inventory.holder(&device) {
+                let (holder, origin) = (holder.clone(), held.origin(&device));
+                if holder.is_given() && origin == Some(Origin::Declared) {
+                    // Sheets that were exported from the machines repeat a placeholder in many rows.
+                    if device.is_placeholder() {
+                        continue;
+                    }
+                    return Err(Refusal::IdentifierTaken(name.clone(), device, holder));
+                }
+                let mut other = self.take(&holder).unwrap_or_default();
+                if holder.is_given() {
+                    other.forget(&device);
+                    record.last_start = record.last_start.max(other.last_start);
+                    self.put(holder, other);
+                } else {
+                    // Its further identifiers count as learned, so that another edit can still claim them.
+                    other
+                        .identifiers
+                        .values_mut()
+                        .for_each(|origin| *origin = Origin::Learned);
+                    record.absorb(other);
+                    has_absorbed = true;
+                }
+            }
+            record.add(device, Origin::Declared);
+        }
+        Ok(has_absorbed)
+    }
+
+    /// The name under which the record is stored after the edit.
+    fn rename(
+        &self,
+        name: DeviceName,
+        record: &DeviceRecord,
+        given: Option<String>,
+    ) -> Result<DeviceName, Refusal> {
+        let first = record
+            .declared()
+            .next()
+            .ok_or_else(|| Refusal::NoIdentifier(name.clone()))?;
+        let name = match (given, name) {
+            (Some(given), _) => DeviceName::Given(given),
+            (None, DeviceName::Identifier(own)) if record.origin(&own) != Some(Origin::Declared) => {
+                DeviceName::Identifier(first.clone())
+            }
+            (None, name) => name,
+        };
+        match self.inventory.devices.contains_key(&name) {
+            true => Err(Refusal::NameTaken(name)),
+            false => Ok(name),
+        }
+    }
+
+    /// Returns the target of the new assignment, if there is one.
+    fn act(
+        &mut self,
+        name: &DeviceName,
+        record: &mut DeviceRecord,
+        action: Action,
+    ) -> Result<Option<Target>, Refusal> {
+        let current = record.assignment.clone();
+        let target = match action {
+            Action::Keep => return Ok(None),
+            Action::Unassign | Action::Remove => {
+                record.assignment = None;
+                return Ok(None);
+            }
+            Action::Assign(target) | Action::Import(target)
+                if current
+                    .as_ref()
+                    .is_some_and(|own| own.request == Some(self.request) && own.target == target) =>
+            {
+                return Ok(Some(target));
+            }
+            Action::Assign(target) => target,
+            Action::Import(target) => {
+                let was_imported = record.imported.replace(target.clone()).as_ref() == Some(&target);
+                if was_imported || current.is_some_and(|own| own.target == target) {
+                    return Ok(None);
+                }
+                target
+            }
+            Action::Resume => match current {
+                Some(own) if own.request == Some(self.request) => return Ok(Some(own.target)),
+                Some(own) if self.inventory.hold(record).is_some() => own.target,
+                _ => return Ok(None),
+            },
+        };
+        self.check(name, record, &target)?;
+        let profile = |name: Option<&ProfileName>| self.inventory.profile(name?);
+        if let Some(new) = profile(target.profile()) {
+            record.uses_shim = new.loader == Loader::Shim;
+            if new.is_unnamed && profile(record.profile()).is_some_and(|old| old.is_unnamed) {
+                self.replaced.extend(record.profile().cloned());
+            }
+        }
+        record.assignment = Some(Assignment {
+            target: target.clone(),
+            generation: self.index,
+            request: Some(self.request),
+            started: None,
+        });
+        Ok(Some(target))
+    }
+
+    fn check(&self, name: &DeviceName, record: &DeviceRecord, target: &Target) -> Result<(), Refusal> {
+        let exists = |profile: &ProfileName| {
+            self.inventory.profile(profile).is_some() || self.files.version(&profile.script_path()).is_some()
+        };
+        match target {
+            Target::Once(_) if record.origin(&Device::Default).is_some() => Err(Refusal::Default),
+            Target::Always(profile) | Target::Once(profile) if !exists(profile) => {
+                Err(Refusal::NoProfile(profile.clone()))
+            }
+            Target::Once(_) if record.declared().all(Device::is_placeholder) => {
+                Err(Refusal::Placeholder(name.clone()))
+            }
+            Target::Once(profile) if !self.inventory.can_confirm(profile) => {
+                Err(Refusal::CannotConfirm(profile.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes the stored scripts that would hide the device's assignment. Returns whether there were any.
+    fn remove_scripts(&mut self, record: &DeviceRecord) -> Result<bool, Refusal> {
+        let before = self.obsolete.len();
+        let devices = record.identifiers.keys().cloned().flat_map(Device::spellings);
+        for path in devices.map(|device| device.script_path()) {
+            if self.files.is_sourced(&path) {
+                return Err(Refusal::Sourced(path));
+            }
+            self.obsolete.extend(self.files.version(&path).map(|_| path));
+        }
+        Ok(self.obsolete.len() > before)
+    }
+
+    fn take(&mut self, name: &DeviceName) -> Option<DeviceRecord> {
+        let record = self.inventory.take(name);
+        self.before.entry(name.clone()).or_insert_with(|| record.clone());
+        record
+    }
+
+    fn put(&mut self, name: DeviceName, mut record: DeviceRecord) {
+        // Edge caches fetch only changed records, and importing a sheet again changes few.
+        if self.before.entry(name.clone()).or_default().as_ref() != Some(&record) {
+            record.changed = self.index;
+        }
+        self.inventory.insert(name, record);
+    }
+
+    /// Returns the files that have become obsolete.
+    fn commit(mut self) -> Vec<String> {
+        let inventory = self.inventory;
+        inventory.changed = self.index;
+        let is_gone =
+            |(name, before): (_, &Option<_>)| before.is_some() && !inventory.devices.contains_key(name);
+        if self.before.iter().any(is_gone) {
+            inventory.removed = self.index;
+        }
+        if !self.replaced.is_empty() {
+            for used in inventory.devices.values().filter_map(DeviceRecord::profile) {
+                self.replaced.remove(used);
+            }
+        }
+        for unused in &self.replaced {
+            self.obsolete.extend(
+                inventory
+                    .remove_profile(self.index, unused, self.files)
+                    .unwrap_or_default(),
+            );
+        }
+        self.obsolete
+    }
+
+    fn roll_back(self) -> Vec<String> {
+        for name in self.before.keys() {
+            self.inventory.take(name);
+        }
+        for (name, record) in self.before {
+            if let Some(record) = record {
+                self.inventory.insert(name, record);
+            }
+        }
+        Vec::new()
+    }
+}

@@ -1,0 +1,110 @@
+//! Decides whether a client gets an offer, and of which file. Pure.
+
+use tftp_boot::inventory::{Loader, Start, StoredFiles as _};
+use tftp_boot::route::route;
+use tftp_boot::{Identity, Offer, Platform, Standing, grub, local_disk};
+use tftp_files::state::TftpState;
+
+use crate::message::Client;
+
+/// Why a boot client gets no usable answer: a value of the label `result`, and details for the administrator.
+pub(crate) type Unanswered = (&'static str, String);
+
+/// What a client is offered.
+#[derive(Debug)]
+pub(crate) struct Decision {
+    /// The kind of client, as far as its assignment tells.
+    pub(crate) client: Client,
+    /// The group's file that it is to load; empty if it picks its own.
+    pub(crate) file: String,
+    /// Whether the file leads to its local disk.
+    pub(crate) is_local: bool,
+    /// What the administrator should know. May be empty.
+    pub(crate) remark: String,
+}
+
+/// Decides on a request. Only with `answers_all` does a device without an assignment get an offer.
+pub(crate) fn decide(
+    state: &TftpState,
+    (client, identity): (Client, &Identity),
+    answers_all: bool,
+) -> Result<Decision, Unanswered> {
+    let offer = Offer::of(state, identity);
+    let is_local = offer.standing == Standing::Local;
+    let client = match (offer.standing, client) {
+        (Standing::Unknown, _) if !answers_all => {
+            return Err(("unknown", "no profile is assigned to the device".to_owned()));
+        }
+        (Standing::Local, Client::RaspberryPi | Client::UBoot(_) | Client::Unsupported(_)) => {
+            return Err(("local", "the device is assigned to its local disk".to_owned()));
+        }
+        // Only its MAC address could tell a Pi from a BIOS, and each model brings new prefixes.
+        (Standing::RaspberryPi, Client::Pxe(Platform::Bios)) => Client::RaspberryPi,
+        _ => client,
+    };
+    let file =
+        first_file(state, client, &offer).and_then(|file| match file.is_empty() || exists(state, &file) {
+            true => Ok(file),
+            false => Err((
+                "no_loader",
+                format!("{file} is missing: see `quorate-agent boot --loaders`"),
+            )),
+        });
+    // Without an offer, the firmware reaches the disk too.
+    let file = file.map_err(|(result, why)| (if is_local { "local" } else { result }, why))?;
+    let disk_loader = client.platform().and_then(local_disk::loader);
+    let missing = disk_loader.filter(|name| is_local && offer.loader.is_none() && !exists(state, name));
+    let remark = missing.map(|name| {
+        format!("the firmware may take minutes, because {name} is missing: install GRUB's tools, and run `quorate-agent boot`")
+    });
+    Ok(Decision {
+        client,
+        file,
+        is_local,
+        remark: remark.unwrap_or_default(),
+    })
+}
+
+fn first_file(state: &TftpState, client: Client, offer: &Offer) -> Result<String, Unanswered> {
+    let ipxe = match client {
+        Client::Ipxe { .. } => tftp_boot::START,
+        Client::RaspberryPi | Client::Unsupported(_) => return Ok(String::new()),
+        _ => client.platform().map_or("", Platform::loader),
+    };
+    let Some((name, loader)) = &offer.loader else {
+        return Ok(ipxe.to_owned());
+    };
+    let attached = |file: &str| format!("{}{file}", name.directory());
+    let has_start = || {
+        state
+            .inventory()
+            .profile(name)
+            .is_some_and(|profile| profile.start != Start::Nothing)
+    };
+    match (loader, client, client.platform().and_then(grub::program)) {
+        // The profile's loader may be a build of iPXE, which would loop if it got itself again.
+        (Loader::File(_), Client::Ipxe { .. }, _) if has_start() => Ok(ipxe.to_owned()),
+        (Loader::File(file), ..) => Ok(attached(file)),
+        (Loader::Ipxe, ..) | (Loader::Shim, _, None) => Ok(ipxe.to_owned()),
+        (Loader::Shim, Client::Http(_), _) => Err((
+            "unsupported",
+            "shim and GRUB boot over TFTP: let the firmware use PXE instead of HTTP".to_owned(),
+        )),
+        (Loader::Shim, _, Some(program)) if exists(state, &attached(program)) => Ok(attached(grub::SHIM)),
+        (Loader::Shim, _, Some(program)) => Err((
+            "no_loader",
+            format!("the profile `{name}` has no {program}: it is for another CPU"),
+        )),
+    }
+}
+
+/// Whether the group stores or generates this file.
+fn exists(state: &TftpState, name: &str) -> bool {
+    match route(state, name) {
+        Some(route) => route.generated.is_some() || state.version(&route.name).is_some(),
+        None => state.version(name).is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

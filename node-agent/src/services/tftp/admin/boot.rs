@@ -1,0 +1,248 @@
+//! Connects the inventory of devices and profiles to the admin API (`/v1/boot`).
+
+mod input;
+mod output;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+
+use admin_server::boot::{BootInventory, Done};
+use admin_server::files::FileError;
+use bytes::Bytes;
+use operator_api::admin::boot::{
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, PAGE_DEVICES_MAX,
+    ProfileSummary, Selection,
+};
+use tftp::boot::inventory::{Change, DeviceName, Edited, Refusal, Start};
+use tftp::boot::{DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
+use tftp::files::BootError;
+use tftp::state::TftpState;
+use tftp::{BootFault, TemplateRequest};
+
+use super::{Adapter, checked, propose_error, put_error, read_error};
+use input::invalid;
+use output::Stages;
+
+/// Maximum number of devices for which one request renders their profile, to report a missing variable early.
+const CHECKED_DEVICES_MAX: usize = 20;
+
+impl Adapter {
+    async fn read<T>(&self, accepts_stale: bool, read: impl FnOnce(&TftpState) -> T) -> Result<T, FileError> {
+        match accepts_stale {
+            true => Ok(self.replica.local(read)),
+            false => self.replica.read(read).await.map_err(|error| read_error(&error)),
+        }
+    }
+
+    async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
+        self.check_own()?;
+        self.files.change_boot(change).await.map_err(|error| match error {
+            BootError::Propose(error) => propose_error(error),
+            BootError::Refused(Refusal::Full) => FileError::Full(error.to_string()),
+            BootError::Refused(_) | BootError::NotUpgraded => FileError::Inapplicable(error.to_string()),
+            BootError::NotRelayed(why) => FileError::Unavailable(why),
+        })
+    }
+
+    async fn stages(&self) -> Result<Stages, FileError> {
+        let metrics = self.metrics.clone();
+        let stages = base::blocking(move || Stages::of(&metrics.history())).await;
+        stages.map_err(|error| FileError::Unavailable(error.to_string()))
+    }
+
+    /// Why the device cannot boot its profile. One that has no known MAC address is checked when it boots.
+    async fn problem(&self, name: &DeviceName) -> Option<String> {
+        let (profile, identity) = self.replica.local(|state| {
+            let (_, record) = state.inventory().device(name)?;
+            let profile = record
+                .profile()
+                .filter(|name| state.inventory().profile(name).is_some())?;
+            let mac = record.identifiers.keys().find_map(|device| match device {
+                Device::Mac(mac) => Some(*mac),
+                _ => None::<Mac>,
+            })?;
+            let uuid = record.identifiers.keys().find_map(|device| match device {
+                Device::Uuid(uuid) => Some(*uuid),
+                _ => None,
+            });
+            let serial = record.identifiers.keys().find_map(|device| match device {
+                Device::Serial(serial) => Some(serial.clone()),
+                _ => None,
+            });
+            // The machine states what the record lacks when it boots.
+            let identity = Identity {
+                mac,
+                uuid: uuid.or(Some(Default::default())),
+                serial: serial.or(Some("unknown".to_owned())),
+            };
+            Some((profile.clone(), identity))
+        })?;
+        let here = Ipv4Addr::LOCALHOST.into();
+        let request = TemplateRequest::new(&profile.script_path(), here, Some(here));
+        let naming = self.controls.settings().naming.clone();
+        match naming
+            .prepare_profile(&self.files, &profile, Some(&identity), &request)
+            .await
+        {
+            Err(BootFault::Faulty(why)) => Some(why),
+            _ => None,
+        }
+    }
+}
+
+impl BootInventory for Adapter {
+    fn devices(&self, query: BootDevicesQuery, accepts_stale: bool) -> Done<'_, Vec<BootDevice>> {
+        Box::pin(async move {
+            let after: Option<DeviceName> = (!query.after.is_empty())
+                .then(|| input::parsed(&query.after))
+                .transpose()?;
+            let stages = self.stages().await?;
+            self.read(accepts_stale, |state| {
+                let inventory = state.inventory();
+                if query.only == Selection::Recent {
+                    return stages.recent(inventory, PAGE_DEVICES_MAX);
+                }
+                let devices = inventory.devices_after(after.as_ref());
+                let devices =
+                    devices.filter(|(_, own)| query.only == Selection::All || inventory.hold(own).is_some());
+                devices
+                    .take(PAGE_DEVICES_MAX)
+                    .map(|entry| stages.device(inventory, entry))
+                    .collect()
+            })
+            .await
+        })
+    }
+
+    fn device(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootDevice>> {
+        Box::pin(async move {
+            let (name, stages) = (input::parsed(&name)?, self.stages().await?);
+            let find =
+                |state: &TftpState| Some(stages.device(state.inventory(), state.inventory().device(&name)?));
+            let Some(device) = self.read(accepts_stale, find).await? else {
+                return Ok(None);
+            };
+            let problem = self.problem(&name).await;
+            Ok(Some(BootDevice { problem, ..device }))
+        })
+    }
+
+    fn edit(&self, request: DeviceEdits) -> Done<'_, Vec<DeviceEdited>> {
+        Box::pin(async move {
+            let change = Change::Edit {
+                edits: request
+                    .edits
+                    .into_iter()
+                    .map(input::edit)
+                    .collect::<Result<_, _>>()?,
+                request: request.request_id.unwrap_or_else(rand::random),
+                is_dry_run: request.dry_run,
+            };
+            let mut results = Vec::new();
+            for edited in self.change(change).await? {
+                let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
+                    true => self.problem(&edited.name).await,
+                    false => None,
+                };
+                results.push(DeviceEdited {
+                    name: edited.name.to_string(),
+                    existed: edited.existed,
+                    former: edited
+                        .former
+                        .as_ref()
+                        .map(|former| output::assignment(former, None)),
+                    had_script: edited.had_script,
+                    assigned: edited.assigned.map(|target| target.to_string()),
+                    problem,
+                });
+            }
+            Ok(results)
+        })
+    }
+
+    fn profiles(&self, accepts_stale: bool) -> Done<'_, BootProfiles> {
+        Box::pin(self.read(accepts_stale, |state| {
+            let stored = state.files_with(PROFILES).filter_map(|(path, _)| {
+                path.as_str()
+                    .strip_prefix(PROFILES)?
+                    .strip_suffix("/boot.ipxe")?
+                    .parse()
+                    .ok()
+            });
+            let names = state
+                .inventory()
+                .profiles()
+                .map(|(name, ..)| name.clone())
+                .chain(stored);
+            let profiles = std::collections::BTreeSet::<ProfileName>::from_iter(names).into_iter();
+            let profiles = profiles.map(|name| ProfileSummary {
+                bytes: state
+                    .files_with(&name.directory())
+                    .map(|(_, file)| file.size)
+                    .sum(),
+                name: name.to_string(),
+            });
+            let scripts = state.files_with(DEVICES).filter_map(|(path, _)| {
+                let device = Device::from_file_name(path.as_str().strip_prefix(DEVICES)?)?;
+                Some((device.to_string(), path.to_string()))
+            });
+            BootProfiles {
+                profiles: profiles.collect(),
+                scripts: BTreeMap::from_iter(scripts),
+            }
+        }))
+    }
+
+    fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootProfile>> {
+        Box::pin(async move {
+            let name: ProfileName = input::parsed(&name)?;
+            let script = checked(&name.script_path())?;
+            self.read(accepts_stale, |state| match state.lookup(&script) {
+                Some(_) => Some(BootProfile {
+                    script: Some(tftp::boot::inventory::PROFILE_SCRIPT.to_owned()),
+                    ..BootProfile::default()
+                }),
+                None => state.inventory().profile(&name).map(output::profile),
+            })
+            .await
+        })
+    }
+
+    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ()> {
+        Box::pin(async move {
+            self.check_own()?;
+            let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(profile)?);
+            let path_of = |file: &str| checked(&format!("{}{file}", name.directory()));
+            let attached = profile.files.iter().filter(|(_, file)| file.is_template);
+            let mut templates = Vec::from_iter(attached.map(|(name, file)| (name.as_str(), &file.stored)));
+            if let Start::Kernel {
+                cmdline,
+                cmdline_template: Some(file),
+                ..
+            } = &profile.start
+            {
+                let text = futures::stream::iter([Ok::<_, Infallible>(Bytes::from(cmdline.clone()))]);
+                self.files
+                    .put(path_of(file)?, text, None)
+                    .await
+                    .map_err(put_error)?;
+                templates.push(("the command line", file));
+            }
+            let naming = self.controls.settings().naming.clone();
+            for (what, file) in templates {
+                let fault = naming.template_fault(&self.files, &path_of(file)?).await;
+                fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
+            }
+            self.change(Change::PutProfile(name, profile)).await.map(drop)
+        })
+    }
+
+    fn remove_profile(&self, name: String) -> Done<'_, ()> {
+        Box::pin(async move {
+            self.change(Change::RemoveProfile(input::parsed(&name)?))
+                .await
+                .map(drop)
+        })
+    }
+}

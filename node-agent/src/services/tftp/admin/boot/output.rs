@@ -1,0 +1,134 @@
+//! Shows the inventory's devices and profiles in the admin API's types. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use operator_api::admin::boot::{AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage};
+use tftp::boot::inventory::{
+    Assignment, DeviceName, DeviceRecord, Hold, Inventory, Loader, Origin, Profile, Start, Target,
+};
+use tftp::boot::stage::{self, Stage};
+use tftp::boot::{Device, Mac};
+use tftp::history::History;
+
+/// The stage of the latest boot through each network card.
+pub(super) struct Stages(BTreeMap<Mac, BootStage>);
+
+impl Stages {
+    pub(super) fn of(history: &History) -> Self {
+        let stages = history.devices().into_iter().filter_map(|device| {
+            let (stage, reason) = match stage::of(&device.requests)? {
+                Stage::Offered => ("offered", String::new()),
+                Stage::Loading => ("loading", String::new()),
+                Stage::Started => ("started", String::new()),
+                Stage::Local => ("local", String::new()),
+                Stage::Failed(reason) => ("failed", reason),
+            };
+            let stage = BootStage {
+                stage: stage.to_owned(),
+                reason,
+                unix_ms: device.requests.last()?.unix_ms,
+            };
+            Some((device.mac?, stage))
+        });
+        Self(stages.collect())
+    }
+
+    pub(super) fn device(
+        &self,
+        inventory: &Inventory,
+        (name, record): (&DeviceName, &DeviceRecord),
+    ) -> BootDevice {
+        let with = |wanted: Origin| {
+            let identifiers = record.identifiers.iter().filter(|(_, origin)| **origin == wanted);
+            identifiers.map(|(device, _)| device.to_string()).collect()
+        };
+        let stages = record.identifiers.keys().filter_map(|device| match device {
+            Device::Mac(mac) => self.0.get(mac),
+            _ => None,
+        });
+        BootDevice {
+            name: name.to_string(),
+            identifiers: with(Origin::Declared),
+            learned: with(Origin::Learned),
+            variables: Some(record.variables.clone()),
+            assignment: record
+                .assignment
+                .as_ref()
+                .map(|own| assignment(own, inventory.hold(record))),
+            stage: stages.max_by_key(|stage| stage.unix_ms).cloned(),
+            problem: None,
+        }
+    }
+
+    /// The devices with a stage, the latest first. A machine without a record goes by its MAC address.
+    pub(super) fn recent(&self, inventory: &Inventory, limit: usize) -> Vec<BootDevice> {
+        let (mut macs, mut seen) = (Vec::from_iter(&self.0), BTreeSet::new());
+        macs.sort_by_key(|(_, stage)| Reverse(stage.unix_ms));
+        let devices = macs.into_iter().map(|(mac, stage)| {
+            let known = inventory.device(&DeviceName::Identifier(Device::Mac(*mac)));
+            known
+                .map(|entry| self.device(inventory, entry))
+                .unwrap_or_else(|| BootDevice {
+                    name: mac.to_string(),
+                    stage: Some(stage.clone()),
+                    ..BootDevice::default()
+                })
+        });
+        devices
+            .filter(|device| seen.insert(device.name.clone()))
+            .take(limit)
+            .collect()
+    }
+}
+
+pub(super) fn assignment(assignment: &Assignment, hold: Option<Hold>) -> BootAssignment {
+    let target = &assignment.target;
+    BootAssignment {
+        profile: target
+            .profile()
+            .map_or_else(|| target.to_string(), ToString::to_string),
+        once: matches!(target, Target::Once(_)),
+        generation: assignment.generation,
+        started_unix_ms: assignment.started.map(|started| started.unix_ms),
+        waiting: hold.map(|hold| hold.to_string()),
+    }
+}
+
+pub(super) fn profile(profile: &Profile) -> BootProfile {
+    let files = profile.files.iter().map(|(name, file)| {
+        let attached = AttachedFile {
+            stored: file.stored.clone(),
+            template: file.is_template,
+        };
+        (name.clone(), attached)
+    });
+    let shown = BootProfile {
+        loader: Some(match &profile.loader {
+            Loader::Ipxe => "ipxe".to_owned(),
+            Loader::Shim => "shim".to_owned(),
+            Loader::File(file) => file.clone(),
+        }),
+        files: files.collect(),
+        unnamed: profile.is_unnamed,
+        ..BootProfile::default()
+    };
+    match profile.start.clone() {
+        Start::Kernel {
+            kernel,
+            initrds,
+            cmdline,
+            ..
+        } => BootProfile {
+            kernel: Some(kernel),
+            initrds,
+            cmdline,
+            ..shown
+        },
+        Start::Script(script) => BootProfile {
+            script: Some(script),
+            ..shown
+        },
+        Start::Nothing => shown,
+    }
+}
