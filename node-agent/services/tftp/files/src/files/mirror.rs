@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use replication::{AskError, ReplyStream};
+use replication::{AskError, ReplyStream, same_lineage};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::{Change, DEVICES, Device, DeviceName, DeviceRecord, Inventory, Profile, ProfileName};
 use tokio::time::{Instant, sleep, timeout};
@@ -182,7 +182,8 @@ impl<G: Group> FilesOf<G> {
         let first = first.ok_or("no response")?.map_err(|error| error.to_string())?;
         let head: Head = postcard::from_bytes(&first).map_err(|error| error.to_string())?;
         // The file list decides which group is this cache's, and refuses an unrelated, empty one.
-        if link.followed_group() != head.cursor.group {
+        let groups = link.followed_group().zip(head.cursor.group);
+        if !groups.is_some_and(|(followed, group)| same_lineage(followed, group)) {
             return Err("the response is from another group than the files".to_owned());
         }
         let (mut devices, mut profiles) = (BTreeMap::new(), BTreeMap::new());
