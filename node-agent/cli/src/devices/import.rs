@@ -213,6 +213,14 @@ mod tests {
             "mac,x\n525400000001,1\n52-54-00-00-00-01,2\n",
             "mac,x\n525400000001,1,2\n",
         ];
-        expect![""].assert_eq(&String::from_iter(sheets.map(|sheet| read(sheet).unwrap_err())));
+        expect![[r#"
+            the sheet has a header, but no rows
+            no column identifies the devices: call one `mac`, `uuid`, `serial` or `name`. The columns are: pxe_mac, bmc_mac
+            the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`
+            line 2: the column `once` is empty: write `yes` for an installation, and else `no`
+            line 2: `5.254E+11` in the column `mac` is not a MAC address; format the column as text
+            lines 2 and 3 both have 52:54:00:00:00:01
+            line 2 has a cell in a column without a name: quote a cell that contains the separator
+        "#]].assert_eq(&String::from_iter(sheets.map(|sheet| read(sheet).unwrap_err())));
     }
 }

@@ -223,6 +223,14 @@ mod tests {
             meanings += &format!("{:?}\n", meaning(path, &script).unwrap());
             assert_eq!(meaning(path, &script.replacen('\n', "\n# edited\n", 1)), None);
         }
-        expect![""].assert_eq(&meanings);
+        expect![[r#"
+            Assignment(Mac(Mac([82, 84, 0, 18, 52, 86])), Local)
+            Assignment(Mac(Mac([82, 84, 0, 18, 52, 86])), RaspberryPi)
+            Assignment(Mac(Mac([82, 84, 0, 18, 52, 86])), Always(ProfileName("debian")))
+            Assignment(Mac(Mac([82, 84, 0, 18, 52, 86])), Once(ProfileName("debian")))
+            Profile(ProfileName("boot-0a1b2c3d"), Profile { loader: Ipxe, start: Kernel { kernel: "k", initrds: ["i"], cmdline: "initrd=x quiet", cmdline_template: None }, files: {}, is_unnamed: true })
+            Profile(ProfileName("boot-0a1b2c3d"), Profile { loader: Ipxe, start: Script("s"), files: {}, is_unnamed: true })
+            Constant
+        "#]].assert_eq(&meanings);
     }
 }

@@ -177,7 +177,14 @@ fn templates_get_the_variables_only_of_a_machine_that_has_their_profile() {
     group.assign(UUID, Target::Once(debian()));
     assert!(variables::may_render(&group.state, &debian(), &machine()));
     let variables = variables::of(group.state.inventory(), &debian(), Some(&machine()), "http://s");
-    expect![""].assert_eq(&String::from_iter(
+    expect![[r#"
+        mac=52:54:00:12:34:56
+        of=00112233-4455-6677-8899-aabbccddeeff
+        profile=debian
+        profile_url=http://s/quorate-boot/for/525400123456_00112233-4455-6677-8899-aabbccddeeff_/profiles/debian
+        server_url=http://s
+        uuid=00112233-4455-6677-8899-aabbccddeeff
+    "#]].assert_eq(&String::from_iter(
         variables.iter().map(|(name, value)| format!("{name}={value}\n")),
     ));
 }
