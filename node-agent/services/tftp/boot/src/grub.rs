@@ -43,12 +43,9 @@ const FIRMWARE_REPORT_MS: u64 = 30 * 60 * 1000;
 /// Why GRUB cannot pass a command line on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnfitCmdline {
-    /// GRUB would put a backslash before this character.
+    /// Some builds of GRUB put a backslash before this character, and others do not.
     #[error("GRUB cannot pass the character {0} to a kernel unchanged")]
     Character(char),
-    /// A double quote has no partner.
-    #[error("the kernel command line has an unclosed double quote")]
-    OpenQuote,
     /// It names one of iPXE's settings.
     #[error("GRUB does not expand iPXE's `${{…}}`: use a template, such as `{{{{ mac }}}}`")]
     IpxeSetting,
@@ -128,10 +125,7 @@ pub fn kernel_profile(
 ) -> Result<String, UnfitCmdline> {
     let path = |file: &str| format!("/{}{file}", profile.directory());
     let linux = [vec![path(kernel)], words(&cmdline.to_string())?].concat();
-    let passed = linux
-        .iter()
-        .map(|word| word.len() + if word.contains(' ') { 3 } else { 1 });
-    let passed = "BOOT_IMAGE=".len() + passed.sum::<usize>();
+    let passed = "BOOT_IMAGE=".len() + linux.join(" ").len();
     if passed > PASSED_BYTES_MAX {
         return Err(UnfitCmdline::TooLong(passed));
     }
@@ -157,29 +151,18 @@ pub fn kernel_profile(
     ))
 }
 
-/// Splits a command line as Linux does. GRUB puts double quotes around a word with a space, and escapes all others.
+/// Splits a command line into GRUB's arguments.
 ///
 /// # Errors
 /// See [`UnfitCmdline`].
 pub fn words(cmdline: &str) -> Result<Vec<String>, UnfitCmdline> {
-    if cmdline.contains("${") {
-        return Err(UnfitCmdline::IpxeSetting);
-    }
-    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
-    for character in cmdline.chars() {
-        match character {
-            '\'' | '\\' => return Err(UnfitCmdline::Character(character)),
-            '"' => is_quoted = !is_quoted,
-            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
-            _ => word.push(character),
-        }
-    }
-    words.push(word);
-    words.retain(|word| !word.is_empty());
-    if is_quoted {
-        Err(UnfitCmdline::OpenQuote)
-    } else {
-        Ok(words)
+    match cmdline
+        .chars()
+        .find(|character| matches!(character, '\'' | '"' | '\\'))
+    {
+        Some(character) => Err(UnfitCmdline::Character(character)),
+        None if cmdline.contains("${") => Err(UnfitCmdline::IpxeSetting),
+        None => Ok(cmdline.split_ascii_whitespace().map(str::to_owned).collect()),
     }
 }
 
@@ -220,7 +203,7 @@ mod tests {
     #[test]
     fn a_one_time_kernel_starts_only_after_its_confirmation_and_its_command_line_stays_text() {
         expect![[r#"
-            if linux '/quorate-boot/profiles/p/linux' 'a=$root;reboot' 'b=c d' '*'; then if initrd '/quorate-boot/profiles/p/a' '/quorate-boot/profiles/p/b'; then
+            if linux '/quorate-boot/profiles/p/linux' 'a=$root;reboot' '*'; then if initrd '/quorate-boot/profiles/p/a' '/quorate-boot/profiles/p/b'; then
               for quorate_report in 1 2 3 4 5 6 7 8 9 10; do
                 if cat "$quorate_view/booted/T"; then boot; break; fi
                 if cat "$quorate_view/void/T"; then break; fi
@@ -229,7 +212,7 @@ mod tests {
             fi; fi
             cat "$quorate_view/failed/grub"
         "#]]
-        .assert_eq(&script("a=$root;reboot b=\"c d\" *", Some("T")).unwrap());
+        .assert_eq(&script("a=$root;reboot *", Some("T")).unwrap());
     }
 
     #[test]
@@ -237,9 +220,9 @@ mod tests {
         for (cmdline, error) in [
             ("a='; reboot; '", UnfitCmdline::Character('\'')),
             (r"label=a\x20b", UnfitCmdline::Character('\\')),
-            ("a=\"b", UnfitCmdline::OpenQuote),
+            ("a=\"b c\"", UnfitCmdline::Character('"')),
             ("BOOTIF=${net0/mac}", UnfitCmdline::IpxeSetting),
-            (&"\"a b\" ".repeat(316), UnfitCmdline::TooLong(2053)),
+            (&"a".repeat(1900), UnfitCmdline::TooLong(2058)),
         ] {
             let files = (&*"k".repeat(58), &[][..]);
             let profile = "p".repeat(64).parse().unwrap();
