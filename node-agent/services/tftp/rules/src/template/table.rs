@@ -86,13 +86,13 @@ impl Table {
     }
 
     /// The columns that `successor` lacks. In JSON those are the keys that all rows had and none has, and only if
-    /// another key is new: rows often have optional keys.
+    /// another key is new: rows often have optional keys. A table without rows lacks none.
     pub(super) fn columns_missing_in(&self, successor: &Self) -> Vec<String> {
         let ((always, before), (_, after)) = (self.columns(), successor.columns());
         let folded =
             |names: &BTreeSet<Value>| BTreeSet::from_iter(names.iter().map(|name| fold(&name.to_string())));
         let (before, after) = (folded(&before), folded(&after));
-        if !self.is_sheet && after.is_subset(&before) {
+        if after.is_empty() || !self.is_sheet && after.is_subset(&before) {
             return Vec::new();
         }
         let names = always.iter().map(Value::to_string);

@@ -3,6 +3,9 @@
 //! The `csv` crate accepts every input: after a quote that is never closed, it reads all further rows as one cell. Here
 //! that is an error.
 
+/// How far the end of a plain line is looked for, in bytes. A file may have no line feed at all.
+const PLAIN_LINE_BYTES_MAX: usize = 4096;
+
 /// One row of a file.
 #[derive(Debug)]
 pub(super) struct Record {
@@ -29,7 +32,28 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Reads a row that has no quotes and ends with a line feed. Most do, and this is several times faster.
+    fn plain_record(&mut self) -> Option<Record> {
+        let end = self.rest[..self.rest.floor_char_boundary(PLAIN_LINE_BYTES_MAX)].find('\n')?;
+        let text = self.rest[..end].strip_suffix('\r').unwrap_or(&self.rest[..end]);
+        if text.contains('"') || text.contains('\r') {
+            return None;
+        }
+        let record = Record {
+            line: self.line,
+            cells: text
+                .split(self.separator)
+                .map(|cell| cell.trim().to_owned())
+                .collect(),
+        };
+        (self.rest, self.line) = (&self.rest[end + 1..], self.line + 1);
+        Some(record)
+    }
+
     fn record(&mut self) -> Result<Record, String> {
+        if let Some(record) = self.plain_record() {
+            return Ok(record);
+        }
         let (line, mut cells) = (self.line, vec![self.cell()?]);
         while let Some(rest) = self.rest.strip_prefix(self.separator) {
             self.rest = rest;

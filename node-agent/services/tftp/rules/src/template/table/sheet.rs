@@ -71,8 +71,8 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
             has_skipped = true;
             continue;
         };
-        flaw = flaw.or_else(|| layout.flaw(&record, key));
-        let (position, earlier) = rows.insert(key, columns.with_values(values, misses));
+        flaw = flaw.or_else(|| layout.flaw(&record, key, &values));
+        let (position, earlier) = rows.insert(key, columns.with_values(Values::Cells(values.into()), misses));
         if let Some(earlier) = earlier.and_then(|earlier| lines.get(&earlier)) {
             flaw.get_or_insert_with(|| {
                 format!("lines {earlier} and {line} have the same key `{}`", shorten(key))
@@ -197,8 +197,8 @@ impl Layout {
         Ok(Arc::new(columns))
     }
 
-    /// A row's value for each of [`Layout::columns`]. Some programs omit empty cells at the end of a row.
-    fn values(&self, record: &Record) -> Result<Values, String> {
+    /// A row's [`Values::Cells`] for [`Layout::columns`]. Some programs omit empty cells at the end of a row.
+    fn values(&self, record: &Record) -> Result<String, String> {
         let is_named = |column: &usize| self.is_named.get(*column) == Some(&true);
         let mut unnamed = (0..record.cells.len()).filter(|column| !is_named(column));
         if let Some(column) = unnamed.find(|column| !cell(record, *column).is_empty()) {
@@ -213,11 +213,11 @@ impl Layout {
         }
         let named = (0..self.header.cells.len()).filter(is_named);
         let values = named.map(|column| record.cells.get(column).map_or("", String::as_str));
-        Ok(Values::Cells(Vec::from_iter(values).join("\0").into()))
+        Ok(Vec::from_iter(values).join("\0"))
     }
 
     /// What is wrong with a row. The message quotes no cell but the key, because others may hold passwords.
-    fn flaw(&self, record: &Record, key: &str) -> Option<String> {
+    fn flaw(&self, record: &Record, key: &str, values: &str) -> Option<String> {
         let line = record.line;
         if !self.macs.is_empty() && parse_mac(key).is_none() {
             let is_number = key.bytes().all(|byte| byte.is_ascii_digit()) || is_rounded(key);
@@ -234,9 +234,12 @@ impl Layout {
         if key.is_empty() {
             return Some(format!("line {line} has no key in its first column"));
         }
+        if !values.contains('#') && !values.contains("E+") {
+            return None;
+        }
         record.cells.iter().enumerate().find_map(|(column, text)| {
             let what = match text.as_str() {
-                text if text.starts_with('#') && FORMULA_ERRORS.contains(&text) => "a formula's error",
+                text if FORMULA_ERRORS.contains(&text) => "a formula's error",
                 text if is_rounded(text) => "a number with an exponent: format the column as text",
                 _ => return None,
             };

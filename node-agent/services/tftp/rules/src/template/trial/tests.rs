@@ -107,6 +107,19 @@ fn change_that_declines_every_device_is_refused() {
 }
 
 #[test]
+fn sheet_without_rows_is_refused_with_the_names_of_its_devices() {
+    let verdict = judged(
+        BY_NAME,
+        [(TEMPLATE, SHEET), (TEMPLATE, "mac,Password,VLAN\n")],
+        usize::MAX,
+    );
+    assert!(
+        verdict.ends_with("[805ec0000001.cfg, 805ec0000002.cfg]"),
+        "{verdict}"
+    );
+}
+
+#[test]
 fn devices_are_found_by_query_by_address_and_inside_json() {
     let rows = r#"{"805ec0000001": {"n": 1}, "805ec0000002": {"n": 2}}"#;
     let list = r#"[{"mac": "805ec0000001", "n": 1}, {"mac": "805ec0000002", "n": 2}]"#;
