@@ -147,12 +147,13 @@ impl Lowered {
                 .file(&node.name)
                 .write(" %}"),
             Stmt::Include(node) => {
-                let end = if node.ignore_missing {
-                    " ignore missing %}"
+                self.open(node.span(), "{% include ").file(&node.name);
+                self.write(if node.ignore_missing {
+                    " ignore missing"
                 } else {
-                    " %}"
-                };
-                self.open(node.span(), "{% include ").file(&node.name).write(end)
+                    ""
+                })
+                .write(" %}")
             }
             Stmt::Macro(node) => {
                 self.open(node.span(), "{% macro ").write(node.name);
@@ -379,7 +380,7 @@ impl Lowered {
             }
             Written::Join => self.write("[").parts(node).write("]|_concat"),
             Written::Operator(..) => match check_of(node) {
-                Some(check) => self.write("(").chain(node).write(")").write(check),
+                Some((before, after)) => self.write(before).chain(node).write(after),
                 None => self.chain(node),
             },
         }
@@ -460,13 +461,14 @@ const fn written(operator: BinOpKind) -> Written {
     }
 }
 
-/// The filter that the result of an engine's operator must pass.
-fn check_of(node: &BinOp<'_>) -> Option<&'static str> {
+/// What to write around an engine's operator, so that its result passes a filter.
+fn check_of(node: &BinOp<'_>) -> Option<(&'static str, &'static str)> {
     match (node.op, &node.left, &node.right) {
-        // A sum with a text or a number is no list, and each filter costs steps for the length of a text.
+        // A sum with a text or a number is no list.
         (BinOpKind::Add, Expr::Const(_), _) | (BinOpKind::Add, _, Expr::Const(_)) => None,
-        (BinOpKind::Add | BinOpKind::Mul, ..) => Some("|_own"),
-        (BinOpKind::Pow, ..) => Some("|_real"),
+        // The engine takes steps for the length of each text that enters or leaves a filter, but not inside a list.
+        (BinOpKind::Add | BinOpKind::Mul, ..) => Some(("([", "]|_own_each)[0]")),
+        (BinOpKind::Pow, ..) => Some(("(", ")|_real")),
         _ => None,
     }
 }

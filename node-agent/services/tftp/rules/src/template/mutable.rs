@@ -61,6 +61,12 @@ pub(super) fn own(state: &State<'_, '_>, value: Value) -> Result<Value, Error> {
     }
 }
 
+/// A changeable list with what [`own`] makes of each of the `values`.
+pub(super) fn own_each(state: &State<'_, '_>, values: &Value) -> Result<Value, Error> {
+    let values = values.try_iter()?.map(|value| own(state, value));
+    values.collect::<Result<_, _>>().map(list)
+}
+
 /// Python's `dict(...)`: a dictionary with the entries of mappings and of lists of pairs.
 pub(super) fn merged(state: &State<'_, '_>, sources: &[Value]) -> Result<Value, Error> {
     let dictionary = Dictionary::default();

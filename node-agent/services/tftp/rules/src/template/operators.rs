@@ -58,6 +58,7 @@ pub(super) fn add_to(environment: &mut Environment<'_>) {
     environment.add_filter("_percent", percent);
     environment.add_filter("_slice", function(slice));
     environment.add_filter("_own", mutable::own);
+    environment.add_filter("_own_each", mutable::own_each);
     environment.add_filter("_real", |power: Value| match as_float(&power) {
         Some(number) if !number.is_finite() => Err(invalid("the power is too large, or not a real number")),
         _ => Ok(power),

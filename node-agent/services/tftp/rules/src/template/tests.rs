@@ -110,7 +110,7 @@ fn error_keeps_its_line_after_removed_whitespace_and_strings_of_several_lines() 
 }
 
 #[test]
-fn long_chains_and_growing_lists_stay_within_the_limits() {
+fn long_chains_long_texts_and_growing_lists_stay_within_the_limits() {
     for link in [
         " + n",
         " or n",
@@ -123,6 +123,11 @@ fn long_chains_and_growing_lists_stay_within_the_limits() {
     ] {
         let template = format!("{{% set n = 1 %}}{{{{ n{} }}}}", link.repeat(200));
         assert!(filled(&template).is_ok(), "{link}");
+    }
+    for operator in ["+", "~"] {
+        let template =
+            format!("{{% set a = 'x' * 2**20 %}}{{% for _ in range(120) if a {operator} a %}}{{% endfor %}}");
+        assert_eq!(filled(&template).as_deref(), Ok(""), "{operator}");
     }
     let growing =
         "{% set a = namespace(b=[]) %}{% for n in range(3500) %}{% set a.b = a.b + [n] %}{% endfor %}";

@@ -15,7 +15,7 @@ pub(super) const FILTERS: &[(&str, Filter)] = &[
     ("batch", |state, value, rest| {
         let [count, filler] = bind(rest, ["linecount", "fill_with"])?;
         let batches = filters::batch(state, value.clone(), count.count(0)?, filler.value().cloned())?;
-        own_each(state, &batches)
+        mutable::own_each(state, &batches)
     }),
     ("chain", |state, value, rest| {
         engine(state, Value::from_function(filters::chain), value, rest)
@@ -54,7 +54,7 @@ pub(super) const FILTERS: &[(&str, Filter)] = &[
     ("slice", |state, value, rest| {
         let [count, filler] = bind(rest, ["slices", "fill_with"])?;
         let slices = filters::slice(state, value.clone(), count.count(0)?, filler.value().cloned())?;
-        own_each(state, &slices)
+        mutable::own_each(state, &slices)
     }),
     ("sort", sort),
     ("split", |state, value, rest| {
@@ -95,11 +95,6 @@ pub(in crate::template) fn sorted(
 fn engine(state: &mut State<'_, '_>, filter: Value, value: &Value, rest: &[Value]) -> Result<Value, Error> {
     let result = filter.call(state, &[std::slice::from_ref(value), rest].concat())?;
     mutable::own(state, result)
-}
-
-fn own_each(state: &State<'_, '_>, lists: &Value) -> Result<Value, Error> {
-    let lists = lists.try_iter()?.map(|inner| mutable::own(state, inner));
-    lists.collect::<Result<_, _>>().map(list)
 }
 
 /// The part of `item` that an attribute such as `lines.0.number` names.
