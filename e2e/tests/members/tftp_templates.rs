@@ -41,6 +41,13 @@ fn template_beyond_a_limit_fails_alone() {
         let (_, message) = ask(template).refusal().unwrap();
         assert!(message.contains(reason), "{message}");
     }
+    // The stored template ends its worker, which keeps no correction out. The reverse change is refused.
+    group.put("t", b"{{ name }}").unwrap();
+    let refusal = group.put(
+        "t",
+        b"{% set ns = namespace() %}{% set ns.a = ns %}{{ ns.a|string }}",
+    );
+    assert!(refusal.unwrap_err().to_string().contains("contains itself"));
     assert_eq!(ask(&elifs(10_000)).file().unwrap().bytes, b"host 7\n");
     let longest = format!("{{{{ name{} }}}}", "|lower".repeat(10_000));
     assert_eq!(ask(&longest).file().unwrap().bytes, b"7");

@@ -29,6 +29,22 @@ const WORKER_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A worker that has been idle for this long is stopped to free its memory.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
+/// Why a trial has no verdict.
+pub(super) struct Untried {
+    pub(super) reason: String,
+    /// Whether one of the two versions exceeds a worker's limits.
+    pub(super) is_beyond_limit: bool,
+}
+
+impl From<WorkerFailure> for Untried {
+    fn from(failure: WorkerFailure) -> Self {
+        Self {
+            reason: failure.to_string(),
+            is_beyond_limit: matches!(failure, WorkerFailure::Cpu | WorkerFailure::Memory),
+        }
+    }
+}
+
 /// Runs jobs on at most [`WORKERS_MAX`] workers.
 #[derive(Debug)]
 pub struct TemplatePool {
@@ -112,8 +128,8 @@ impl TemplatePool {
         }
     }
 
-    /// Tries a template with the `inputs` before and after a change. The error says why that is not possible now.
-    pub(super) async fn judge(&self, trial: &Trial, mut inputs: [Inputs<'_>; 2]) -> Result<Verdict, String> {
+    /// Tries a template with the `inputs` before and after a change.
+    pub(super) async fn judge(&self, trial: &Trial, mut inputs: [Inputs<'_>; 2]) -> Result<Verdict, Untried> {
         let before = inputs[0].require(&trial.template, &trial.tables).await;
         let after = inputs[1].require(&trial.template, &trial.tables).await;
         // Either nothing works now, or a file is removed, which is deliberate.
@@ -121,15 +137,17 @@ impl TemplatePool {
             return Ok(Verdict::default());
         };
         let (templates, tables) = ([before.0, after.0], [before.1, after.1].concat());
-        let _permit = self.permit().await.ok_or_else(|| RenderError::Busy.to_string())?;
+        let _permit = self.permit().await.ok_or_else(|| Untried {
+            reason: RenderError::Busy.to_string(),
+            is_beyond_limit: false,
+        })?;
         let mut used = self.take_idle();
         loop {
             let is_new = used.is_none();
-            let worker = used.take().map_or_else(|| self.start_worker(), Ok);
-            let mut worker = worker.map_err(|failure| failure.to_string())?;
+            let mut worker = used.take().map_or_else(|| self.start_worker(), Ok)?;
             let result = worker.judge(trial, &templates, &tables, &mut inputs).await;
             if let Some(result) = self.settle(worker, is_new, result).await {
-                return result.map_err(|failure| failure.to_string());
+                return Ok(result?);
             }
         }
     }

@@ -16,7 +16,7 @@ use tracing::warn;
 use super::inputs::{Changes, Inputs};
 use super::render::{Role, Trial};
 use crate::Naming;
-use crate::template::trial::{Objection, device_of};
+use crate::template::trial::{Objection, Verdict, device_of};
 use crate::template::{Finding, Severity};
 
 /// How long the renderings for one change may take. 50,000 phones need a fraction of it.
@@ -128,30 +128,50 @@ impl Review<'_> {
         for (left, mut trial) in (1..=trials.len()).rev().zip(trials) {
             let share = u32::try_from(left).unwrap_or(u32::MAX);
             trial.time = deadline.saturating_duration_since(Instant::now()) / share;
-            let before = Inputs::new(self.naming, self.files);
-            let after = Inputs::new(self.naming, self.files).with(self.changes.clone());
-            match self.naming.templates.pool.judge(&trial, [before, after]).await {
-                Ok(verdict) => {
-                    self.warnings.extend(verdict.warnings);
-                    if let Some(mut objection) = verdict.objection {
-                        // A trial sees only the symptom of an empty table, but it knows the devices.
-                        let emptied = self.emptied.take_if(|table| trial.tables.contains(table));
-                        if let Some(table) = emptied {
-                            objection.reason = Role::Table.blame(&table, NO_ROWS);
-                        }
-                        self.object(objection)?;
-                    }
+            let verdict = self.judge(&trial).await;
+            self.warnings.extend(verdict.warnings);
+            if let Some(mut objection) = verdict.objection {
+                // A trial sees only the symptom of an empty table, but it knows the devices.
+                if let Some(table) = self.emptied.take_if(|table| trial.tables.contains(table)) {
+                    objection.reason = Role::Table.blame(&table, NO_ROWS);
                 }
-                Err(reason) => self.object_to(
-                    Role::Template,
-                    &trial.template,
-                    &format!("it cannot be tried: {reason}"),
-                )?,
+                self.object(objection)?;
             }
         }
         match self.emptied.take() {
             Some(table) => self.object_to(Role::Table, &table, NO_ROWS),
             None => Ok(()),
+        }
+    }
+
+    async fn judge(&self, trial: &Trial) -> Verdict {
+        let (pool, stored) = (&self.naming.templates.pool, || {
+            Inputs::new(self.naming, self.files)
+        });
+        let untried = match pool
+            .judge(trial, [stored(), stored().with(self.changes.clone())])
+            .await
+        {
+            Ok(verdict) => return verdict,
+            Err(untried) => untried,
+        };
+        let reason = Role::Template.blame(&trial.template, format!("it cannot be tried: {}", untried.reason));
+        // Stored files that end their worker must not keep a correction out.
+        if untried.is_beyond_limit
+            && let Err(alone) = pool.judge(trial, [stored(), stored()]).await
+            && alone.is_beyond_limit
+        {
+            return Verdict {
+                objection: None,
+                warnings: vec![format!("{reason}, also without the change")],
+            };
+        }
+        Verdict {
+            objection: Some(Objection {
+                reason,
+                devices: String::new(),
+            }),
+            warnings: Vec::new(),
         }
     }
 
