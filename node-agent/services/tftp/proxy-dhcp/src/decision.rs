@@ -42,6 +42,21 @@ pub(crate) fn decide(
         (Standing::RaspberryPi, Client::Pxe(Platform::Bios)) => Client::RaspberryPi,
         _ => client,
     };
+    let used_shim = || {
+        state
+            .inventory()
+            .record_of(identity)
+            .is_some_and(|(_, record)| record.uses_shim)
+    };
+    // Some firmware waits for a key when Secure Boot has refused iPXE.
+    if is_local
+        && offer.loader.is_none()
+        && client.platform().and_then(grub::program).is_some()
+        && used_shim()
+    {
+        let why = "no profile has a shim any more, so the firmware may take minutes to reach the disk";
+        return Err(("local", why.to_owned()));
+    }
     let file =
         first_file(state, client, &offer).and_then(|file| match file.is_empty() || exists(state, &file) {
             true => Ok(file),
