@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::boot_site::{BootSite, MAC, VIRTUAL_IP};
-use e2e::clock::{DEADLINE, eventually};
+use e2e::clock::{DEADLINE, eventually, now};
 use e2e::namespace::{ip, isolated};
 use e2e::process::Process;
-use e2e::program::stock;
+use e2e::program::{stock, unpacked};
 use serde_json::json;
 use socket2::{Domain, Socket, Type};
 
@@ -223,14 +223,57 @@ fn one_command_without_raw_sockets_names_bind_interfaces_and_then_answers() {
     .unwrap();
 }
 
+#[test]
+fn a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configuration() {
+    let name =
+        "boot_networks::a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configuration";
+    isolated(name, || {
+        let mut site = site_without_dhcp()?;
+        start_member(&mut site, &["10.0.0.100/24"])?;
+        let (signed, kernel) = (unpacked("shim-signed")?, site.file("linux"));
+        let check = |more: &[&str], code, text: &str| {
+            let words = [&["boot", &kernel, "--device", MAC, "--loader", "shim"], more].concat();
+            let outcome = site.servers.outcome(1, &words)?;
+            ensure!(
+                outcome.0 == code && outcome.1.contains(text),
+                "{more:?}: {outcome:?}"
+            );
+            Ok(())
+        };
+        let (for_disks, loaders) = (site.file("grubx64.efi"), signed.display().to_string());
+        std::fs::copy(
+            signed.join("usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed"),
+            &for_disks,
+        )?;
+        check(&["--loaders", &site.file("")], 1, "no signed shim.efi was found")?;
+        check(
+            &["--loaders", &loaders, "--attach", &for_disks],
+            1,
+            "cannot use TFTP",
+        )?;
+        let own = site.scratch().join("own.cfg");
+        std::fs::write(&own, "the site's own menu")?;
+        site.servers
+            .run(1, &["files", "put", &own.display().to_string(), "grub/grub.cfg"])?;
+        for _ in 0..2 {
+            check(
+                &["--loaders", &loaders],
+                0,
+                "GRUB will run the group's grub/grub.cfg instead",
+            )?;
+        }
+        Ok(())
+    })
+    .unwrap();
+}
+
 /// The tests with emulated machines.
 mod firmware {
     use e2e::firmware::{FROM_DISK, Firmware, installed_disk};
-    use e2e::program::unpacked;
 
     use super::*;
 
-    /// What OVMF prints when it goes on to the next of its network entries, each of which takes a minute.
+    /// What OVMF prints when it continues with the next of its network entries, each of which takes a minute.
     const NEXT_ENTRY: &str = "PXE over IPv6";
 
     fn site_with_group() -> anyhow::Result<BootSite> {
@@ -240,10 +283,17 @@ mod firmware {
     }
 
     /// Powers on a machine with these systems on its disk, and checks whether the disk or the firmware comes next.
-    fn goes_on_to(site: &BootSite, firmware: Firmware, systems: &[&str], next: &str) -> anyhow::Result<()> {
+    fn continues_with(
+        site: &BootSite,
+        firmware: Firmware,
+        systems: &[&str],
+        next: &str,
+    ) -> anyhow::Result<()> {
         let disk = installed_disk(systems, &site.scratch())?;
         let machine = site.power_on(firmware, &disk.each_ref().map(String::as_str))?;
+        let start = now();
         let shown = machine.says_one_of(&[NEXT_ENTRY, FROM_DISK])?;
+        eprintln!("{firmware:?}, {systems:?}: `{shown}` after {:?}", start.elapsed());
         ensure!(shown == next, "{systems:?}: {shown}");
         Ok(())
     }
@@ -264,8 +314,8 @@ mod firmware {
             ensure!(file == "start.ipxe", "iPXE runs {file}");
             machine.runs_linux("assignment=wins")?;
             drop(machine);
-            goes_on_to(&site, Firmware::Uefi, &["debian"], FROM_DISK)?;
-            goes_on_to(&site, Firmware::Uefi, &["debian", "other"], NEXT_ENTRY)
+            continues_with(&site, Firmware::Uefi, &["debian"], FROM_DISK)?;
+            continues_with(&site, Firmware::Uefi, &["debian", "other"], NEXT_ENTRY)
         })
         .unwrap();
     }
@@ -282,19 +332,22 @@ mod firmware {
             devices_show(&site, "--loader shim")?;
 
             let signed = unpacked("shim-signed")?.join("usr/lib").display().to_string();
-            let cmdline = "console=ttyS0 quiet text=$root;{#} \"two=a b\"";
+            let cmdline = "console=ttyS0 quiet text=$root;{#} * ---";
             let printed = boot(
                 &site,
                 &[
                     "--loader",
                     "shim",
-                    "--shim-dir",
+                    "--loaders",
                     &signed,
                     "--once",
                     "--cmdline",
                     cmdline,
                 ],
             )?;
+            let machine = site.power_on(Firmware::SecureBoot, &[])?;
+            devices_show(&site, "GRUB has not asked for its configuration")?;
+            drop(machine);
             let line = printed
                 .split_whitespace()
                 .find(|word| word.starts_with("dhcp-boot="));
@@ -304,7 +357,7 @@ mod firmware {
                 .runs_linux(cmdline)?;
             devices_show(&site, "_435a20312f2732")?;
 
-            goes_on_to(&site, Firmware::SecureBoot, &["debian"], FROM_DISK)?;
+            continues_with(&site, Firmware::SecureBoot, &["debian"], FROM_DISK)?;
 
             // GRUB cannot choose among two systems, so it restarts the machine, which then gets no offer.
             let disk = installed_disk(&["debian", "other"], &site.scratch())?;

@@ -1,17 +1,17 @@
 //! The scripts that start the system on a machine's own disk. Pure.
 //!
-//! A BIOS goes on to its disk when iPXE exits. UEFI firmware first tries its other network entries (PXE over IPv6, HTTP
+//! A BIOS continues with its disk when iPXE exits. UEFI firmware first tries its other network entries (PXE over IPv6, HTTP
 //! over both IP versions), and waits about a minute for each. So there GRUB starts the disk's boot loader instead.
 
 use crate::Platform;
 
-/// The iPXE script that boots the local disk. It succeeds if the firmware must go on to its next boot entry.
+/// The iPXE script that boots the local disk. It succeeds if the firmware must continue with its next boot entry.
 pub const IPXE: &str = "#!ipxe
 iseq ${platform} efi || exit 0
 chain --timeout 5000 --autofree /quorate-boot/loaders/disk-${buildarch}.efi || exit 0
 ";
 
-/// The iPXE script for a machine without a task: the firmware goes on to its next boot entry, whatever that is.
+/// The iPXE script for a machine without a task: the firmware continues with its next boot entry, whatever that is.
 pub const NEXT_ENTRY: &str = "#!ipxe\n";
 
 /// The GRUB script that starts the only system on the disks. It returns if there are none or several, because only the
