@@ -10,7 +10,7 @@ use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, Store
 use replication::{BackupHeader, MemberInfo};
 use serde_json::json;
 
-use super::files::{ByteStream, FileError};
+use super::files::{Author, ByteStream, FileError};
 use super::*;
 
 /// A fake Raft node that leads or follows, and records the calls that it gets.
@@ -161,7 +161,7 @@ impl FileStore for OneFile {
     fn put(
         &self,
         path: String,
-        _: crate::files::Author,
+        _: Author,
         length: Option<u64>,
         body: ByteStream,
     ) -> BoxFuture<'_, Result<StoredFile, FileError>> {

@@ -14,7 +14,7 @@ use operator_api::admin::StoredBatch;
 use super::access::{Authorized, client};
 use super::body::{drain, timed};
 use super::file_error::FileError;
-use super::files::{SourceQuery, source};
+use super::file_query::{SourceQuery, source};
 use super::{ErrorResponse, Shared};
 
 /// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.

@@ -19,30 +19,18 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
-use operator_api::config::LOCAL_ROOT;
-use serde::Deserialize;
 use serde_json::Value;
 
 pub use super::body::ByteStream;
 use super::body::{drain, timed};
 pub use super::file_error::FileError;
+pub use super::file_query::Author;
+use super::file_query::{SourceQuery, author, source};
 use super::trash::Trash;
 use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
 
 /// Small files, each with its name.
 pub type Batch = Vec<(String, Bytes)>;
-
-/// On whose behalf a file is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Author {
-    /// An administrator.
-    Admin {
-        /// Whether to store a template or table that the group would refuse.
-        is_forced: bool,
-    },
-    /// The sync source with this name.
-    Source(&'static str),
-}
 
 /// Files that a group holds.
 pub trait FileStore: Send + Sync + 'static {
@@ -90,42 +78,6 @@ pub trait FileStore: Send + Sync + 'static {
     fn trash(&self) -> Option<&dyn Trash> {
         None
     }
-}
-
-/// The query of a put or a delete: `?source=` names the file source that makes the change.
-pub(super) type SourceQuery = Result<Query<Parameters>, QueryRejection>;
-
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct Parameters {
-    /// The sync source that makes the change; `None` for an administrator's manual request.
-    source: Option<Source>,
-    /// See [`Author::Admin`].
-    #[serde(default)]
-    force: bool,
-}
-
-/// The sync sources (directories that files are imported from) that upload through this API. Sources in the member's
-/// configuration do not use the API: the leader synchronizes them itself.
-#[derive(Debug, Clone, Copy, Deserialize)]
-enum Source {
-    #[serde(rename = "local --tftp-root")]
-    LocalRoot,
-}
-
-fn author(terms: SourceQuery) -> Result<Author, ErrorResponse> {
-    let Query(Parameters { source, force }) =
-        terms.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    Ok(match source {
-        Some(Source::LocalRoot) => Author::Source(LOCAL_ROOT),
-        None => Author::Admin { is_forced: force },
-    })
-}
-
-pub(super) fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
-    Ok(match author(terms)? {
-        Author::Source(source) => Some(source),
-        Author::Admin { .. } => None,
-    })
 }
 
 /// Builds the routes of the file API. They return 404 if the service has no files.

@@ -14,6 +14,7 @@ mod config;
 pub mod devices;
 mod file_batch;
 mod file_error;
+mod file_query;
 pub mod files;
 pub mod hub;
 mod keys;
