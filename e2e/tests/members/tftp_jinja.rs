@@ -46,7 +46,7 @@ fn generated_expressions_give_the_text_of_jinja2_or_a_clear_error() {
     let mut python = Command::new("/usr/bin/python3");
     python.args([
         "-c",
-        include_str!("tftp_jinja_expressions.py"),
+        include_str!("tftp_jinja/expressions.py"),
         SEED,
         &GENERATED.to_string(),
     ]);

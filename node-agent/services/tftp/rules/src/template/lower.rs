@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use minijinja::Value;
 use minijinja::machinery::Span;
 use minijinja::machinery::ast::{
-    BinOp, BinOpKind, Call, CallArg, Compare, CompareOpKind, Expr, ForLoop, IfCond, Macro, Slice, Stmt,
-    UnaryOpKind,
+    BinOp, BinOpKind, Call, CallArg, Compare, CompareOpKind, Expr, ForLoop, IfCond, Include, Macro, Slice,
+    Stmt, UnaryOpKind,
 };
 
 /// A template for the engine, and what it refers to. The engine must not remove any whitespace from it.
@@ -146,15 +146,7 @@ impl Lowered {
                 .open(node.span(), "{% extends ")
                 .file(&node.name)
                 .write(" %}"),
-            Stmt::Include(node) => {
-                self.open(node.span(), "{% include ").file(&node.name);
-                self.write(if node.ignore_missing {
-                    " ignore missing"
-                } else {
-                    ""
-                })
-                .write(" %}")
-            }
+            Stmt::Include(node) => self.open(node.span(), "{% include ").include(node),
             Stmt::Macro(node) => {
                 self.open(node.span(), "{% macro ").write(node.name);
                 self.parameters(node).body(&node.body, "{% endmacro %}")
@@ -176,6 +168,15 @@ impl Lowered {
         } else {
             self.write(text)
         }
+    }
+
+    fn include(&mut self, node: &Include<'_>) -> &mut Self {
+        let option = if node.ignore_missing {
+            " ignore missing"
+        } else {
+            ""
+        };
+        self.file(&node.name).write(option).write(" %}")
     }
 
     fn for_loop(&mut self, node: &ForLoop<'_>) -> &mut Self {

@@ -19,7 +19,7 @@ use crate::Naming;
 use crate::template::trial::{Objection, Verdict, device_of};
 use crate::template::{Finding, Severity};
 
-/// How long the renderings for one change may take. 50,000 phones need a fraction of it.
+/// How long the renderings for one change may take. The command waits meanwhile.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of templates that are tried for one change.
 const TRIALS_MAX: usize = 64;
