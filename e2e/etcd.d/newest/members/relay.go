@@ -7,9 +7,10 @@ import (
 	"io"
 	"net"
 	"os"
-	"path/filepath"
-	"strings"
+	"strconv"
 	"sync"
+
+	"golang.org/x/sys/unix"
 )
 
 // relay forwards the connections of a listener to a TCP address.
@@ -69,18 +70,24 @@ func (r *relay) stop() {
 	r.running.Wait()
 }
 
-// ownsPort reports whether a process has a TCP socket with this local port; see proc_net(5).
+// ownsPort reports whether a child process has a TCP socket with this local port. It asks copies of the descriptors
+// (pidfd_getfd(2)), because each read of /proc/net/tcp takes milliseconds, and a partitioned member connects often.
 func ownsPort(pid, port int) bool {
-	sockets := map[string]bool{}
-	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
-	for _, descriptor := range descriptors {
-		target, _ := os.Readlink(descriptor)
-		sockets[target] = true
+	process, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return false
 	}
-	table, _ := os.ReadFile("/proc/net/tcp")
-	for line := range strings.Lines(string(table)) {
-		fields := strings.Fields(line)
-		if len(fields) > 9 && strings.HasSuffix(fields[1], fmt.Sprintf(":%04X", port)) && sockets["socket:["+fields[9]+"]"] {
+	defer unix.Close(process)
+	descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+	for _, descriptor := range descriptors {
+		number, _ := strconv.Atoi(descriptor.Name())
+		copied, err := unix.PidfdGetfd(process, number, 0)
+		if err != nil {
+			continue
+		}
+		address, _ := unix.Getsockname(copied)
+		unix.Close(copied)
+		if local, isIPv4 := address.(*unix.SockaddrInet4); isIPv4 && local.Port == port {
 			return true
 		}
 	}
