@@ -14,7 +14,7 @@ use tftp_files::path::FilePath;
 
 use super::error::shorten;
 use super::table::{Row, fold, has_same_cells, parse_mac};
-use super::{Rendering, Table, Template, TemplateError, Variables, lock};
+use super::{Rendered, Rendering, Table, Template, TemplateError, Variables, lock};
 pub(crate) use requests::Route;
 use requests::{Request, Requests, address};
 
@@ -227,7 +227,19 @@ impl<'a> Trial<'a> {
     /// Renders one request. The former version is only needed if something is amiss with the new one.
     fn compare(&mut self, made: &Request, change: Change, is_known_by_address: bool) {
         let after = self.after.render(made);
+        // An upload that was cut short leaves an empty template, which fails for no device.
+        let is_blank = |file: &Rendered| file.bytes.trim_ascii().is_empty();
         let error = match after.file {
+            Ok(file)
+                if is_blank(&file)
+                    && self
+                        .before
+                        .render(made)
+                        .file
+                        .is_ok_and(|before| !is_blank(&before)) =>
+            {
+                TemplateError::Declined("its output is empty".to_owned())
+            }
             Ok(file) => {
                 self.served += 1;
                 let mut missed = after.misses.iter().filter_map(|key| fold(key));

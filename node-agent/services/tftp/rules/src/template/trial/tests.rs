@@ -107,6 +107,15 @@ fn change_that_declines_every_device_is_refused() {
 }
 
 #[test]
+fn empty_template_does_not_replace_a_working_one() {
+    let verdict = judged(BY_NAME, [(TEMPLATE, SHEET), ("\n", SHEET)], usize::MAX);
+    assert!(
+        verdict.starts_with("refused: the template t would give no device a file: its output is empty"),
+        "{verdict}"
+    );
+}
+
+#[test]
 fn sheet_without_rows_is_refused_with_the_names_of_its_devices() {
     let verdict = judged(
         BY_NAME,
