@@ -7,7 +7,7 @@ use tftp_inventory::{
 
 use crate::offer::effective_choice;
 use crate::script::{self, ONCE_SCRIPT};
-use crate::{LOCAL, ROOT, START, grub, local_disk};
+use crate::{LOCAL, PROFILES, ROOT, START, grub, local_disk};
 
 /// The response to a report. iPXE refuses an empty file.
 pub const RECEIPT: &str = "#!ipxe\n";
@@ -77,6 +77,27 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
         Some(_) => Some(Route { name, generated }),
         None => viewed(identity, name),
     }
+}
+
+/// The names under which machines request this stored file, if it is attached to a profile.
+#[must_use]
+pub fn attached_names(state: &TftpState, path: &str) -> Vec<String> {
+    let names = || {
+        let (name, stored) = path.strip_prefix(PROFILES)?.split_once('/')?;
+        let name: ProfileName = name.parse().ok()?;
+        let files = state
+            .inventory()
+            .profile(&name)?
+            .files
+            .iter()
+            .filter(|(_, file)| file.stored == stored);
+        Some(
+            files
+                .map(|(requested, _)| format!("{}{requested}", name.directory()))
+                .collect(),
+        )
+    };
+    names().unwrap_or_default()
 }
 
 /// The identity that a machine states in a requested name.

@@ -126,7 +126,33 @@ impl Naming {
             return Resolution::Missing(None);
         };
         let asked = NameRequest { name, ..asked };
-        let Some(route) = tftp_boot::route::route(state, name) else {
+        let named = self.resolve_routed(state, asked, login, declined, note);
+        let Resolution::File(path, _) = &named else {
+            return named;
+        };
+        // A profile's attached file is stored under its hash, but rules name it as machines request it.
+        for name in &tftp_boot::route::attached_names(state, path.as_str()) {
+            note(format_args!(
+                "the rules for the attached file `{name}` also apply"
+            ));
+            let attached = (NameRequest { name, ..asked }, Some(name.as_str()));
+            if self.resolve_file(state, attached, login, &[], note) == Resolution::Refused {
+                return Resolution::Refused;
+            }
+        }
+        named
+    }
+
+    /// Resolves a name that may be one of network boot.
+    fn resolve_routed(
+        &self,
+        state: &TftpState,
+        asked: NameRequest<'_>,
+        login: &Login,
+        declined: &[FilePath],
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Resolution {
+        let Some(route) = tftp_boot::route::route(state, asked.name) else {
             return self.resolve_file(state, (asked, None), login, declined, note);
         };
         note(format_args!(
@@ -353,6 +379,43 @@ mod tests {
             Resolution::File(path, _) => Some(path.to_string()),
             _ => None,
         }
+    }
+
+    #[test]
+    fn rule_on_an_attached_file_refuses_each_of_its_names_and_a_fallback_confirms_no_boot() {
+        use tftp_boot::inventory::{Attachment, Change, Loader, Profile, Start};
+
+        let mut state = state(&["quorate-boot/profiles/p/1-key", "fallback"]);
+        let key = Attachment {
+            stored: "1-key".to_owned(),
+            is_template: false,
+        };
+        let profile = Profile {
+            loader: Loader::Ipxe,
+            start: Start::Nothing,
+            files: [("key".to_owned(), key)].into(),
+            is_unnamed: false,
+        };
+        let put = Command::Boot(Box::new(Change::PutProfile("p".parse().unwrap(), profile)));
+        state.apply(LogTime { unix_ms: 1, index: 9 }, put);
+        let refusing = Naming::new(None, Names::new(vec![rule("/p/key$", Action::Refuse)]), false);
+        for name in [
+            "profiles/p/key",
+            "profiles/p/1-key",
+            "for/525400000001__/profiles/p/key",
+        ] {
+            let name = format!("quorate-boot/{name}");
+            assert!(resolved(&Naming::default(), &state, &name).is_some(), "{name}");
+            assert_eq!(resolved(&refusing, &state, &name), None, "{name}");
+        }
+        let asked = NameRequest {
+            name: "quorate-boot/booted/mac-525400000001",
+            client: [192, 0, 2, 7].into(),
+            writes: false,
+        };
+        let all = rule("^.*$", Action::Try(vec!["fallback".to_owned()]));
+        let named = Naming::new(None, Names::new(vec![all]), false).resolve(&state, asked, &mut |_| {});
+        assert!(matches!(named, Resolution::File(_, terms) if terms.generated.is_some()));
     }
 
     #[test]
