@@ -2,7 +2,8 @@
 
 use hyper::{Method, header};
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, Selection,
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, ProfileStored,
+    Selection,
 };
 
 use crate::{AdminClient, Body, ClientError, LIST_BYTES_MAX, MESSAGE_BYTES_MAX, encoded};
@@ -48,11 +49,16 @@ impl AdminClient {
     }
 
     /// `PUT /v1/boot/profiles/NAME`: creates or replaces a profile whose files are stored.
-    pub async fn put_boot_profile(&self, name: &str, profile: &BootProfile) -> Result<(), ClientError> {
+    pub async fn put_boot_profile(
+        &self,
+        name: &str,
+        profile: &BootProfile,
+    ) -> Result<ProfileStored, ClientError> {
         let body = serde_json::to_vec(profile).map_err(|error| ClientError::Invalid(error.to_string()))?;
         let request = self.request(Method::PUT, &["v1", "boot", "profiles", name])?;
         let request = request.header(header::CONTENT_TYPE, "application/json");
-        self.send(request, Body::new(body)).await.map(drop)
+        self.json(self.send(request, Body::new(body)).await?, MESSAGE_BYTES_MAX)
+            .await
     }
 
     /// `DELETE /v1/boot/profiles/NAME`: removes a profile that no device will boot, with its files.

@@ -125,7 +125,8 @@ pub enum DeviceAction {
     Keep,
     /// Assigns the profile, and so arms a one-time boot also if one has run.
     Assign,
-    /// Assigns the profile, unless it is assigned or was the last one imported. Repeating it never installs again.
+    /// Assigns the profile, unless it is assigned or was the last one imported. A one-time boot waits if the
+    /// device has had one, so an import never installs again.
     Import,
     /// Lets a waiting one-time boot run.
     Resume,
@@ -149,6 +150,8 @@ pub struct DeviceEdited {
     pub had_script: bool,
     /// The new assignment in words, such as `debian (once)`, if the edit made one.
     pub assigned: Option<String>,
+    /// Whether that is a one-time boot which waits for `resume`, because the device may be installed already.
+    pub waiting: bool,
     /// Why its profile cannot be rendered for it. A request checks at most 20 devices, and a dry run none.
     pub problem: Option<String>,
 }
@@ -192,6 +195,14 @@ pub struct BootProfile {
     pub files: BTreeMap<String, AttachedFile>,
     /// Whether the name was derived from the content. Such a profile goes when another takes its last device.
     pub unnamed: bool,
+}
+
+/// The response to `PUT /v1/boot/profiles/NAME`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ProfileStored {
+    /// Why the profile cannot be rendered for a device that has it. At most 20 devices are checked.
+    pub problems: BTreeMap<String, String>,
 }
 
 /// A file that is attached to a profile.

@@ -113,6 +113,11 @@ impl FromRequestParts<Arc<Admin>> for Reader {
     }
 }
 
+pub(super) fn needs_token(what: &str) -> ErrorResponse {
+    let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
+    ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
+}
+
 pub(super) fn client(parts: &Parts) -> IpAddr {
     let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
     peer.map_or(Ipv6Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())

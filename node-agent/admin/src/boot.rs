@@ -10,11 +10,11 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, PAGE_DEVICES_MAX,
-    REQUEST_BYTES_MAX,
+    ProfileStored, REQUEST_BYTES_MAX,
 };
 
+use super::access::needs_token;
 use super::file_error::FileError;
-use super::files::needs_token;
 use super::membership::Body;
 use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
 
@@ -34,7 +34,7 @@ pub trait BootInventory: Send + Sync {
     /// The profile with this name.
     fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootProfile>>;
     /// Creates or replaces a profile.
-    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ()>;
+    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored>;
     /// Removes a profile with its files.
     fn remove_profile(&self, name: String) -> Done<'_, ()>;
 }
@@ -167,13 +167,12 @@ async fn put_profile(
     _: Authorized,
     Path(name): Path<String>,
     Body(profile): Body<BootProfile, REQUEST_BYTES_MAX>,
-) -> Result<StatusCode, ErrorResponse> {
-    let done = admin
+) -> Result<Json<ProfileStored>, ErrorResponse> {
+    let stored = admin
         .inventory(Reader::Authorized)?
         .put_profile(name, profile)
         .await;
-    done.map(|()| StatusCode::NO_CONTENT)
-        .map_err(|error| admin.file_refusal(error))
+    stored.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
 async fn remove_profile(

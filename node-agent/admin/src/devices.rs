@@ -9,7 +9,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use operator_api::admin::devices::{Devices, DevicesQuery};
 
-use super::files::needs_token;
+use super::access::needs_token;
 use super::{Admin, ErrorResponse, Reader, Shared};
 
 /// Returns the history of the devices that a query selects.

@@ -21,8 +21,10 @@ use futures::stream::{self};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
 use serde_json::Value;
 
+use super::access::needs_token;
 pub use super::body::ByteStream;
 use super::body::{drain, timed};
+use super::boot::BootInventory;
 pub use super::file_error::FileError;
 pub use super::file_query::Author;
 use super::file_query::{SourceQuery, author, source};
@@ -71,7 +73,7 @@ pub trait FileStore: Send + Sync + 'static {
     /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
     fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
     /// The group's boot devices and profiles.
-    fn boot(&self) -> Option<&dyn crate::boot::BootInventory> {
+    fn boot(&self) -> Option<&dyn BootInventory> {
         None
     }
     /// The group's trash; `None` on an edge cache.
@@ -164,11 +166,6 @@ pub(super) fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> R
         true => Err(super::access::wrong_token()),
         false => Err(needs_token(what)),
     }
-}
-
-pub(super) fn needs_token(what: &str) -> ErrorResponse {
-    let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
-    ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
 }
 
 async fn read(

@@ -128,8 +128,8 @@ impl ProfileArgs {
                     "--once needs the loader `ipxe` or `shim`, which can confirm a boot"
                 );
                 let loader = Input::open(file).await?;
-                record.loader = Some(loader.name().to_owned());
-                attached.insert(&loader.name().to_owned(), loader)?;
+                let name = record.loader.insert(loader.name().to_owned());
+                attached.insert(name, loader)?;
             }
         }
         let mut inputs = self.open_started(&mut record, &mut attached).await?;
@@ -234,11 +234,14 @@ impl Profile {
             stored.upload(&self.name.directory(), input).await?;
         }
         let (name, record) = (&self.name.to_string(), &self.record);
-        stored
+        let put = stored
             .leader
             .ask(|client, _| async move { client.put_boot_profile(name, record).await })
             .await?;
         writeln!(output::stdout(), "stored the profile {name}")?;
+        for (device, problem) in &put.problems {
+            crate::devices::warn_of_problem(device, problem)?;
+        }
         if let Some(secure_boot) = &self.secure_boot {
             secure_boot.store(&stored).await?;
         }

@@ -17,7 +17,9 @@ use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
-pub(crate) use records::{Editor, check_known, edits, explain_older_group, list, report, warn_of_waiting};
+pub(crate) use records::{
+    Editor, check_known, edits, explain_older_group, list, report, warn_of_problem, warn_of_waiting,
+};
 
 /// The arguments of `quorate-agent devices`.
 #[derive(Debug, clap::Args)]

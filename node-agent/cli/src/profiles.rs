@@ -134,6 +134,17 @@ pub(crate) async fn assign(
         });
     let edited = Editor::new(leader).apply(&Vec::from_iter(edits)).await?;
     devices::report(&edited)?;
+    // A mistyped address would otherwise look like a cancellation.
+    for new in edited
+        .iter()
+        .filter(|edited| profile == "local" && !edited.existed)
+    {
+        let name = base::printable(&new.name);
+        writeln!(
+            output::stderr(),
+            "note: the group did not know {name}, so this cancels nothing"
+        )?;
+    }
     if devices.is_empty() || profile == "local" {
         return Ok(());
     }

@@ -22,7 +22,8 @@ impl Attached {
     pub(super) async fn add(&mut self, given: &str) -> anyhow::Result<()> {
         if !Path::new(given).is_dir() {
             let input = Input::open_maybe_empty(given).await?;
-            return self.insert(&input.name().to_owned(), input);
+            let name = input.name().to_owned();
+            return self.insert(&name, input);
         }
         let (mut pending, mut count) = (vec![String::new()], 0);
         while let Some(prefix) = pending.pop() {

@@ -114,8 +114,13 @@ pub(crate) fn explain_older_group(error: anyhow::Error) -> anyhow::Error {
 pub(crate) fn report(edited: &[DeviceEdited]) -> anyhow::Result<()> {
     for edited in edited {
         let name = printable(&edited.name);
-        if let Some(assigned) = &edited.assigned {
-            writeln!(output::stdout(), "{name} boots {assigned}")?;
+        match edited.assigned.as_deref() {
+            Some(assigned) if edited.waiting => writeln!(
+                output::stdout(),
+                "{name} may be installed already, and boots {assigned} only after `quorate-agent devices resume`"
+            )?,
+            Some(assigned) => writeln!(output::stdout(), "{name} boots {assigned}")?,
+            None => {}
         }
         let started = edited
             .former
@@ -129,14 +134,18 @@ pub(crate) fn report(edited: &[DeviceEdited]) -> anyhow::Result<()> {
             )?;
         }
         if let Some(problem) = &edited.problem {
-            writeln!(
-                output::stderr(),
-                "warning: {name} cannot boot its profile: {}",
-                printable(problem)
-            )?;
+            warn_of_problem(&edited.name, problem)?;
         }
     }
     Ok(())
+}
+
+pub(crate) fn warn_of_problem(device: &str, problem: &str) -> std::io::Result<()> {
+    let (device, problem) = (printable(device), printable(problem));
+    writeln!(
+        output::stderr(),
+        "warning: {device} cannot boot its profile: {problem}"
+    )
 }
 
 /// Says how to continue if any of these devices has a one-time boot that waits.

@@ -57,6 +57,7 @@ pub fn check_name(name: &str) -> Result<(), InvalidVariable> {
 pub fn may_render(state: &TftpState, profile: &ProfileName, identity: &Identity) -> bool {
     let record = state.inventory().record_of(identity);
     record.is_some_and(|(_, record)| record.profile() == Some(profile))
+        && state.inventory().is_addressee(identity)
         || effective_choice(state, identity) == Choice::Always(profile.clone())
 }
 

@@ -68,7 +68,8 @@ pub enum Action {
     Keep,
     /// Makes a new assignment, also of the same target.
     Assign(Target),
-    /// Makes a new assignment, unless this target is assigned or was the last one imported.
+    /// Makes a new assignment, unless this target is assigned or was the last one imported. A one-time boot waits
+    /// if the device has had one.
     Import(Target),
     /// Assigns a waiting one-time boot again. Any other assignment stays.
     Resume,
@@ -129,6 +130,8 @@ pub struct Edited {
     pub had_script: bool,
     /// The target of the new assignment, if the edit made one.
     pub assigned: Option<Target>,
+    /// Whether that is a one-time boot which waits for an administrator.
+    pub is_waiting: bool,
 }
 
 /// Why a change was refused. Nothing has changed.

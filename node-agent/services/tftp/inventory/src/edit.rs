@@ -67,6 +67,10 @@ impl Transaction<'_> {
             record.add(device.clone(), Origin::Declared);
         }
         let has_absorbed = self.identify(&name, &mut record, &edit)?;
+        let states_identifiers = edit.macs.is_some() || edit.uuid.is_some() || edit.serial.is_some();
+        if let Some(assignment) = record.assignment.as_mut().filter(|_| states_identifiers) {
+            assignment.only.clear();
+        }
         if found.is_none() && record.identifiers.is_empty() {
             return Err(Refusal::NoDevice(name));
         }
@@ -82,7 +86,19 @@ impl Transaction<'_> {
         }
         let (former, is_removal) = (record.assignment.clone(), edit.action == Action::Remove);
         let is_cancellation = is_removal || edit.action == Action::Unassign;
-        let assigned = self.act(&name, &mut record, edit.action)?;
+        // The administrator can vouch for a named device's identifiers only as far as it has declared them.
+        let only = match edit.device {
+            DeviceName::Identifier(device)
+                if matches!(edit.action, Action::Assign(_))
+                    && !states_identifiers
+                    && !(name.is_given() && record.origin(&device) == Some(Origin::Declared)) =>
+            {
+                Some(device)
+            }
+            _ => None,
+        };
+        let assigned = self.act(&name, &mut record, edit.action, only)?;
+        let is_waiting = assigned.is_some() && self.inventory.hold(&record).is_some();
         let had_script = (is_cancellation || assigned.is_some()) && self.remove_scripts(&record)?;
         let is_empty = !name.is_given() && record.assignment.is_none() && record.variables.is_empty();
         if !(is_removal || is_empty && is_cancellation) {
@@ -94,6 +110,7 @@ impl Transaction<'_> {
             former,
             had_script,
             assigned,
+            is_waiting,
         })
     }
 
@@ -185,14 +202,28 @@ impl Transaction<'_> {
         }
     }
 
-    /// Returns the target of the new assignment, if there is one.
+    /// Returns the target of the new assignment, if there is one. It is for all declared identifiers, or `only` for one.
     fn act(
         &mut self,
         name: &DeviceName,
         record: &mut DeviceRecord,
         action: Action,
+        only: Option<Device>,
     ) -> Result<Option<Target>, Refusal> {
-        let current = record.assignment.clone();
+        let (current, is_import) = (record.assignment.clone(), matches!(action, Action::Import(_)));
+        let only = match (&action, &current, only) {
+            // A command names a machine's ports one after the other.
+            (Action::Assign(target), Some(own), Some(device)) if own.is_open_for(target) => {
+                record.addressees().into_iter().chain([device]).collect()
+            }
+            (Action::Resume, Some(own), _) => own.only.clone(),
+            (.., only) => BTreeSet::from_iter(only),
+        };
+        // A script of an earlier release was set to `local` by its one-time boot.
+        let may_be_installed = record.last_start > 0
+            || current
+                .as_ref()
+                .is_some_and(|own| own.target == Target::Local && own.request.is_none());
         let target = match action {
             Action::Keep => return Ok(None),
             Action::Unassign | Action::Remove => {
@@ -204,6 +235,11 @@ impl Transaction<'_> {
                     .as_ref()
                     .is_some_and(|own| own.request == Some(self.request) && own.target == target) =>
             {
+                record
+                    .assignment
+                    .iter_mut()
+                    .filter(|own| own.started.is_none())
+                    .for_each(|own| own.only.clone_from(&only));
                 return Ok(Some(target));
             }
             Action::Assign(target) => target,
@@ -220,21 +256,28 @@ impl Transaction<'_> {
                 _ => return Ok(None),
             },
         };
+        let assignment = Assignment {
+            target: target.clone(),
+            generation: self.index,
+            request: Some(self.request),
+            started: None,
+            only,
+            needs_resume: is_import && may_be_installed,
+        };
         self.check(name, record, &target)?;
+        self.assign(record, assignment);
+        Ok(Some(target))
+    }
+
+    fn assign(&mut self, record: &mut DeviceRecord, assignment: Assignment) {
         let profile = |name: Option<&ProfileName>| self.inventory.profile(name?);
-        if let Some(new) = profile(target.profile()) {
+        if let Some(new) = profile(assignment.target.profile()) {
             record.uses_shim = new.loader == Loader::Shim;
             if new.is_unnamed && profile(record.profile()).is_some_and(|old| old.is_unnamed) {
                 self.replaced.extend(record.profile().cloned());
             }
         }
-        record.assignment = Some(Assignment {
-            target: target.clone(),
-            generation: self.index,
-            request: Some(self.request),
-            started: None,
-        });
-        Ok(Some(target))
+        record.assignment = Some(assignment);
     }
 
     fn check(&self, name: &DeviceName, record: &DeviceRecord, target: &Target) -> Result<(), Refusal> {

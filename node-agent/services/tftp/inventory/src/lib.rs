@@ -4,7 +4,8 @@
 //!
 //! - Each boot gets a ticket with the assignment's generation and a random number. It starts only after a
 //!   compare-and-swap with that ticket. The same ticket succeeds again, so a lost response can be retried.
-//! - Identifiers that one boot presents belong to one machine, so its other ports find the assignment used up.
+//! - Identifiers that one boot presents belong to one machine, so its other ports find the assignment used up. They
+//!   never start it: only an identifier that an administrator has named does.
 //! - An assignment from before a restore waits for an administrator, because the lost log may have used it.
 //!
 //! `machine.rs` has the rules for a boot, and `edit.rs` those for an administrator's changes.
@@ -233,14 +234,7 @@ impl Inventory {
         if obsolete.is_empty() && !self.profiles.contains_key(name) {
             return Err(Refusal::NoProfile(name.clone()));
         }
-        let will_boot = |record: &DeviceRecord| {
-            record.profile() == Some(name)
-                && record
-                    .assignment
-                    .as_ref()
-                    .is_some_and(|own| own.started.is_none())
-        };
-        if let Some((device, _)) = self.devices.iter().find(|(_, record)| will_boot(record)) {
+        if let Some((device, _)) = self.devices.iter().find(|(_, record)| record.will_boot(name)) {
             return Err(Refusal::InUse(device.clone(), name.clone()));
         }
         if let Some(sourced) = obsolete.iter().find(|path| files.is_sourced(path)) {
@@ -259,7 +253,7 @@ impl Inventory {
                 let name = self.holder(&device).map(|(name, _)| name.clone());
                 let name = name.unwrap_or_else(|| DeviceName::Identifier(device.clone()));
                 let mut record = self.take(&name).unwrap_or_default();
-                record.add(device, Origin::Declared);
+                record.add(device.clone(), Origin::Declared);
                 // The script's version is its generation, so a script from before a restore waits too.
                 if record
                     .assignment
@@ -271,6 +265,8 @@ impl Inventory {
                         generation: script.version,
                         request: None,
                         started: None,
+                        only: [device].into(),
+                        needs_resume: false,
                     });
                 }
                 record.changed = index;

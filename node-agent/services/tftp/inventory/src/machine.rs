@@ -13,7 +13,7 @@ use crate::{
 pub enum Choice {
     /// Nothing is assigned.
     Unknown,
-    /// Its local disk, by assignment or because its one-time boot is used up.
+    /// Its local disk: by assignment, after its one-time boot, or because the profile is for another of its identifiers.
     Local,
     /// The files that a Raspberry Pi requests by itself.
     RaspberryPi,
@@ -38,6 +38,9 @@ pub enum Hold {
         "another device with the same UUID or serial number has started a one-time boot, and may be the same machine"
     )]
     SameMachine,
+    /// An old sheet would otherwise erase a machine that is in use.
+    #[error("a sheet has assigned it to a device that may be installed already")]
+    Installed,
     /// The profile has since got a loader that cannot confirm.
     #[error("its profile has a loader of its own, which cannot confirm a one-time boot")]
     CannotConfirm,
@@ -111,8 +114,28 @@ impl Inventory {
         }
         let machine = self.machine(identity);
         let deciding = machine.deciding();
-        deciding.map_or(Choice::Unknown, |(_, record)| {
+        match deciding.map_or(Choice::Unknown, |(_, record)| {
             self.choose(record, machine.last_start())
+        }) {
+            Choice::Always(_) | Choice::Once(..) if !self.is_addressee(identity) => Choice::Local,
+            choice => choice,
+        }
+    }
+
+    /// Whether the machine presents an identifier for which its device's assignment was made.
+    #[must_use]
+    pub fn is_addressee(&self, identity: &Identity) -> bool {
+        let machine = self.machine(identity);
+        let addressees = self
+            .joined(identity, &machine)
+            .map(|(_, record)| record.addressees());
+        let stated = identity
+            .devices()
+            .filter(|device| machine.is_shared || !device.is_placeholder());
+        addressees.is_some_and(|addressees| {
+            stated
+                .flat_map(Device::spellings)
+                .any(|own| addressees.contains(&own))
         })
     }
 
@@ -243,7 +266,14 @@ impl Inventory {
             .filter(|own| own.generation == generation)?;
         let is_valid = match assignment.started {
             Some(started) => started.nonce == nonce && generation > self.restored_at,
-            None => matches!(self.choose(record, machine.last_start()), Choice::Once(..)),
+            None => match confirmation {
+                Confirmation::Ticket { identity, .. } => {
+                    matches!(self.choice(identity, files), Choice::Once(..))
+                }
+                Confirmation::Script(_) => {
+                    matches!(self.choose(record, machine.last_start()), Choice::Once(..))
+                }
+            },
         };
         is_valid.then_some((machine, nonce))
     }
@@ -258,6 +288,7 @@ impl Inventory {
             Target::Always(profile) => Choice::Always(profile.clone()),
             Target::Once(_) if assignment.started.is_some() => Choice::Local,
             Target::Once(_) if assignment.generation <= self.restored_at => Choice::Held(Hold::Restored),
+            Target::Once(_) if assignment.needs_resume => Choice::Held(Hold::Installed),
             Target::Once(_) if assignment.generation < last_start => Choice::Held(Hold::SameMachine),
             Target::Once(profile) if !self.can_confirm(profile) => Choice::Held(Hold::CannotConfirm),
             Target::Once(profile) => Choice::Once(profile.clone(), assignment.generation),

@@ -20,7 +20,9 @@ const UUIDS: [u128; 8] = [
 /// A UUID with at most this many different bytes is a fill pattern, such as all zeros or all ones (SMBIOS §7.2.1).
 const FILL_BYTES_MAX: usize = 3;
 /// Words that appear in texts such as "To Be Filled By O.E.M.", "System Serial Number" and "Default string".
-const SERIAL_WORDS: [&str; 13] = [
+const SERIAL_WORDS: [&str; 15] = [
+    "productconfig",
+    "nodimm",
     "tobefilled",
     "oem",
     "serialnum",

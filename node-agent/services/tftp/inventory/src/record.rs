@@ -1,6 +1,6 @@
 //! What the group knows about one device. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -78,6 +78,10 @@ pub struct Assignment {
     pub request: Option<u64>,
     /// The boot that has used up a one-time assignment.
     pub started: Option<Started>,
+    /// The identifiers for which it was made. If this is empty, it is for all that the device has declared.
+    pub only: BTreeSet<Device>,
+    /// Whether a sheet has made it for a device that may be installed already.
+    pub needs_resume: bool,
 }
 
 /// The confirmation of a one-time boot.
@@ -113,10 +117,25 @@ impl DeviceRecord {
         self.assignment.as_ref()?.target.profile()
     }
 
+    /// Whether this profile is assigned, and not used up.
+    #[must_use]
+    pub fn will_boot(&self, profile: &ProfileName) -> bool {
+        self.profile() == Some(profile) && self.assignment.as_ref().is_some_and(|own| own.started.is_none())
+    }
+
     /// An estimate of the bytes that the record takes in a snapshot.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        256 + 80 * self.identifiers.len() + self.variable_bytes()
+        256 + 160 * self.identifiers.len() + self.variable_bytes()
+    }
+
+    /// The identifiers of which a machine must present one to get the assigned profile. A learned one may be shared
+    /// with another board, so it can send a machine to its disk, but never to an installer.
+    pub(crate) fn addressees(&self) -> BTreeSet<Device> {
+        match &self.assignment {
+            Some(assignment) if !assignment.only.is_empty() => assignment.only.clone(),
+            _ => self.declared().cloned().collect(),
+        }
     }
 
     pub(crate) fn variable_bytes(&self) -> usize {
@@ -147,8 +166,18 @@ impl DeviceRecord {
 
     /// Takes over another record of the same machine. On a tie, this one's values stay.
     pub(crate) fn absorb(&mut self, other: Self) {
-        if supersedes(other.assignment.as_ref(), self.assignment.as_ref()) {
+        let addressees = [&*self, &other].map(|record| (record.addressees(), record.assignment.clone()));
+        let is_superseded = supersedes(other.assignment.as_ref(), self.assignment.as_ref());
+        if is_superseded {
             (self.assignment, self.uses_shim) = (other.assignment, other.uses_shim);
+        }
+        // Two boards may share a UUID, so neither gets a profile that was assigned only to the other.
+        if let Some(winner) = &mut self.assignment {
+            for (is_other, (devices, own)) in [false, true].into_iter().zip(addressees) {
+                if is_other == is_superseded || own.is_some_and(|own| own.is_open_for(&winner.target)) {
+                    winner.only.extend(devices);
+                }
+            }
         }
         for (device, origin) in other.identifiers {
             self.add(device, origin);
@@ -177,6 +206,11 @@ impl Assignment {
     #[must_use]
     pub const fn is_pending(&self) -> bool {
         matches!(self.target, Target::Once(_)) && self.started.is_none()
+    }
+
+    /// Whether it is for this target, and not used up.
+    pub(crate) fn is_open_for(&self, target: &Target) -> bool {
+        self.target == *target && self.started.is_none()
     }
 
     /// The log index of the assignment or of its start, whichever came last.

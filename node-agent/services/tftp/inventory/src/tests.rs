@@ -258,6 +258,39 @@ fn same_sheet_never_installs_again_whatever_happened_meanwhile() {
     group.assign(port(1), Target::Local);
     group.edit(sheet()).unwrap();
     assert!(!group.installs(&server));
+    group
+        .edit(vec![row("a", &[1], Action::Import(Target::Local))])
+        .unwrap();
+    assert!(group.edit(sheet()).unwrap()[0].is_waiting);
+    assert_eq!(group.choice(&server), Choice::Held(Hold::Installed));
+    group.edit(vec![Edit::of(port(1), Action::Resume)]).unwrap();
+    assert!(group.installs(&server));
+}
+
+#[test]
+fn board_that_shares_an_unrecognised_uuid_never_gets_the_installation_of_another() {
+    let (server, stranger) = (machine(1, UUID, ""), machine(2, UUID, ""));
+    for (name, has_record) in [(None, false), (None, true), (Some("a"), false)] {
+        let mut group = Group::new();
+        group
+            .edit(Vec::from_iter(name.map(|name| row(name, &[1], Action::Keep))))
+            .unwrap();
+        if has_record {
+            group.assign(port(2), Target::Local);
+        }
+        for (number, own, other) in [
+            (1, &server, &stranger),
+            (1, &server, &stranger),
+            (2, &stranger, &server),
+        ] {
+            group.assign(port(number), once());
+            group.select(own);
+            assert!(
+                !group.installs(other) && group.installs(own),
+                "{name:?} {has_record} {number}"
+            );
+        }
+    }
 }
 
 #[test]
@@ -423,6 +456,6 @@ fn changes_and_snapshots_keep_their_bytes() {
         0400525400000001011000112233445566778899aabbccddeeff0103435a310203
         0501016603000301
         0601010052540000000100010170000102
-        01000162030052540000000101011000112233445566778899aabbccddeeff010203435a310001016b017601030664656269616e0201010103040101030664656269616e000404010664656269616e0001046d656e75000001000400
+        01000162030052540000000101011000112233445566778899aabbccddeeff010203435a310001016b017601030664656269616e02010101030401000001030664656269616e000404010664656269616e0001046d656e75000001000400
     "#]].assert_eq(&String::from_iter(encoded.map(|bytes| hex::encode(bytes.unwrap()) + "\n")));
 }

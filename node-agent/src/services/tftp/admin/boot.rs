@@ -12,10 +12,10 @@ use admin_server::files::FileError;
 use bytes::Bytes;
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, PAGE_DEVICES_MAX,
-    ProfileSummary, Selection,
+    ProfileStored, ProfileSummary, Selection,
 };
 use tftp::boot::inventory::{Change, DeviceName, Edited, Refusal, Start};
-use tftp::boot::{DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
+use tftp::boot::{DEVICES, Device, Identity, PROFILES, ProfileName};
 use tftp::files::BootError;
 use tftp::state::TftpState;
 use tftp::{BootFault, TemplateRequest};
@@ -58,23 +58,20 @@ impl Adapter {
             let profile = record
                 .profile()
                 .filter(|name| state.inventory().profile(name).is_some())?;
-            let mac = record.identifiers.keys().find_map(|device| match device {
-                Device::Mac(mac) => Some(*mac),
-                _ => None::<Mac>,
-            })?;
-            let uuid = record.identifiers.keys().find_map(|device| match device {
-                Device::Uuid(uuid) => Some(*uuid),
-                _ => None,
-            });
-            let serial = record.identifiers.keys().find_map(|device| match device {
-                Device::Serial(serial) => Some(serial.clone()),
-                _ => None,
-            });
             // The machine states what the record lacks when it boots.
+            let (mut mac, mut uuid, mut serial) = (None, uuid::Uuid::nil(), "unknown".to_owned());
+            for device in record.identifiers.keys().chain(record.declared()) {
+                match device {
+                    Device::Mac(own) => mac = Some(*own),
+                    Device::Uuid(own) => uuid = *own,
+                    Device::Serial(own) => serial.clone_from(own),
+                    Device::Default => {}
+                }
+            }
             let identity = Identity {
-                mac,
-                uuid: uuid.or(Some(Default::default())),
-                serial: serial.or(Some("unknown".to_owned())),
+                mac: mac?,
+                uuid: Some(uuid),
+                serial: Some(serial),
             };
             Some((profile.clone(), identity))
         })?;
@@ -153,6 +150,7 @@ impl BootInventory for Adapter {
                         .as_ref()
                         .map(|former| output::assignment(former, None)),
                     had_script: edited.had_script,
+                    waiting: edited.is_waiting,
                     assigned: edited.assigned.map(|target| target.to_string()),
                     problem,
                 });
@@ -209,7 +207,7 @@ impl BootInventory for Adapter {
         })
     }
 
-    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ()> {
+    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored> {
         Box::pin(async move {
             self.check_own()?;
             let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(profile)?);
@@ -234,7 +232,26 @@ impl BootInventory for Adapter {
                 let fault = naming.template_fault(&self.files, &path_of(file)?).await;
                 fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
             }
-            self.change(Change::PutProfile(name, profile)).await.map(drop)
+            self.change(Change::PutProfile(name.clone(), profile)).await?;
+            let devices: Vec<_> = self.replica.local(|state| {
+                let devices = state
+                    .inventory()
+                    .devices_after(None)
+                    .filter(|(_, own)| own.will_boot(&name));
+                devices
+                    .take(CHECKED_DEVICES_MAX)
+                    .map(|(name, _)| name.clone())
+                    .collect()
+            });
+            let mut problems = BTreeMap::new();
+            for device in devices {
+                problems.extend(
+                    self.problem(&device)
+                        .await
+                        .map(|problem| (device.to_string(), problem)),
+                );
+            }
+            Ok(ProfileStored { problems })
         })
     }
 

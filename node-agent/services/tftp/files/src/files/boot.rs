@@ -36,7 +36,9 @@ pub enum BootError {
     #[error(transparent)]
     Refused(Refusal),
     /// A member cannot read log format 11.
-    #[error("devices, profiles and one-time boots wait until every member of the group is upgraded")]
+    #[error(
+        "devices, profiles and one-time boots wait until every member of the group is upgraded; until then, the former version's commands can assign and cancel"
+    )]
     NotUpgraded,
     /// See [`ProposeError`]. After [`ProposeError::OutcomeUnknown`] the change may still have been made.
     #[error("could not commit the change to the Raft log")]
