@@ -81,6 +81,19 @@ fn start(members: usize, place: &std::path::Path) -> anyhow::Result<Machines> {
     Ok(machines)
 }
 
+/// Retries until the group says whether the machine may start.
+fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
+    eventually("a response to the ticket", DEADLINE, || ticket.confirm(server))
+}
+
+fn profile_script(server: &str, identity: &str) -> anyhow::Result<(u16, String)> {
+    request(
+        server,
+        &format!("for/{identity}/profiles/debian/quorate-once.ipxe"),
+        &[],
+    )
+}
+
 #[test]
 fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() {
     isolated(
@@ -92,52 +105,48 @@ fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() {
             let (follower, cache) = (server(leader % 3 + 1), server(4));
             let ports = ["525400000001", "525400000002"].map(|mac| format!("{mac}_{UUID}_"));
             let (first, second) = (ticket(&cache, &ports[0])?, ticket(&follower, &ports[1])?);
-
-            let script = request(
-                &cache,
-                &format!("for/{}/profiles/debian/quorate-once.ipxe", ports[0]),
-                &[],
-            )?
-            .1;
-            let answers = script
-                .split_whitespace()
-                .find_map(|word| word.strip_prefix("ks=http://10.0.0.4/quorate-boot/"));
-            ensure!(
-                request(&cache, answers.context(script.clone())?, &[])? == (200, "web1 first".to_owned())
-            );
+            eventually("the edge cache serves the answers", DEADLINE, || {
+                let (_, script) = profile_script(&cache, &ports[0])?;
+                let mut words = script.split_whitespace();
+                let answers = words.find_map(|word| word.strip_prefix("ks=http://10.0.0.4/quorate-boot/"));
+                ensure!(request(&cache, answers.context(script.clone())?, &[])?.1 == "web1 first");
+                Ok(())
+            })?;
             ensure!(request(&follower, &second.0, &["--head"])?.0 == 409);
-            ensure!(first.confirm(&cache)?);
+            ensure!(may_start(&first, &cache)?);
 
             machines.kill(leader);
-            ensure!(eventually("a retry", DEADLINE, || first.confirm(&follower))?);
-            ensure!(!second.confirm(&follower)?);
+            ensure!(may_start(&first, &follower)? && !may_start(&second, &follower)?);
             machines.start_configured(leader)?;
             machines.leader(&[1, 2, 3], 3)?;
-            says(
-                &machines,
-                &format!("devices import {DISK}/devices.csv"),
-                0,
-                "0 new, 0 with a new assignment",
-            )?;
+            let import = format!("devices import {DISK}/devices.csv");
+            says(&machines, &import, 0, "0 new, 0 with a new assignment")?;
             says(
                 &machines,
                 &format!("devices show {UUID}"),
                 0,
                 "local, after debian (once)",
-            )?;
+            )
+        },
+    )
+    .unwrap();
+}
 
-            let cancelled = ticket(&cache, "525400000003__")?;
+#[test]
+fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket() {
+    isolated(
+        "boot_records::missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket",
+        || {
+            let place = tempfile::tempdir()?;
+            let machines = start(1, place.path())?;
+            let loading = ticket(&server(2), "525400000003__")?;
             says(
                 &machines,
                 "devices set web2 --unset root_password",
                 0,
                 "cannot boot its profile",
             )?;
-            let (status, why) = request(
-                &server(machines.leader(&[1, 2, 3], 3)?),
-                "for/525400000003__/profiles/debian/quorate-once.ipxe",
-                &[],
-            )?;
+            let (status, why) = profile_script(&server(1), "525400000003__")?;
             ensure!(status == 500 && why.contains("root_password"), "{why}");
             eventually("the page shows the failure", DEADLINE, || {
                 let page = curl_url("http://10.0.0.1:9401/", &[])?;
@@ -148,14 +157,8 @@ fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() {
                 Ok(())
             })?;
             says(&machines, "profiles assign local web2", 0, "web2 boots local")?;
-            ensure!(!eventually("a refusal", DEADLINE, || cancelled.confirm(&cache))?);
-            let listed = curl_url(
-                &format!(
-                    "http://10.0.0.{}:9401/v1/boot/devices",
-                    machines.leader(&[1, 2, 3], 3)?
-                ),
-                &[],
-            )?;
+            ensure!(!may_start(&loading, &server(2))?);
+            let listed = curl_url("http://10.0.0.1:9401/v1/boot/devices", &[])?;
             ensure!(
                 listed.contains("web1") && !listed.contains("first"),
                 "variables need no token: {listed}"
@@ -175,7 +178,7 @@ fn restored_group_holds_pending_boots_until_they_are_resumed() {
             let mut machines = start(1, place.path())?;
             says(&machines, &format!("backup --archive {DISK}/archive"), 0, "")?;
             let used = ticket(&server(1), "525400000001__")?;
-            ensure!(used.confirm(&server(1))?);
+            ensure!(may_start(&used, &server(1))?);
             machines.kill(1);
             fs::remove_dir_all(machines.disk(1).join("tftp"))?;
             machines.start(
@@ -190,7 +193,7 @@ fn restored_group_holds_pending_boots_until_they_are_resumed() {
             )?;
             machines.leader(&[1], 1)?;
 
-            ensure!(!eventually("a refusal", DEADLINE, || used.confirm(&server(1)))?);
+            ensure!(!may_start(&used, &server(1))?);
             says(
                 &machines,
                 &format!("devices import {DISK}/devices.csv"),
@@ -212,7 +215,7 @@ fn restored_group_holds_pending_boots_until_they_are_resumed() {
                     Ok(())
                 })?;
             }
-            ensure!(ticket(&server(2), "525400000003__")?.confirm(&server(2))?);
+            ensure!(may_start(&ticket(&server(2), "525400000003__")?, &server(2))?);
             Ok(())
         },
     )

@@ -70,12 +70,8 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let lacks = lacks(files.clone(), sources.pending(), replica.volatile());
     let web = web(tftp, member.sockets, &options, &replica)?.map(|web| web.with_controls(controls.clone()));
     let web = serve_web(web, member.until.clone());
-    let served = serve(Tftp::serve_with(
-        options,
-        controls.clone(),
-        replica.clone(),
-        member.until,
-    ));
+    let service = Tftp::serve_with(options, controls.clone(), replica.clone(), member.until);
+    let served = serve(service);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let shown = replica.clone();
     let admin = Adapter::new(

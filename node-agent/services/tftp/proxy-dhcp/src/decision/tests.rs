@@ -11,7 +11,7 @@ fn offers(loader: Loader, targets: &[Target]) -> String {
     offers_after(loader, targets, None)
 }
 
-fn offers_after(loader: Loader, targets: &[Target], last: Option<Change>) -> String {
+fn state_after(loader: Loader, targets: &[Target], last: Option<Change>) -> TftpState {
     let attached = ["shim.efi", "grubx64.efi", "own.0"];
     let loaders = [Platform::Bios, Platform::UefiX64].map(|platform| platform.loader().to_owned());
     let paths = attached
@@ -68,6 +68,11 @@ fn offers_after(loader: Loader, targets: &[Target], last: Option<Change>) -> Str
         let outcome = state.apply(LogTime { unix_ms: 1, index }, command);
         assert!(!matches!(outcome, Outcome::Boot(Err(_))), "{outcome:?}");
     }
+    state
+}
+
+fn offers_after(loader: Loader, targets: &[Target], last: Option<Change>) -> String {
+    let state = state_after(loader, targets, last);
     let identity = Identity::parse("525400123456__").unwrap();
     let clients = [
         Client::Pxe(Platform::Bios),
