@@ -15,7 +15,7 @@ use tftp_inventory::ProfileName;
 
 use crate::history::RequestRecord;
 use crate::script::Cmdline;
-use crate::{Mac, Platform, ROOT, local_disk, route};
+use crate::{Mac, Platform, ROOT, local_disk, url};
 
 /// The attached file that the firmware loads.
 pub const SHIM: &str = "shim.efi";
@@ -171,7 +171,7 @@ pub fn words(cmdline: &str) -> Result<Vec<String>, UnfitCmdline> {
 pub fn leaves_to_firmware(record: &RequestRecord, mac: Mac, now_ms: u64) -> bool {
     record.mac == Some(mac)
         && now_ms.saturating_sub(record.unix_ms) < FIRMWARE_REPORT_MS
-        && route::split(&record.name).is_some_and(|(_, rest)| rest == FIRMWARE)
+        && url::split(&record.name).is_some_and(|(_, rest)| rest == FIRMWARE)
 }
 
 /// Each word after a space, and in single quotes, within which GRUB expands nothing.

@@ -172,7 +172,7 @@ impl History {
                 last = record.mac.or(last);
                 let next = || records.range(index..).find_map(|later| later.mac);
                 let is_loader =
-                    record.protocol != Protocol::Dhcp && crate::route::precedes_identity(&record.name);
+                    record.protocol != Protocol::Dhcp && crate::url::precedes_identity(&record.name);
                 let mac = if is_loader {
                     next().or(last)
                 } else {

@@ -25,12 +25,13 @@ mod offer;
 pub mod route;
 pub mod script;
 pub mod stage;
+mod url;
 pub mod variables;
 
 pub use offer::{Offer, Platform, Standing};
-pub use route::identity_in;
 pub use tftp_inventory as inventory;
 pub use tftp_inventory::{DEVICES, Device, Identity, InvalidDevice, Mac, PROFILES, ProfileName};
+pub use url::{identity_in, is_confirmation, ticket};
 
 /// The prefix of all boot files.
 pub const ROOT: &str = "quorate-boot/";

@@ -150,7 +150,7 @@ pub fn selection(state: &TftpState, identity: &Identity, nonce: u64) -> String {
     match effective_choice(state, identity) {
         Choice::Always(profile) => format!("#!ipxe\n{}", run(profile, PROFILE_SCRIPT)),
         Choice::Once(profile, generation) => {
-            let ticket = crate::route::ticket(generation, nonce);
+            let ticket = crate::url::ticket(generation, nonce);
             format!("#!ipxe\nset quorate-once {ticket}\n{}", run(profile, ONCE_SCRIPT))
         }
         Choice::Script(device) => format!("#!ipxe\nchain --timeout 5000 ../devices/{}\n", device.file_name()),

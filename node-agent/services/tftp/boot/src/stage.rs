@@ -1,7 +1,7 @@
 //! Tells from a machine's requests how far its latest boot has come. Pure.
 
 use crate::history::{NOT_FOUND, Protocol, RequestRecord, STARTED};
-use crate::route::split;
+use crate::url::split;
 use crate::{LOCAL, ROOT, grub};
 
 /// How far a boot has come.

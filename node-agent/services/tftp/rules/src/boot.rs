@@ -117,7 +117,7 @@ impl Naming {
         let nonce = uuid::Uuid::new_v4().as_u64_pair().1;
         let (name, ticket) = match choice {
             Choice::Always(name) => (name, None),
-            Choice::Once(name, generation) => (name, Some(route::ticket(*generation, nonce))),
+            Choice::Once(name, generation) => (name, Some(tftp_boot::ticket(*generation, nonce))),
             Choice::Local | Choice::Held(_) => return Ok(grub::LOCAL.to_owned()),
             Choice::Unknown | Choice::RaspberryPi | Choice::Script(_) => {
                 return Ok(grub::UNASSIGNED.to_owned());

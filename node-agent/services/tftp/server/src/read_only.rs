@@ -112,7 +112,7 @@ impl ReadOnlyServer {
             let message = "the server has no quorum and is read-only: upload the file later";
             return Err(Refusal::new(ErrorCode::AccessViolation, message, "write_refused"));
         }
-        if tftp_boot::route::is_confirmation(&request.path) {
+        if tftp_boot::is_confirmation(&request.path) {
             let message = "the server has no quorum and cannot record a one-time boot: try again later";
             return Err(Refusal::new(ErrorCode::NotDefined, message, "busy"));
         }

@@ -66,7 +66,7 @@ impl Leader {
         // While commits stall, serve a new download without the log. Such a download uses its own port, so this
         // cannot work behind NAT.
         if self.context.replica.are_commits_slow()
-            && !tftp_boot::route::is_confirmation(&request.path)
+            && !tftp_boot::is_confirmation(&request.path)
             && self.context.options.address_moves.is_none()
             && !self.sessions.contains_key(&key)
         {
