@@ -60,6 +60,9 @@ features! {
         "each download goes through the log";
     BootInventory = 11, "boot devices and profiles as records",
         "machines boot as assigned, but one-time boots wait, and changes of profiles and assignments are refused";
+    EtcdAlarms = 12, "etcd's alarms; leases of users who may write no key", "refused";
+    HubBots = 12, "a hub's bots, and renaming accounts", "refused";
+    DeclaredRecords = 12, "devices and profiles that a Kubernetes resource owns", "their resources wait";
 }
 
 #[cfg(test)]
