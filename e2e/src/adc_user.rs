@@ -105,11 +105,14 @@ impl AdcUser {
 
     /// Logs in to a hub that may be on another machine; the system chooses the local address.
     pub fn log_in_at(hub: SocketAddr, who: &AdcIdentity) -> anyhow::Result<Self> {
-        let stream =
-            TcpStream::connect_timeout(&hub, DEADLINE).with_context(|| format!("connecting to {hub}"))?;
-        Self::on(stream)?
+        Self::connect_at(hub)?
             .enter(who)
             .with_context(|| format!("logging {} in at {hub}", who.nick))
+    }
+
+    /// Connects to a hub that may be on another machine, without sending anything.
+    pub fn connect_at(hub: SocketAddr) -> anyhow::Result<Self> {
+        Self::on(TcpStream::connect_timeout(&hub, DEADLINE).with_context(|| format!("connecting to {hub}"))?)
     }
 
     fn enter(mut self, who: &AdcIdentity) -> anyhow::Result<Self> {
@@ -135,11 +138,16 @@ impl AdcUser {
         ))?;
         if let Some(password) = &who.password {
             let line = self.expect("the hub asks for the password", |line| line.starts_with("IGPA "))?;
-            let salt = BASE32_NOPAD.decode(&line.as_bytes()[5..])?;
-            let answer = Tiger::new().chain_update(password).chain_update(salt).finalize();
-            self.send(&format!("HPAS {}", BASE32_NOPAD.encode(&answer)))?;
+            self.answer_challenge(&line, password)?;
         }
         Ok(())
+    }
+
+    /// Proves a password in response to this `IGPA` line.
+    pub fn answer_challenge(&mut self, line: &str, password: &str) -> anyhow::Result<()> {
+        let salt = BASE32_NOPAD.decode(&line.as_bytes()[5..])?;
+        let answer = Tiger::new().chain_update(password).chain_update(salt).finalize();
+        self.send(&format!("HPAS {}", BASE32_NOPAD.encode(&answer)))
     }
 
     /// Waits for this user's own `INF`, with which the hub ends a login.

@@ -7,6 +7,7 @@ mod body;
 mod boot;
 mod config;
 mod devices;
+mod hub;
 pub mod leader;
 mod membership;
 mod relay;
@@ -24,7 +25,6 @@ use futures::Stream;
 use hyper::http::request::Builder;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, header};
-use operator_api::admin::hub::{HubDone, HubImport, HubImported, HubOrder};
 use operator_api::admin::{
     AddLearner, FileInfo, Holdings, Identity, Initialize, MemberRef, NameExplained, NamePreview, NameQuery,
     Problem, Recover, StoredBatch, StoredFile,
@@ -341,27 +341,6 @@ impl AdminClient {
     pub async fn content(&self, sha256: &str) -> Result<Response, ClientError> {
         let request = self.request(Method::GET, &["v1", "content", sha256])?;
         self.send(request, Body::new("")).await
-    }
-
-    /// `GET /v1/adc/{what}`: users, bans, mutes, logins, accounts or audit.
-    pub async fn hub_list<T: DeserializeOwned>(&self, what: &str) -> Result<Vec<T>, ClientError> {
-        self.get(&["v1", "adc", what], LIST_BYTES_MAX).await
-    }
-
-    /// `POST /v1/adc/orders`, to the leader: runs a moderation command. Safe to retry: at worst the command has already
-    /// taken effect.
-    pub async fn hub_order(&self, order: &HubOrder) -> Result<HubDone, ClientError> {
-        self.json(
-            self.post(&["v1", "adc", "orders"], order).await?,
-            MESSAGE_BYTES_MAX,
-        )
-        .await
-    }
-
-    /// `POST /v1/adc/import`, to the leader: adds another hub's accounts and bans. Safe to retry.
-    pub async fn hub_import(&self, import: &HubImport) -> Result<HubImported, ClientError> {
-        self.json(self.post(&["v1", "adc", "import"], import).await?, LIST_BYTES_MAX)
-            .await
     }
 
     async fn change_member(&self, step: &str, node_id: Option<u64>) -> Result<(), ClientError> {

@@ -1,4 +1,6 @@
-//! Bodies of `/v1/adc/...`: the hub's users, bans and accounts, and moderation commands.
+//! Bodies of `/v1/adc/...`: the hub's users, bans, accounts and bots, and moderation commands.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -116,7 +118,8 @@ pub struct HubEvent {
     pub number: u64,
     /// Time of the event in Unix seconds.
     pub unix_seconds: u64,
-    /// `login`, `departure`, `chat` or `order`. Later versions may add kinds.
+    /// `login`, `departure`, `chat` or `order`; for the bot that a user addresses also `command` or `private`. Later
+    /// versions may add kinds.
     pub kind: String,
     /// The user's nick; for an order, its author.
     pub nick: String,
@@ -126,7 +129,7 @@ pub struct HubEvent {
     pub address: Option<String>,
     /// The user's class; `None` for an order.
     pub class: Option<String>,
-    /// The chat message, how the session ended, or what the order did. Empty for a login.
+    /// The message, the command without its prefix, how the session ended, or what the order did. Empty for a login.
     pub text: String,
 }
 
@@ -166,6 +169,86 @@ pub struct HubImported {
     pub unchanged: usize,
     /// The entries that were left out, each with the reason.
     pub conflicts: Vec<String>,
+}
+
+/// The response to a [`HubImport`], with the accounts that may moderate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct HubImportReport {
+    /// The counts and the conflicts.
+    #[serde(flatten)]
+    pub imported: HubImported,
+    /// The new operators and owners. `None` from a leader that predates this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub privileged: Option<Vec<HubAccount>>,
+}
+
+/// The body of `POST /v1/adc/accounts/rename`, sent to the leader. The account keeps its class and password.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HubRename {
+    /// The account's nick.
+    pub nick: String,
+    /// Its new nick.
+    pub new_nick: String,
+}
+
+impl HubRename {
+    /// The request that gives the account `nick` the nick `new_nick`.
+    #[must_use]
+    pub const fn new(nick: String, new_nick: String) -> Self {
+        Self { nick, new_nick }
+    }
+}
+
+/// A bot. `GET /v1/adc/bots` returns a list of these, and `POST /v1/adc/bots` adds or replaces one on the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HubBot {
+    /// The nick in the user list.
+    pub nick: String,
+    /// The name of the admin token that acts as this bot.
+    pub token: String,
+    /// The description in the user list.
+    #[serde(default)]
+    pub description: String,
+    /// The bot's commands without their prefix, such as `weather`, each with its text for `+help`.
+    #[serde(default)]
+    pub commands: BTreeMap<String, String>,
+}
+
+impl HubBot {
+    /// A bot without a description or commands.
+    #[must_use]
+    pub const fn new(nick: String, token: String) -> Self {
+        Self {
+            nick,
+            token,
+            description: String::new(),
+            commands: BTreeMap::new(),
+        }
+    }
+}
+
+/// The body of `POST /v1/adc/say`, sent to the leader with a bot's token. The response is a [`HubDone`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HubBotMessage {
+    /// The message, at most 4096 bytes.
+    pub text: String,
+    /// The only user who gets the message: a nick, `cid:CID` or `sid:SID`. If unset, all users get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// Whether the client of `to` shows it as a private message instead of in the main chat.
+    #[serde(default)]
+    pub private: bool,
+    /// The number of the event that this responds to. The hub sends one response for each event, so a retry is safe.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<u64>,
 }
 
 /// A moderation command: the body of `POST /v1/adc/orders`, sent to the leader. The response is a [`HubDone`].

@@ -35,12 +35,24 @@ impl Declaration {
     #[must_use]
     pub fn of(kind: ServiceKind, option: &str) -> Option<&'static Self> {
         static MEMBER: LazyLock<Vec<Declaration>> = LazyLock::new(MemberConfig::declarations);
-        static SERVICES: LazyLock<[Vec<Declaration>; ServiceKind::ALL.len()]> =
-            LazyLock::new(|| ServiceKind::ALL.map(ServiceKind::declarations));
         match option.strip_prefix("service.") {
             None | Some("kind") => Self::find(&MEMBER, option),
-            Some(option) => Self::find(&SERVICES[kind as usize], option),
+            Some(option) => Self::find(Self::of_service(kind), option),
         }
+    }
+
+    /// The declarations of the options in `service`.
+    #[must_use]
+    pub fn of_service(kind: ServiceKind) -> &'static [Self] {
+        static SERVICES: LazyLock<[Vec<Declaration>; ServiceKind::ALL.len()]> =
+            LazyLock::new(|| ServiceKind::ALL.map(ServiceKind::declarations));
+        &SERVICES[kind as usize]
+    }
+
+    /// The option's name without those of its parents, such as `usersMax`.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     fn find<'a>(among: &'a [Self], option: &str) -> Option<&'a Self> {

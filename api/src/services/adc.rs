@@ -26,6 +26,10 @@ pub(super) const DESCRIPTION: Description = Description {
     has_web: false,
 };
 
+/// Maximum characters of `motd` and `rules`, and of the hub's other texts.
+const LONG_TEXT_CHARS_MAX: usize = 4096;
+const TEXT_CHARS_MAX: usize = 256;
+
 options! {
     /// The hub's name and description, its addresses, and its chat history.
     pub struct AdcGeneralOptions {
@@ -36,26 +40,26 @@ options! {
 
         /// The hub's description, shown while it has no topic; at most 256 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
-        #[cfg_attr(feature = "resources", schemars(length(max = 256)))]
+        #[cfg_attr(feature = "resources", schemars(length(max = TEXT_CHARS_MAX)))]
         [live, hub_owners, text]
         description: String = String::new();
 
         /// The message of the day, sent line by line to each user at login. At most 4096 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
-        #[cfg_attr(feature = "resources", schemars(length(max = 4096)))]
+        #[cfg_attr(feature = "resources", schemars(length(max = LONG_TEXT_CHARS_MAX)))]
         [live, hub_owners, text]
         motd: String = String::new();
 
         /// The reply to the command `+rules`, sent line by line. At most 4096 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
-        #[cfg_attr(feature = "resources", schemars(length(max = 4096)))]
+        #[cfg_attr(feature = "resources", schemars(length(max = LONG_TEXT_CHARS_MAX)))]
         [live, hub_owners, text]
         rules: String = String::new();
 
         /// The hub's public address, `adc://host:port`. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(
-            length(min = 1, max = 256),
+            length(min = 1, max = TEXT_CHARS_MAX),
             extend("x-kubernetes-validations" = [{
                 "rule": "self.startsWith('adc://') || self.startsWith('adcs://')",
                 "message": "`hub.publicAddress` must begin with 'adc://' or 'adcs://'",
@@ -66,19 +70,19 @@ options! {
 
         /// The hub's owner. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
+        #[cfg_attr(feature = "resources", schemars(length(min = 1, max = TEXT_CHARS_MAX)))]
         [live, hub_owners, text]
         owner: Option<String> = None;
 
         /// The hub's website. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
+        #[cfg_attr(feature = "resources", schemars(length(min = 1, max = TEXT_CHARS_MAX)))]
         [live, hub_owners]
         website: Option<String> = None;
 
         /// Name of the network that the hub belongs to. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
+        #[cfg_attr(feature = "resources", schemars(length(min = 1, max = TEXT_CHARS_MAX)))]
         [live, hub_owners, text]
         network: Option<String> = None;
 
@@ -101,6 +105,31 @@ options! {
         #[serde(skip_serializing_if = "Option::is_none")]
         [live, hub_owners]
         login_history_hours: Option<u16> = None;
+    }
+}
+
+impl AdcGeneralOptions {
+    /// Checks the documented lengths of the texts. [`AdcSettings::validate`] does not, because members have always run
+    /// with longer ones in their files. The error names the option.
+    pub fn check_lengths(&self) -> Result<(), String> {
+        let texts = [
+            ("description", Some(&self.description), TEXT_CHARS_MAX),
+            ("motd", Some(&self.motd), LONG_TEXT_CHARS_MAX),
+            ("rules", Some(&self.rules), LONG_TEXT_CHARS_MAX),
+            ("publicAddress", self.public_address.as_ref(), TEXT_CHARS_MAX),
+            ("owner", self.owner.as_ref(), TEXT_CHARS_MAX),
+            ("website", self.website.as_ref(), TEXT_CHARS_MAX),
+            ("network", self.network.as_ref(), TEXT_CHARS_MAX),
+        ];
+        for (option, text, chars_max) in texts {
+            let chars = text.map_or(0, |text| text.chars().count());
+            if chars > chars_max {
+                return Err(format!(
+                    "{option} may have at most {chars_max} characters, and this text has {chars}"
+                ));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -154,11 +183,11 @@ options! {
         [live, hub_owners]
         grace_seconds: u32 = 200, 0..=86_400, "the log holds this time as a 32-bit number of milliseconds";
 
-        /// Minimum share size of a user. Registered users are exempt.
+        /// Minimum share size of a user, at login and at each change. Registered users are exempt.
         [live, hub_owners]
         share_bytes_min: Bytes = Bytes(0);
 
-        /// Minimum number of upload slots of a user. Registered users are exempt.
+        /// Minimum number of upload slots of a user, at login and at each change. Registered users are exempt.
         [live, hub_owners]
         slots_min: u32 = 0, 0..=10_000;
 
@@ -204,7 +233,8 @@ options! {
         [live, hub_owners]
         forbidden_nicks: Vec<String> = Vec::new();
 
-        /// Texts that messages may not contain, in any case. Operators are exempt. At most 256, of 1 to 64 characters.
+        /// Texts that users may not show to others, in any case. A space before or after an entry stands for the edge of a
+        /// word. Operators are exempt. At most 256, of 1 to 64 characters.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(feature = "resources", schemars(
             length(max = 256),
@@ -220,7 +250,8 @@ options! {
         chat_lines_max: Option<u16> = None;
 
         /// Lowest class that must connect with TLS: `guest` for all users, `registered` for all who have a password.
-        /// Such a user is redirected from `adc://` to `adcs://`. If unset, TLS is optional.
+        /// Such a user is redirected from `adc://` to `adcs://`, and its password cannot be set over `adc://`. If unset,
+        /// TLS is optional.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(
             with = "Option<String>",
@@ -243,7 +274,11 @@ options! {
 
         /// The public IPv4 address that is shown for a user of `natNetworks` who names none.
         #[serde(skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(feature = "resources", schemars(with = "Option<String>", length(min = 7, max = 15)))]
+        #[cfg_attr(feature = "resources", schemars(
+            with = "Option<String>",
+            length(min = 7, max = 15),
+            regex(pattern = r"^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$")
+        ))]
         [live, hub_owners]
         nat_address: Option<Ipv4Addr> = None;
     }
@@ -395,9 +430,10 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 pub enum AdcFrontends {
-    /// Only the leader. After a leader change, users stay connected to the former leader as long as it runs.
+    /// Only the leader. After a leader change, users stay connected to the former leader as long as it runs, unless they
+    /// connected to a virtual IP.
     Leader,
-    /// Every member. A leader change disconnects no users, and a member's failure disconnects only its own.
+    /// Every member. A leader change disconnects only the users of a virtual IP, and a member's failure only its own.
     #[default]
     EveryMember,
 }

@@ -188,7 +188,8 @@ impl Ncdc {
         Ok(())
     }
 
-    fn see(&self, text: &str) -> anyhow::Result<()> {
+    /// Waits until the screen shows this text.
+    pub fn see(&self, text: &str) -> anyhow::Result<()> {
         eventually(&format!("ncdc shows {text:?}"), DEADLINE, || {
             self.screen_has(text)
         })

@@ -63,6 +63,13 @@ impl Uhub {
         self.launch()
     }
 
+    /// Restarts uhub with these texts as its list of plugins and as its access list.
+    pub fn restart_with(&mut self, plugins: &str, access_list: &str) -> anyhow::Result<()> {
+        fs::write(self.file("plugins.conf"), plugins)?;
+        fs::write(self.file("users.conf"), access_list)?;
+        self.launch()
+    }
+
     /// Where clients connect.
     #[must_use]
     pub fn url(&self) -> String {

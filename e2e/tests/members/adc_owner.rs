@@ -17,7 +17,7 @@ use operator_api::admin::hub::HubEvents;
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
 
-fn start(options: Value) -> Group {
+pub(crate) fn start(options: Value) -> Group {
     Group::start_with(GroupOptions {
         service: ServiceKind::Adc,
         adc_options: Some(options),
@@ -45,11 +45,11 @@ fn order(group: &Group, order: &Value) {
     .unwrap();
 }
 
-fn log_in(port: u16, who: &AdcIdentity) -> AdcUser {
+pub(crate) fn log_in(port: u16, who: &AdcIdentity) -> AdcUser {
     eventually("a login", DEADLINE, || AdcUser::log_in(port, who)).unwrap()
 }
 
-fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
+pub(crate) fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
     order(
         group,
         &json!({"order": "putAccount", "nick": nick, "class": class, "password": "secret"}),
@@ -57,22 +57,22 @@ fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
     log_in(port, &AdcIdentity::new(nick).with_password("secret"))
 }
 
-fn refusal(port: u16, who: &AdcIdentity) -> String {
+pub(crate) fn refusal(port: u16, who: &AdcIdentity) -> String {
     format!("{:#}", AdcUser::log_in(port, who).unwrap_err())
 }
 
 /// Waits for a line that contains the text, and returns it with plain spaces.
-fn hears(user: &mut AdcUser, text: &str) -> String {
+pub(crate) fn hears(user: &mut AdcUser, text: &str) -> String {
     let plain = |line: &str| line.replace("\\s", " ");
     plain(&user.expect(text, |line| plain(line).contains(text)).unwrap())
 }
 
-fn ask(user: &mut AdcUser, command: &str, response: &str) -> String {
+pub(crate) fn ask(user: &mut AdcUser, command: &str, response: &str) -> String {
     user.say(command).unwrap();
     hears(user, response)
 }
 
-fn has_seen(user: &AdcUser, text: &str) -> bool {
+pub(crate) fn has_seen(user: &AdcUser, text: &str) -> bool {
     user.seen.iter().any(|line| line.contains(text))
 }
 
@@ -224,6 +224,85 @@ fn redirects_the_owner_to_tls(group: &Group, port: u16) {
 }
 
 #[test]
+fn the_rules_hold_for_statuses_descriptions_disguises_and_passwords() {
+    let group =
+        start(json!({"forbiddenWords": [" casino "], "tlsClassMin": "owner", "selfRegistration": true}));
+    let ports = group.adc_member_ports();
+    let mut op = registered(&group, ports[0], "op", "operator");
+    let mut pest = log_in(ports[1], &AdcIdentity::new("pest"));
+    let sid = pest.sid.clone();
+    pest.send(&format!("BINF {sid} DEmy\\scasino SS7")).unwrap();
+    hears(&mut pest, "Your description is not shown");
+    assert_eq!(hears(&mut op, "SS7"), format!("BINF {sid} SS7"));
+    ask(&mut op, "+mute pest", "muted pest");
+    eventually("the mute reaches the user's member", DEADLINE, || {
+        pest.say("early")?;
+        ensure!(
+            pest.expect("a reaction", |line| line.contains("early")
+                || line.contains("muted"))?
+                .contains("muted")
+        );
+        Ok(())
+    })
+    .unwrap();
+    pest.send(&format!("BSTA {sid} 100 loud")).unwrap();
+    hears(&mut pest, "You are muted");
+    pest.send(&format!("DSTA {sid} {} 141 loud TO7", op.sid)).unwrap();
+    hears(&mut op, "141 (withheld) TO7");
+    assert!(!has_seen(&op, "loud"), "{:?}", op.seen);
+
+    let mut disguised = log_in(ports[2], &AdcIdentity::new("e\u{200b}ve"));
+    ask(&mut op, "+ban eve 1h", "check its spelling");
+    hears(&mut disguised, "Please log in again");
+    assert!(refusal(ports[2], &AdcIdentity::new("Ev\u{200c}e")).contains("ISTA 221"));
+
+    let mut guest = log_in(ports[2], &AdcIdentity::new("guest"));
+    ask(&mut guest, "+regme first", "you are registered");
+    let options = group.scratch().join("tls.json");
+    fs::write(
+        &options,
+        r#"{"service": {"kind": "adc", "tlsClassMin": "registered", "motd": "TLS only"}}"#,
+    )
+    .unwrap();
+    group
+        .succeed(&["config", "apply", "--yes", &options.display().to_string()])
+        .unwrap();
+    eventually("the change is in force", DEADLINE, || {
+        ensure!(ask(&mut guest, "+motd", "IMSG") == "IMSG TLS only");
+        Ok(())
+    })
+    .unwrap();
+    ask(&mut guest, "+regme second", "only over TLS");
+    assert_eq!(
+        group
+            .succeed(&["adc", "audit"])
+            .unwrap()
+            .matches("registered guest")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn a_renamed_account_keeps_its_class_and_password() {
+    let group = start(json!({}));
+    let port = group.adc_port();
+    let mut boss = registered(&group, port, "boss", "owner");
+    let mut ann = registered(&group, port, "ann", "operator");
+    ask(&mut ann, "+rename boss fool", "You may not do this");
+    ask(&mut boss, "+rename ann Anna", "renamed the account ann to Anna");
+    hears(&mut ann, "Your account is called Anna now");
+    hears(&mut ann, "Please log in again");
+    group
+        .succeed(&["adc", "account", "rename", "anna", "Anne"])
+        .unwrap();
+    let anne = log_in(port, &AdcIdentity::new("Anne").with_password("secret"));
+    assert!(anne.users[&anne.sid].contains(" CT4"));
+    let former = log_in(port, &AdcIdentity::new("ann"));
+    assert!(!former.users[&former.sid].contains(" CT"));
+}
+
+#[test]
 fn the_users_file_undoes_neither_a_new_password_nor_a_dismissal() {
     let place = tempfile::tempdir().unwrap();
     let file = place.path().join("users.json");
@@ -305,7 +384,7 @@ fn a_bot_continues_its_events_at_the_next_leader() {
     assert_eq!((foreign.missed, foreign.next), (true, chat.next));
 }
 
-fn run(directory: &Path, package: &str, line: &str) -> Vec<u8> {
+pub(crate) fn run(directory: &Path, package: &str, line: &str) -> Vec<u8> {
     let (program, arguments) = line.split_once(' ').unwrap();
     let mut command = Command::new(stock(program, package).unwrap());
     let output = command
@@ -355,17 +434,21 @@ fn a_hub_moves_in_with_its_users_bans_and_old_certificate() {
         assert!(!output.status.success());
         String::from_utf8(output.stdout).unwrap()
     };
-    assert!(import(&["--dry-run"]).contains("would add 3 accounts and 2 bans"));
+    let plan = import(&["--dry-run"]);
+    let named = Vec::from_iter(plan.lines().filter(|line| line.starts_with("would add the ")));
+    assert_eq!(named, ["would add the owner boss"]);
+    assert!(plan.contains("would add 2 accounts and 2 bans"), "{plan}");
     let report = import(&[]);
     for part in [
-        "added 3 accounts and 2 bans",
+        "added 2 accounts and 2 bans",
+        "line 5: uhub 0.4 and later ignore",
         "line 4: nonsense",
         "account Ann: ",
         "account taken: ",
     ] {
         assert!(report.contains(part), "{report}");
     }
-    assert!(import(&[]).contains("added 0 accounts and 0 bans; the hub already had 5"));
+    assert!(import(&[]).contains("added 0 accounts and 0 bans; the hub already had 4"));
     let boss = log_in(port, &AdcIdentity::new("boss").with_password("p|w"));
     assert!(boss.users[&boss.sid].contains(" CT16"));
     log_in(port, &AdcIdentity::new("taken").with_password("secret"));

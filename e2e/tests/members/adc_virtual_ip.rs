@@ -1,5 +1,6 @@
-//! Users of a hub at a virtual IP learn that it has moved, and miss no private message.
+//! Users of a hub at a virtual IP learn that it has moved or has no quorum, and miss no private message.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
@@ -10,6 +11,20 @@ use e2e::namespace::isolated;
 use e2e::{AdcUser, eventually};
 use operator_api::ServiceKind;
 use serde_json::json;
+
+pub(crate) const HUB: &str = "10.0.0.100";
+
+/// Starts a hub on three machines, with a virtual IP.
+pub(crate) fn start_hub(place: &Path) -> anyhow::Result<Machines> {
+    let mut machines = Machines::connect(3, place)?.running(ServiceKind::Adc);
+    let seeds = [1, 2, 3].map(address);
+    for number in 1..=3 {
+        let fields = json!({"seeds": seeds, "addresses": [format!("{HUB}/24")], "service": {"kind": "adc"}});
+        machines.configure(number, &fields)?;
+        machines.start_configured(number)?;
+    }
+    Ok(machines)
+}
 
 fn log_in(host: &str, nick: &str) -> anyhow::Result<AdcUser> {
     let hub = format!("{host}:1511").parse()?;
@@ -44,20 +59,45 @@ pub(crate) fn tracks_connections(number: usize, count: u32) -> anyhow::Result<()
 }
 
 #[test]
+fn users_are_told_when_the_quorum_is_lost_and_when_it_is_back() {
+    isolated(
+        "adc_virtual_ip::users_are_told_when_the_quorum_is_lost_and_when_it_is_back",
+        || {
+            let place = tempfile::tempdir()?;
+            let machines = start_hub(place.path())?;
+            let leader = machines.leader(&[1, 2, 3], 3)?;
+            let others = Vec::from_iter((1..=3).filter(|number| *number != leader));
+            let mut users = [log_in(HUB, "shared")?, log_in(&address(leader), "direct")?];
+            for number in &others {
+                machines.plug(*number, false)?;
+            }
+            users[0].expect("a notice", |line| {
+                line.contains(r"gives\sup\sthe\shub's\saddress")
+            })?;
+            users[1].expect("a notice", |line| line.contains(r"are\sunreachable"))?;
+            let mut late = AdcUser::connect_at(format!("{}:1511", address(leader)).parse()?)?;
+            late.greet()?;
+            late.identify(&AdcIdentity::new("late"))?;
+            late.expect("the reason for the wait", |line| {
+                line.starts_with("ISTA 110 Most")
+            })?;
+            for number in &others {
+                machines.plug(*number, true)?;
+            }
+            users[1].expect("a notice", |line| line.contains(r"servers\sare\sback"))?;
+            late.wait_until_in()
+        },
+    )
+    .unwrap();
+}
+
+#[test]
 fn users_learn_of_a_power_cut_a_transfer_and_a_stop() {
     isolated(
         "adc_virtual_ip::users_learn_of_a_power_cut_a_transfer_and_a_stop",
         || {
-            const HUB: &str = "10.0.0.100";
             let place = tempfile::tempdir()?;
-            let mut machines = Machines::connect(3, place.path())?.running(ServiceKind::Adc);
-            let seeds = [1, 2, 3].map(address);
-            for number in 1..=3 {
-                let fields =
-                    json!({"seeds": seeds, "addresses": ["10.0.0.100/24"], "service": {"kind": "adc"}});
-                machines.configure(number, &fields)?;
-                machines.start_configured(number)?;
-            }
+            let mut machines = start_hub(place.path())?;
             let first = machines.leader(&[1, 2, 3], 3)?;
             let others = Vec::from_iter((1..=3).filter(|number| *number != first));
             let mut reader = log_in(HUB, "reader")?;

@@ -1,9 +1,11 @@
 //! End-to-end tests with real agent processes and stock clients. Each file starts with the guarantee that it tests.
 
 mod adc_backup;
+mod adc_bots;
 mod adc_churn;
 mod adc_hub;
 mod adc_identity;
+mod adc_import;
 mod adc_leader_loss;
 mod adc_owner;
 mod adc_public_hub;

@@ -11,9 +11,10 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::future::BoxFuture;
 use operator_api::admin::hub::{
-    HubAccount, HubAudit, HubBan, HubDone, HubEvents, HubImport, HubImported, HubLogin, HubMute, HubOrder,
-    HubUser,
+    HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubDone, HubEvents, HubImport, HubImportReport,
+    HubLogin, HubMute, HubOrder, HubRename, HubUser,
 };
+use operator_api::admin::tokens::TokenScope;
 use replication::NodeId;
 use serde::Deserialize;
 
@@ -37,16 +38,34 @@ pub trait HubControl: Send + Sync + 'static {
     fn mutes(&self) -> Vec<HubMute>;
     /// The login history.
     fn logins(&self) -> Vec<HubLogin>;
-    /// The events from that number on, or from now on. Waits up to `wait` for the first.
-    fn events(&self, from: Option<u64>, wait: Duration) -> BoxFuture<'_, Result<HubEvents, HubError>>;
+    /// The events from that number on, or from now on. Waits up to `wait` for the first. `token` is the name of the
+    /// caller's token, here and below; `None` for the group's.
+    fn events(
+        &self,
+        token: Option<String>,
+        from: Option<u64>,
+        wait: Duration,
+    ) -> BoxFuture<'_, Result<HubEvents, HubError>>;
     /// Adds another hub's accounts and bans.
-    fn import(&self, import: HubImport) -> BoxFuture<'_, Result<HubImported, HubError>>;
+    fn import(&self, import: HubImport) -> BoxFuture<'_, Result<HubImportReport, HubError>>;
     /// The registered accounts.
     fn accounts(&self) -> Vec<HubAccount>;
     /// The audit log of operators' actions.
     fn audit(&self) -> Vec<HubAudit>;
     /// Executes a moderation command, such as a kick or a ban. Returns a description of the result.
-    fn order(&self, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>>;
+    fn order(&self, token: Option<String>, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>>;
+    /// Gives an account another nick.
+    fn rename(&self, rename: HubRename) -> BoxFuture<'_, Result<String, HubError>>;
+    /// The bots.
+    fn bots(&self) -> Vec<HubBot>;
+    /// Adds or replaces a bot.
+    fn put_bot(&self, bot: HubBot) -> BoxFuture<'_, Result<String, HubError>>;
+    /// The name of the token of the bot with this nick, as the leader knows it.
+    fn token_of_bot(&self, nick: String) -> BoxFuture<'_, Result<Option<String>, HubError>>;
+    /// Removes the bot with this nick.
+    fn remove_bot(&self, nick: String) -> BoxFuture<'_, Result<String, HubError>>;
+    /// Sends a message of the bot whose token has this name.
+    fn say(&self, token: String, message: HubBotMessage) -> BoxFuture<'_, Result<String, HubError>>;
 }
 
 /// Why a moderation command was not carried out.
@@ -76,6 +95,10 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/adc/events", get(events))
         .route("/v1/adc/import", post(import))
         .route("/v1/adc/accounts", get(accounts))
+        .route("/v1/adc/accounts/rename", post(rename))
+        .route("/v1/adc/bots", get(bots).post(put_bot))
+        .route("/v1/adc/bots/remove", post(remove_bot))
+        .route("/v1/adc/say", post(say))
         .route("/v1/adc/audit", get(audit))
         .route("/v1/adc/orders", post(order))
 }
@@ -105,7 +128,7 @@ struct EventParameters {
 
 async fn events(
     State(admin): Shared,
-    _: Authorized,
+    Authorized(scoped): Authorized,
     query: Result<Query<EventParameters>, QueryRejection>,
 ) -> Result<Json<HubEvents>, ErrorResponse> {
     let Query(query) =
@@ -116,14 +139,22 @@ async fn events(
             .unwrap_or(WAIT_SECONDS_MAX)
             .min(WAIT_SECONDS_MAX),
     );
-    admin.respond(admin.hub()?.events(query.from, wait).await)
+    let name = scoped.as_ref().map(|token| token.name.clone());
+    let events = admin.hub()?.events(name, query.from, wait).await;
+    // The token may have been revoked during the wait.
+    if let Some(token) = scoped
+        && !super::config::live(&admin)?.tokens().contains(&token)
+    {
+        return Err(super::access::wrong_token());
+    }
+    admin.respond(events)
 }
 
 async fn import(
     State(admin): Shared,
     _: Authorized,
     Body(import): Body<HubImport, IMPORT_BYTES_MAX>,
-) -> Result<Json<HubImported>, ErrorResponse> {
+) -> Result<Json<HubImportReport>, ErrorResponse> {
     admin.respond(admin.hub()?.import(import).await)
 }
 
@@ -144,10 +175,63 @@ async fn order(
     if let (Some(token), HubOrder::PutAccount { .. } | HubOrder::RemoveAccount { .. }) = (&scoped, &order) {
         return Err(super::access::out_of_scope(token));
     }
-    admin.respond(admin.hub()?.order(order).await.map(|done| HubDone { done }))
+    admin.done(admin.hub()?.order(scoped.map(|token| token.name), order).await)
+}
+
+async fn rename(
+    State(admin): Shared,
+    _: Authorized,
+    Body(rename): Body<HubRename>,
+) -> Result<Json<HubDone>, ErrorResponse> {
+    admin.done(admin.hub()?.rename(rename).await)
+}
+
+async fn bots(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubBot>>, ErrorResponse> {
+    Ok(Json(admin.hub()?.bots()))
+}
+
+async fn put_bot(
+    State(admin): Shared,
+    _: Authorized,
+    Body(bot): Body<HubBot>,
+) -> Result<Json<HubDone>, ErrorResponse> {
+    admin.done(admin.hub()?.put_bot(bot).await)
+}
+
+/// Revokes the token first. If the request ends halfway, the bot is still listed, so a retry finds it.
+async fn remove_bot(
+    State(admin): Shared,
+    _: Authorized,
+    Body(nick): Body<String>,
+) -> Result<Json<HubDone>, ErrorResponse> {
+    let Json(name) = admin.respond(admin.hub()?.token_of_bot(nick.clone()).await)?;
+    let live = super::config::live(&admin)?;
+    let is_of_bot = |name: &String| {
+        live.tokens()
+            .iter()
+            .any(|token| token.name == *name && token.scope == TokenScope::Bot)
+    };
+    if let Some(name) = name.filter(is_of_bot) {
+        let Json(_) = super::config::respond(&admin, live.revoke_token(name).await)?;
+    }
+    admin.done(admin.hub()?.remove_bot(nick).await)
+}
+
+async fn say(
+    State(admin): Shared,
+    Authorized(scoped): Authorized,
+    Body(message): Body<HubBotMessage>,
+) -> Result<Json<HubDone>, ErrorResponse> {
+    // No bot has a token without a name, so the hub refuses the group's token.
+    let name = scoped.map(|token| token.name).unwrap_or_default();
+    admin.done(admin.hub()?.say(name, message).await)
 }
 
 impl Admin {
+    fn done(&self, result: Result<String, HubError>) -> Result<Json<HubDone>, ErrorResponse> {
+        self.respond(result.map(|done| HubDone { done }))
+    }
+
     fn respond<T>(&self, result: Result<T, HubError>) -> Result<Json<T>, ErrorResponse> {
         result.map(Json).map_err(|error| match error {
             HubError::NotLeader { leader } => self.misdirected(leader),

@@ -1,15 +1,17 @@
 //! `quorate-agent adc`: lists a hub's users and moderates it. The hub records every change in its audit log.
 
-mod uhub;
+mod bot;
+mod import;
 
 use std::io::{BufRead as _, Write as _};
-use std::path::PathBuf;
 
 use adc::date::utc;
 use adc::session::bot::parse_duration;
 use admin_client::leader::Leader;
-use anyhow::{Context, anyhow, ensure};
-use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubUser};
+use anyhow::{Context, anyhow};
+use operator_api::admin::hub::{
+    HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubRename, HubUser,
+};
 use operator_api::config::ServiceKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -55,15 +57,8 @@ enum Command {
     },
     /// Delete the chat history.
     ClearHistory,
-    /// Add uhub's users and bans. Existing accounts stay as they are, and conflicts are listed.
-    Import {
-        /// uhub's database (users.db), which needs the program sqlite3, or its access list (users.conf).
-        #[arg(required = true, value_name = "FILE")]
-        files: Vec<PathBuf>,
-        /// Report what would be added, and change nothing.
-        #[arg(long)]
-        dry_run: bool,
-    },
+    /// Add the users and bans of uhub or Luadch. Existing accounts stay as they are, and conflicts are listed.
+    Import(import::Args),
     /// Print the audit log of moderation actions.
     Audit,
     /// Disconnect a user, who may reconnect.
@@ -123,10 +118,15 @@ enum Command {
         /// The new topic; without it the topic is cleared.
         topic: Option<String>,
     },
-    /// List, register and remove registered users.
+    /// List, register, rename and remove registered users.
     Account {
         #[command(subcommand)]
         command: Account,
+    },
+    /// List, add, change and remove bots.
+    Bot {
+        #[command(subcommand)]
+        command: bot::Command,
     },
 }
 
@@ -143,6 +143,13 @@ enum Account {
         /// The user's class, which determines their rights.
         #[arg(value_parser = ["registered", "operator", "owner"])]
         class: String,
+    },
+    /// Give an account another nick. It keeps its class and password.
+    Rename {
+        /// The account's nick.
+        nick: String,
+        /// Its new nick.
+        new_nick: String,
     },
     /// Remove a registered user.
     Rm {
@@ -164,7 +171,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Bans => list(&leader, "bans", args.json, render_bans).await?,
         Command::Mutes => list(&leader, "mutes", args.json, render_mutes).await?,
         Command::Logins => list(&leader, "logins", args.json, render_logins).await?,
-        Command::Import { files, dry_run } => return import(&leader, &files, dry_run).await,
+        Command::Import(import) => return import::run(&leader, &import).await,
+        Command::Bot { command } => bot::run(&leader, command, args.json).await?,
+        Command::Account {
+            command: Account::Rename { nick, new_nick },
+        } => {
+            let rename = &HubRename::new(nick, new_nick);
+            let done = leader.ask(|client, _| async move { client.rename_hub_account(rename).await });
+            format!("{}\n", base::printable(&done.await?.done))
+        }
         Command::Audit => list(&leader, "audit", args.json, render_audit).await?,
         Command::Account { command: Account::Ls } => {
             list(&leader, "accounts", args.json, render_accounts).await?
@@ -181,33 +196,6 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         }
     };
     output::stdout().write_all(text.as_bytes())?;
-    Ok(())
-}
-
-async fn import(leader: &Leader, files: &[PathBuf], dry_run: bool) -> anyhow::Result<()> {
-    let mut found = uhub::Found::default();
-    for file in files {
-        found
-            .read(file)
-            .with_context(|| format!("reading {}", file.display()))?;
-    }
-    found.import.dry_run = dry_run;
-    let request = &found.import;
-    let imported = leader
-        .ask(|client, _| async move { client.hub_import(request).await })
-        .await?;
-    let conflicts = [found.skipped, imported.conflicts].concat();
-    let mut out = output::stdout();
-    for conflict in &conflicts {
-        writeln!(out, "left out: {}", base::printable(conflict))?;
-    }
-    let verb = if dry_run { "would add" } else { "added" };
-    let (accounts, bans, unchanged) = (imported.accounts, imported.bans, imported.unchanged);
-    writeln!(
-        out,
-        "{verb} {accounts} accounts and {bans} bans; the hub already had {unchanged} entries"
-    )?;
-    ensure!(conflicts.is_empty(), "{} entries were left out", conflicts.len());
     Ok(())
 }
 
@@ -272,12 +260,11 @@ fn order(command: Command) -> anyhow::Result<HubOrder> {
         | Command::Bans
         | Command::Mutes
         | Command::Logins
-        | Command::Import { .. }
+        | Command::Import(_)
+        | Command::Bot { .. }
         | Command::Audit
         | Command::Account { .. } => {
-            return Err(anyhow!(
-                "internal error: a read-only command was handled as a change to the hub"
-            ));
+            return Err(anyhow!("internal error: this command is not a moderation order"));
         }
     })
 }

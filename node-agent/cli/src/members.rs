@@ -32,7 +32,10 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Transfer leadership to another member, without interrupting clients.
+    /// Transfer leadership to another member. TCP clients of a virtual IP are disconnected.
+    ///
+    /// TFTP transfers continue, and clients at a member's own address stay connected. A virtual IP moves to the new
+    /// leader, so its chat users, watchers and HTTP downloads must reconnect. Chat users keep their nicks.
     Transfer {
         /// The name or node ID of the new leader; without it the leader chooses a member that has caught up.
         member: Option<String>,

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use admin_client::ClientError;
+use admin_client::leader::Leader;
 use operator_api::admin::tokens::{AdminToken, TokenScope};
 use sha2::{Digest as _, Sha256};
 
@@ -50,18 +51,21 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     )
 }
 
+/// Draws a token, stores its digest in the group, and returns it.
+pub(crate) async fn create(group: &Leader, name: String, scope: TokenScope) -> anyhow::Result<String> {
+    let secret = hex::encode(rand::random::<[u8; 32]>());
+    let token = &AdminToken::new(name, scope, hex::encode(Sha256::digest(&secret)));
+    group
+        .ask(|client, _| async move { client.create_token(token).await })
+        .await?;
+    Ok(secret)
+}
+
 async fn request(args: Args) -> anyhow::Result<()> {
     let service = args.target.service(None).await?;
     let group = args.target.leader(service)?;
     let text = match &args.command {
-        Command::Create { name, scope } => {
-            let secret = hex::encode(rand::random::<[u8; 32]>());
-            let token = &AdminToken::new(name.clone(), *scope, hex::encode(Sha256::digest(&secret)));
-            group
-                .ask(|client, _| async move { client.create_token(token).await })
-                .await?;
-            format!("{secret}\n")
-        }
+        Command::Create { name, scope } => format!("{}\n", create(&group, name.clone(), *scope).await?),
         Command::Revoke { name } => {
             // An attempt whose response was lost may have revoked it.
             let existed = group

@@ -67,7 +67,7 @@ enum Command {
         /// Name of the resource.
         name: String,
     },
-    /// Transfer leadership to another member, without errors for clients.
+    /// Transfer leadership to another member. TCP clients of a virtual IP, such as chat users, must reconnect.
     Transfer {
         /// Name of the resource.
         name: String,

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AdcAdmissionOptions, AdcFrontends, AdcGeneralOptions, AdcLimitOptions};
-pub use crate::compat::resources::{AdcHub, AdcHubSpec};
-use crate::resources::{ClientTls, LocalName, RestoreFrom, resource};
+pub use crate::compat::resources::{AdcHub, AdcHubSpec, AdcRegisteredUsers};
+use crate::resources::{ClientTls, RestoreFrom, SecretKeyRef, resource};
 
 resource! {
     Adc, "AdcHub" as "AdcResource", "adchubs", "adc",
@@ -24,13 +24,13 @@ resource! {
         pub admission: AdcAdmissionOptions,
         /// Registered users that the hub imports from a Secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub registered_users: Option<AdcRegisteredUsers>,
+        pub registered_users: Option<AdcUsersSpec>,
         /// TLS for clients that connect to `adcs://`. Plain connections (`adc://`) use the same port.
         /// Default: a self-signed certificate that the hub makes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub client_tls: Option<ClientTls>,
-        /// Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects no
-        /// users, and a member's failure disconnects only its own. `Leader`: the Service routes to the leader only.
+        /// Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects only
+        /// the users of a virtual IP, and a member's failure only its own. `Leader`: the Service routes to the leader only.
         /// Immutable. Default: `EveryMember`.
         #[serde(default)]
         #[x_kube(validation = Rule::new("self == oldSelf").message("`frontends` may not be changed: it determines whether Kubernetes or the leader writes the Service's EndpointSlices"))]
@@ -49,8 +49,9 @@ resource! {
 /// Registered users that the hub imports from a Secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct AdcRegisteredUsers {
+#[non_exhaustive]
+pub struct AdcUsersSpec {
     /// A Secret with the key `users.json`: `[{"nick": ..., "password": ..., "class": "operator"}]`. A class is
     /// `registered`, `operator` or `owner`. The hub reloads the Secret when it changes.
-    pub secret_ref: LocalName,
+    pub secret_ref: SecretKeyRef,
 }

@@ -1,6 +1,6 @@
 //! A highly available Direct Connect hub (ADC protocol), whose users stay online when a member fails.
 //!
-//! The *directory* is the replicated state: users, accounts, bans, topic and chat history. A *front* is the part of a
+//! The *directory* is the replicated state: users, accounts, bans, bots, topic and chat history. A *front* is the part of a
 //! member that holds client connections.
 //!
 //! | file | role | I/O? |

@@ -36,7 +36,7 @@ pub use settings::{Configure, Extras, LiveSettings};
 pub use tls::Tls;
 
 use crate::session::Settings;
-use crate::state::{AdcState, BanTarget, Class, EXTENDED_FORMAT, Limits, Order, OrderError};
+use crate::state::{AdcState, BanTarget, Class, EXTENDED_FORMAT, Limits, Order, OrderError, folded};
 use crate::vault::{KEY_BYTES, Vault};
 use accept::Acceptor;
 use counters::Counters;
@@ -209,7 +209,8 @@ const NOT_UPGRADED: &str = "this is possible once all members of the hub are upg
 
 /// Fails if a member could not read this order.
 fn check_format(replica: &Replica<AdcState>, order: &Order) -> Result<(), OrderError> {
-    if order.is_extended() && !is_upgraded(replica) {
+    let is_newest = matches!(order, Order::PutBot(_) | Order::RenameAccount { .. });
+    if order.is_extended() && !is_upgraded(replica) || is_newest && !replica.supports(Feature::HubBots) {
         return Err(OrderError::Invalid(NOT_UPGRADED));
     }
     Ok(())
@@ -228,6 +229,29 @@ fn orders_for(
         Order::linked(orders)
     } else {
         orders
+    })
+}
+
+/// Builds the order that renames an account. A password is encrypted for its nick, so it is encrypted again.
+fn renaming(
+    replica: &Replica<AdcState>,
+    vault: Option<&Vault>,
+    (nick, new_nick): (String, String),
+    limits: &Limits,
+) -> Result<Order, OrderError> {
+    let key = folded(&nick, limits);
+    let former = replica.local(|state| state.account(&key).map(|account| account.password.clone()));
+    let former = former.ok_or_else(|| OrderError::NotFound(format!("account {nick}")))?;
+    let password = vault.filter(|vault| !vault.keys().is_locked).and_then(|vault| {
+        let password = vault.open(&key, &former).ok()?;
+        Some(vault.seal(&folded(&new_nick, limits), &password, rand::random()))
+    });
+    let password = password.ok_or(OrderError::Invalid("the account's password cannot be decrypted"))?;
+    Ok(Order::RenameAccount {
+        nick,
+        new_nick,
+        former,
+        password,
     })
 }
 

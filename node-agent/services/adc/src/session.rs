@@ -17,6 +17,7 @@ mod nat;
 mod normal;
 mod policy;
 mod refusal;
+pub(crate) mod screening;
 #[cfg(test)]
 mod tests;
 
@@ -63,7 +64,7 @@ pub struct Settings {
     pub hybrid: Option<Hybrid>,
     /// Login timeout.
     pub setup_max: Duration,
-    /// Bytes that a guest must share. Registered users need not.
+    /// Bytes that a guest must share, at login and at each change. Registered users need not.
     pub share_bytes_min: u64,
     /// Upload slots that a guest must offer. Registered users need not.
     pub slots_min: u32,
@@ -234,6 +235,8 @@ pub struct Session {
     nat: Option<Arc<Nat>>,
     phase: Phase,
     sid: Sid,
+    /// The nick of the login, unescaped; empty until then.
+    nick: Box<str>,
     errors: u32,
     /// Whether the client shows the commands that a hub offers (ADC-EXT, UCMD).
     has_menus: bool,
@@ -255,6 +258,7 @@ impl Session {
             nat: None,
             phase: Phase::Protocol,
             sid: Sid::NONE,
+            nick: Box::default(),
             errors: 0,
             has_menus: false,
             redirects: Redirects::of(""),
@@ -263,7 +267,8 @@ impl Session {
         }
     }
 
-    /// Replaces the settings. The user's rate limits start again. Requirements for logging in are not checked again.
+    /// Replaces the settings. The user's rate limits start again. A new requirement, such as a share size, applies
+    /// when the user next reports that value.
     pub fn reconfigure(&mut self, settings: Arc<Settings>) {
         self.buckets = flood::Buckets::new(&settings.rates);
         self.settings = settings;
@@ -422,6 +427,7 @@ impl Session {
                     cid: login.cid,
                 });
                 self.redirects = Redirects::of(&login.inf);
+                self.nick = login.nick.as_str().into();
                 self.phase = Phase::AwaitAccount(Box::new(login));
             }
             Err(error) => {

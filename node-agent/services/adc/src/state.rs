@@ -1,4 +1,4 @@
-//! The directory: the hub's replicated state of users, accounts, bans, topic and chat history. Pure.
+//! The directory: the hub's replicated state of users, accounts, bans, bots, topic and chat history. Pure.
 //!
 //! A member's *front* owns the sockets of its users and proposes their actions in numbered batches, so that a retried
 //! batch is applied once. Applying a command yields numbered [`Effect`]s. Each front reads them in order and notifies
@@ -12,6 +12,7 @@ mod accounts;
 mod activity;
 mod ban_links;
 mod bans;
+mod bots;
 mod claims;
 mod command;
 mod describe;
@@ -37,6 +38,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::compat::state::*;
 pub use accounts::FileChange;
 pub use activity::{Activity, ActivityKind};
+pub use bots::{Bot, BotMessage, BotProfile};
 pub use claims::{Claim, Refusal, merged_inf};
 pub use command::{Command, Event, Front, Limits, Outcome};
 pub use effects::{Departure, Effect, EffectsGone, LinkId};
@@ -60,6 +62,8 @@ const SNAPSHOT_VERSION_LISTED: u8 = 2;
 const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
 /// First byte of a snapshot that also has the links of bans, after the extension.
 const SNAPSHOT_VERSION_LINKED: u8 = 4;
+/// First byte of a snapshot that also has bots, after those links.
+const SNAPSHOT_VERSION_BOTS: u8 = 5;
 /// Maximum number of bytes of a user's `INF`. An update that would make it longer is dropped.
 pub const INF_BYTES_MAX: usize = 4096;
 /// Maximum number of lines of chat in the history, even if a command's [`Limits`] allow more.
@@ -84,6 +88,8 @@ pub struct AdcState {
     ban_links: BTreeMap<u64, Option<String>>,
     last_ban: u64,
     mutes: BTreeMap<String, Mute>,
+    /// By case-folded nick.
+    bots: BTreeMap<String, Bot>,
     topic: Option<Arc<str>>,
     history: VecDeque<ChatLine>,
     audit: VecDeque<AuditEntry>,
@@ -240,6 +246,11 @@ impl AdcState {
     /// All bans with their numbers.
     pub fn bans(&self) -> impl ExactSizeIterator<Item = (u64, &Ban)> + DoubleEndedIterator {
         self.bans.iter().map(|(id, ban)| (*id, ban))
+    }
+
+    /// The number of the last ban that was made; 0 before the first.
+    pub(crate) const fn last_ban(&self) -> u64 {
+        self.last_ban
     }
 
     /// The mute of a nick, as [`folded`] returns it; none if the nick may speak.
@@ -406,6 +417,12 @@ impl AdcState {
             Event::Order { sid, order } if is_home(&sid) => {
                 self.order_from_inside(at, front, sid, order, limits)
             }
+            Event::CallBot {
+                sid,
+                bot,
+                text,
+                is_private,
+            } if is_home(&sid) => self.call_bot(sid, bot, text, is_private),
             // The user has left, or has moved to another front.
             _ => {}
         }
@@ -425,6 +442,10 @@ impl AdcState {
             third_person,
         };
         self.publish(Activity::of(ActivityKind::Chat, user, said.text.clone()));
+        self.add_to_chat(said, &limits);
+    }
+
+    fn add_to_chat(&mut self, said: ChatLine, limits: &Limits) {
         self.effects.push(Effect::Said(said.clone()));
         self.history.push_back(said);
         let kept = limits.history_lines_max.min(HISTORY_LINES_MAX);
@@ -537,7 +558,18 @@ impl State for AdcState {
             audit: self.audit.clone(),
             effects: self.effects.next(),
         };
-        let encoded = if !self.ban_links.is_empty() {
+        let encoded = if !self.bots.is_empty() {
+            postcard::to_extend(
+                &(
+                    snapshot,
+                    &self.listed,
+                    &self.extension,
+                    &self.ban_links,
+                    &self.bots,
+                ),
+                vec![SNAPSHOT_VERSION_BOTS],
+            )
+        } else if !self.ban_links.is_empty() {
             postcard::to_extend(
                 &(snapshot, &self.listed, &self.extension, &self.ban_links),
                 vec![SNAPSHOT_VERSION_LINKED],
@@ -567,17 +599,23 @@ impl State for AdcState {
                     ((snapshot, listed, Some(extension), BTreeMap::new()), rest)
                 })
             }
-            Some((&SNAPSHOT_VERSION_LINKED, body)) => postcard::take_from_bytes(body),
+            Some((&(SNAPSHOT_VERSION_LINKED | SNAPSHOT_VERSION_BOTS), body)) => {
+                postcard::take_from_bytes(body)
+            }
             Some((version, _)) => {
                 return Err(unreadable(format!(
                     "ADC state has version {version}, this binary reads {SNAPSHOT_VERSION} to \
-                     {SNAPSHOT_VERSION_LINKED}"
+                     {SNAPSHOT_VERSION_BOTS}"
                 )));
             }
             None => return Err(unreadable("ADC state is empty".to_owned())),
         };
-        let ((snapshot, listed, extension, ban_links), rest) =
-            decoded.map_err(|error| unreadable(format!("ADC state does not decode: {error}")))?;
+        let undecodable = |error: postcard::Error| unreadable(format!("ADC state does not decode: {error}"));
+        let ((snapshot, listed, extension, ban_links), rest) = decoded.map_err(undecodable)?;
+        let (bots, rest) = match bytes.first() {
+            Some(&SNAPSHOT_VERSION_BOTS) => postcard::take_from_bytes(rest).map_err(undecodable)?,
+            _ => (BTreeMap::new(), rest),
+        };
         if !rest.is_empty() {
             return Err(unreadable(format!("{} bytes follow the ADC state", rest.len())));
         }
@@ -589,6 +627,7 @@ impl State for AdcState {
             ban_links,
             last_ban: snapshot.last_ban,
             mutes: snapshot.mutes,
+            bots,
             topic: snapshot.topic,
             history: snapshot.history,
             audit: snapshot.audit,

@@ -6,14 +6,14 @@ use std::time::Duration;
 use adc::message::fold_nick;
 use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
-use adc::state::{Class, Order};
+use adc::state::{BotMessage, BotProfile, Class, Order};
 use admin_server::hub::{BY_ADMIN, HubControl, HubError};
 use anyhow::{Context as _, anyhow};
 use base::TextInput;
 use futures::future::BoxFuture;
 use operator_api::admin::hub::{
-    HubAccount, HubAudit, HubBan, HubEvent, HubEvents, HubImport, HubImported, HubLogin, HubMute, HubOrder,
-    HubUser,
+    HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubEvent, HubEvents, HubImport, HubImportReport,
+    HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
 };
 use replication::Health;
 use serde::Deserialize;
@@ -94,10 +94,19 @@ impl HubControl for Adapter {
         logins.collect()
     }
 
-    fn events(&self, from: Option<u64>, wait: Duration) -> BoxFuture<'_, Result<HubEvents, HubError>> {
+    fn events(
+        &self,
+        token: Option<String>,
+        from: Option<u64>,
+        wait: Duration,
+    ) -> BoxFuture<'_, Result<HubEvents, HubError>> {
         Box::pin(async move {
             let read = self.hub().activities(from, wait).await.map_err(failed)?;
-            let events = read.activities.iter().map(|activity| HubEvent {
+            let visible = read
+                .activities
+                .iter()
+                .filter(|activity| activity.is_for(token.as_deref()));
+            let events = visible.map(|activity| HubEvent {
                 number: activity.number,
                 unix_seconds: activity.unix_ms / 1000,
                 kind: activity.kind.name().to_owned(),
@@ -115,7 +124,7 @@ impl HubControl for Adapter {
         })
     }
 
-    fn import(&self, import: HubImport) -> BoxFuture<'_, Result<HubImported, HubError>> {
+    fn import(&self, import: HubImport) -> BoxFuture<'_, Result<HubImportReport, HubError>> {
         Box::pin(async move {
             let users = import.accounts.into_iter().map(|account| {
                 let class = class_of(&account.class);
@@ -128,12 +137,19 @@ impl HubControl for Adapter {
             let (users, hub) = (users.collect::<Result<Vec<_>, _>>()?, self.hub());
             let imported = hub.import(BY_ADMIN, (&users, &import.bans), import.dry_run).await;
             let imported = imported.map_err(failed)?;
-            Ok(HubImported {
+            let privileged = imported.privileged.into_iter().map(|(nick, class)| HubAccount {
+                nick,
+                class: class.name().to_owned(),
+            });
+            let mut report = HubImportReport::default();
+            report.privileged = Some(privileged.collect());
+            report.imported = HubImported {
                 accounts: imported.accounts,
                 bans: imported.bans,
                 unchanged: imported.unchanged,
                 conflicts: imported.conflicts,
-            })
+            };
+            Ok(report)
         })
     }
 
@@ -158,11 +174,69 @@ impl HubControl for Adapter {
         })
     }
 
-    fn order(&self, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>> {
+    fn order(&self, token: Option<String>, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>> {
         Box::pin(async move {
-            let order = self.order_of(order)?;
-            self.hub().order(BY_ADMIN, order).await.map_err(failed)
+            let (order, hub) = (self.order_of(order)?, self.hub());
+            let bot =
+                hub.read(|state| Some(format!("the bot {}", state.bot_by_token(&token?)?.profile.nick)));
+            hub.order(bot.as_deref().unwrap_or(BY_ADMIN), order)
+                .await
+                .map_err(failed)
         })
+    }
+
+    fn rename(&self, rename: HubRename) -> BoxFuture<'_, Result<String, HubError>> {
+        Box::pin(async move {
+            self.hub()
+                .rename(BY_ADMIN, rename.nick, rename.new_nick)
+                .await
+                .map_err(failed)
+        })
+    }
+
+    fn bots(&self) -> Vec<HubBot> {
+        self.hub().read(|state| {
+            let bots = state.bots().map(|bot| {
+                let profile = bot.profile.clone();
+                let mut bot = HubBot::new(profile.nick, profile.token);
+                (bot.description, bot.commands) = (profile.description, profile.commands);
+                bot
+            });
+            bots.collect()
+        })
+    }
+
+    fn put_bot(&self, bot: HubBot) -> BoxFuture<'_, Result<String, HubError>> {
+        let profile = BotProfile {
+            nick: bot.nick,
+            token: bot.token,
+            description: bot.description,
+            commands: bot.commands,
+        };
+        Box::pin(async move { self.hub().put_bot(BY_ADMIN, profile).await.map_err(failed) })
+    }
+
+    fn token_of_bot(&self, nick: String) -> BoxFuture<'_, Result<Option<String>, HubError>> {
+        Box::pin(async move { self.hub().token_of_bot(&nick).await.map_err(failed) })
+    }
+
+    fn remove_bot(&self, nick: String) -> BoxFuture<'_, Result<String, HubError>> {
+        Box::pin(async move {
+            self.hub()
+                .order(BY_ADMIN, Order::RemoveBot { nick })
+                .await
+                .map_err(failed)
+        })
+    }
+
+    fn say(&self, token: String, message: HubBotMessage) -> BoxFuture<'_, Result<String, HubError>> {
+        let message = BotMessage {
+            text: message.text,
+            to: message.to,
+            is_private: message.private,
+            event: message.event,
+        };
+        Box::pin(async move { self.hub().say_as_bot(token, message).await.map_err(failed) })
     }
 }
 

@@ -107,6 +107,14 @@ pub struct SidBlock {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Cid(pub [u8; HASH_BYTES]);
 
+impl Cid {
+    /// The CID of the bot with this nick. The hashed text is longer than a PID, so no client can prove this CID.
+    pub(crate) fn of_bot(nick: &str) -> Self {
+        let hash = Tiger::new().chain_update([0; HASH_BYTES + 1]).chain_update(nick);
+        Self(hash.finalize().into())
+    }
+}
+
 impl fmt::Display for Cid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&BASE32_NOPAD.encode(&self.0))

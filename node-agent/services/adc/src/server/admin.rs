@@ -1,6 +1,7 @@
 //! Executes moderation orders from outside the hub: from the admin API and from the file of registered users.
 
 mod activities;
+mod bots;
 mod import;
 mod users_file;
 
@@ -12,7 +13,7 @@ use replication::{Leadership, NodeId, ProposeError, Replica};
 pub use activities::Activities;
 pub use import::Imported;
 
-use super::{PasswordKey, orders_for};
+use super::{PasswordKey, orders_for, renaming};
 use crate::state::{
     Account, AdcState, Class, Command, Limits, Order, OrderError, Outcome, SealedPassword, folded,
 };
@@ -179,13 +180,30 @@ impl HubAdmin {
     /// # Errors
     /// When the order was refused, or its outcome is unknown.
     pub async fn order(&self, by: &str, order: Order) -> Result<String, HubAdminError> {
+        let doubt = self.read(|state| state.doubt_about(&order, &self.limits));
         let orders =
             orders_for(&self.replica, Class::Owner, order, &self.limits).map_err(HubAdminError::Refused)?;
         let mut done = Vec::new();
         for order in orders {
             done.push(self.order_one(by, order).await?);
         }
+        done.extend(doubt);
         Ok(done.join("; "))
+    }
+
+    /// Gives an account another nick. It keeps its class and password. Only works on the leader.
+    ///
+    /// # Errors
+    /// When the order was refused, or its outcome is unknown.
+    pub async fn rename(&self, by: &str, nick: String, new_nick: String) -> Result<String, HubAdminError> {
+        self.confirm_leadership().await?;
+        let order = renaming(
+            &self.replica,
+            self.vault.as_deref(),
+            (nick, new_nick),
+            &self.limits,
+        );
+        self.order(by, order.map_err(HubAdminError::Refused)?).await
     }
 
     async fn order_one(&self, by: &str, order: Order) -> Result<String, HubAdminError> {

@@ -86,7 +86,10 @@ impl EventBatcher {
 
     /// Queues an event. Chat and updates are dropped if too many events wait.
     pub(super) fn put(&mut self, event: Event) {
-        let may_be_dropped = matches!(event, Event::Say { .. } | Event::Update { .. });
+        let may_be_dropped = matches!(
+            event,
+            Event::Say { .. } | Event::CallBot { .. } | Event::Update { .. }
+        );
         if !may_be_dropped || self.events.len() < EVENTS_MAX {
             self.waits_since.get_or_insert_with(Instant::now);
             self.events.push_back(event);
@@ -98,7 +101,7 @@ impl EventBatcher {
     pub(super) fn unheard(&self, after: Duration) -> impl Iterator<Item = Sid> {
         let is_stuck = self.waits_since.is_some_and(|since| since.elapsed() >= after);
         let speaker = |event: &Event| match event {
-            Event::Say { sid, .. } => Some(*sid),
+            Event::Say { sid, .. } | Event::CallBot { sid, .. } => Some(*sid),
             _ => None,
         };
         let events = is_stuck.then_some(&self.events);
@@ -221,7 +224,7 @@ fn size(event: &Event) -> usize {
         + match event {
             Event::Claim(claim) => claim.nick.len() + claim.inf.len() + claim.offer.len() + 64,
             Event::Update { fields, .. } => fields.len(),
-            Event::Say { text, .. } => text.len(),
+            Event::Say { text, .. } | Event::CallBot { text, .. } => text.len(),
             _ => 0,
         }
 }

@@ -48,6 +48,8 @@ pub(super) enum ToWorker {
     Selected { features: String, line: Bytes },
     /// Lines for one user.
     One { link: LinkId, lines: Bytes },
+    /// A status for a client whose login waits.
+    Waiting { link: LinkId, status: Bytes },
     /// A user's features changed: the value of `SU`.
     Features { link: LinkId, features: String },
     /// Send these lines, then close the connection. The hub task has already removed the client.
@@ -58,6 +60,8 @@ pub(super) enum ToWorker {
     Drain { spread_s: u64 },
     /// Like [`ToWorker::Drain`], for the clients that connected to these addresses. The response is [`ToHub::Vacated`].
     Vacate { addresses: Vec<IpAddr>, spread_s: u64 },
+    /// Lines for the users who connected to these addresses, which this machine may no longer have.
+    AtAddresses { addresses: Vec<IpAddr>, lines: Bytes },
 }
 
 /// A client that has logged in, and the lines that it is sent, in this order.
@@ -116,7 +120,11 @@ pub(super) enum ToHub {
     /// A user action that goes through the Raft log.
     Event(Event),
     /// A user typed a command to the hub, such as `+help`.
-    Command { link: LinkId, text: String },
+    Command {
+        link: LinkId,
+        text: String,
+        is_tls: bool,
+    },
     /// A line for other users.
     Relay {
         /// The sender's connection.

@@ -2,6 +2,7 @@
 //! and sends each resulting effect to the clients, once and in order.
 
 mod bot;
+mod bots;
 mod certificate;
 mod clients;
 mod hybrid;
@@ -12,12 +13,13 @@ mod notify;
 mod offline;
 mod passwords;
 mod policy;
+mod quorum;
 mod rights;
 mod takeover;
 mod throttle;
 mod virtual_ips;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +83,8 @@ enum Client {
         again_at: Option<Instant>,
         /// Whether the connection has ended meanwhile.
         is_gone: bool,
+        /// Why a part of its `INF` is not shown. The user is told after the login.
+        withheld: Option<&'static str>,
     },
     /// The client is logged in.
     User { sid: Sid },
@@ -93,6 +97,9 @@ pub(super) struct Hub {
     workers: Vec<WorkerHandle>,
     clients: IdMap<LinkId, Client>,
     roster: Roster,
+    /// The `INF` fields of the bots that this member's users know.
+    bots: BTreeMap<Sid, Arc<str>>,
+    outage: quorum::Outage,
     batcher: EventBatcher,
     relays: Relays,
     maintenance: Maintenance,
@@ -137,8 +144,6 @@ struct Broadcast {
 #[derive(Default)]
 struct Chat {
     offline_messages: offline::OfflineMessages,
-    /// Users who were notified that their chat lines wait for a quorum.
-    waiting: BTreeSet<Sid>,
     /// The cached response to `+history`, and the number of its newest line. The response can take megabytes, so users
     /// share one copy.
     history: (Option<u64>, Bytes),
@@ -276,6 +281,8 @@ impl Hub {
             workers: parts.workers,
             clients: IdMap::default(),
             roster: Roster::default(),
+            bots: BTreeMap::new(),
+            outage: quorum::Outage::default(),
             batcher,
             relays,
             maintenance,
@@ -345,6 +352,7 @@ impl Hub {
     async fn advance(&mut self, is_stopping: bool) {
         self.tell();
         self.follow_accounts();
+        self.follow_bans();
         self.allow_transfer();
         let relays = &mut self.relays;
         let undelivered = self.replica.local(|state| relays.set_peers(state.fronts()));
@@ -462,7 +470,7 @@ impl Hub {
         self.follow_leader();
         self.claim_again();
         self.tend_passwords();
-        self.notify_no_quorum();
+        self.follow_quorum();
         let fronts: Vec<_> = self.replica.local(|state| state.fronts().collect());
         self.maintenance.tick(&self.replica, &fronts);
         self.follow_certificate();

@@ -8,6 +8,7 @@ mod pending;
 mod socket;
 mod wire;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -205,6 +206,7 @@ impl Worker {
                 }
                 ToWorker::Selected { features, line } => self.selected(&features, &line),
                 ToWorker::One { link, lines } => self.one(link, lines),
+                ToWorker::Waiting { link, status } => self.waiting(link, status),
                 ToWorker::Features { link, features } => {
                     if let Some(connection) = self.connections.get_mut(&link) {
                         connection.set_features(&features);
@@ -223,6 +225,7 @@ impl Worker {
                         .for_each(|connection| connection.reconfigure(&common));
                     self.common = common;
                 }
+                ToWorker::AtAddresses { addresses, lines } => self.at_addresses(&addresses, &lines),
                 ToWorker::Drain { spread_s } => drop(self.drain(STOPPING, spread_s, |_| true)),
                 ToWorker::Vacate { addresses, spread_s } => {
                     let links = self.drain(MOVING, spread_s, |connection| connection.is_at(&addresses));
@@ -374,6 +377,23 @@ impl Worker {
             self.unchecked_bytes += bytes;
             connection.mark(&mut self.dirty);
             self.common.counters.delivered(1);
+        }
+    }
+
+    fn waiting(&mut self, link: LinkId, status: Bytes) {
+        if let Some(connection) = self.connections.get_mut(&link) {
+            connection.sends(status);
+            connection.mark(&mut self.dirty);
+        }
+    }
+
+    fn at_addresses(&mut self, addresses: &[IpAddr], lines: &Bytes) {
+        for connection in self.connections.values_mut() {
+            if connection.is_user() && connection.is_at(addresses) {
+                connection.outlive_address();
+                connection.sends(lines.clone());
+                connection.mark(&mut self.dirty);
+            }
         }
     }
 

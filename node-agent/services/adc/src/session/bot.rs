@@ -1,5 +1,6 @@
 //! Parses hub commands in the main chat, such as `+help` and `+kick NICK reason`. Other users never see them.
 
+mod foreign;
 mod target;
 mod time;
 mod typo;
@@ -44,6 +45,13 @@ pub enum Request {
         /// The password of the account.
         password: String,
     },
+    /// Give an account another nick.
+    Rename {
+        /// The registered nick.
+        nick: String,
+        /// The new nick.
+        new_nick: String,
+    },
     /// Lift all bans that belong to a nick.
     Unban {
         /// The nick whose bans are lifted.
@@ -76,7 +84,7 @@ pub enum List {
 }
 
 /// The commands, who may give them, and what they do.
-const COMMANDS: [(&str, Class, &str); 26] = [
+const COMMANDS: [(&str, Class, &str); 27] = [
     ("+help", Class::Guest, "this list"),
     ("+rules", Class::Guest, "the rules of the hub"),
     ("+motd", Class::Guest, "the message of the day"),
@@ -145,6 +153,11 @@ const COMMANDS: [(&str, Class, &str); 26] = [
         "registers a nick",
     ),
     ("+unreg NICK", Class::Owner, "removes an account"),
+    (
+        "+rename NICK NEW_NICK",
+        Class::Owner,
+        "gives an account another nick",
+    ),
     ("+accounts [TEXT]", Class::Owner, "who is registered"),
     (
         "+set [OPTION [VALUE]]",
@@ -211,7 +224,7 @@ pub fn help(class: Class) -> String {
 pub fn help_with(class: Class, offers: Offers) -> String {
     let works = |command: &str| match command.split(' ').next() {
         Some("+regme") => offers.accounts && (offers.self_registration || class > Class::Guest),
-        Some("+passwd" | "+reg" | "+unreg" | "+accounts") => offers.accounts,
+        Some("+passwd" | "+reg" | "+unreg" | "+rename" | "+accounts") => offers.accounts,
         _ => true,
     };
     let allowed = COMMANDS
@@ -221,6 +234,20 @@ pub fn help_with(class: Class, offers: Offers) -> String {
         .map(|(command, _, what)| format!("{command}: {what}"))
         .collect();
     lines.join("\n")
+}
+
+/// Whether the hub itself has a command of this name, which is in lower case and has no prefix.
+pub(crate) fn is_builtin(name: &str) -> bool {
+    COMMANDS
+        .iter()
+        .any(|(usage, ..)| usage[1..].split(' ').next() == Some(name))
+}
+
+/// The name and the arguments of a command that a bot may have. The name is in lower case and has no prefix.
+pub(crate) fn for_bot(text: &str) -> Option<(String, &str)> {
+    let (command, arguments) = take(typo::visible(text)).ok()?;
+    let name = typo::corrected(&command).strip_prefix('+')?.to_owned();
+    (!is_builtin(&name) && !gives_password(text)).then_some((name, arguments))
 }
 
 /// Parses a command.
@@ -260,6 +287,7 @@ pub fn parse(text: &str) -> Result<Request, String> {
             Ok(Request::Register { password })
         }
         "+unban" => {
+            foreign::check(&command, rest)?;
             let (who, _) = take(rest)?;
             Ok(match who.parse() {
                 Ok(id) => Request::Order(Order::Unban { id }),
@@ -268,14 +296,19 @@ pub fn parse(text: &str) -> Result<Request, String> {
                 },
             })
         }
-        "+kick" | "+ban" | "+mute" | "+unmute" | "+redirect" | "+tell" | "+reg" | "+unreg" => {
+        "+kick" | "+ban" | "+mute" | "+unmute" | "+redirect" | "+tell" | "+reg" | "+unreg" | "+rename" => {
+            if command != "+tell" {
+                foreign::check(&command, rest)?;
+            }
             let (who, rest) = take(rest)?;
             let who = some(&who).ok_or_else(usage)?;
             about(&command, who, rest)?.ok_or_else(usage)
         }
-        _ if command.starts_with('+') => Err(format!(
-            "There is no command {command}; +help lists them. Other users did not see what you wrote."
-        )),
+        _ if command.starts_with('+') => {
+            let hint = foreign::counterpart(&command).map(|usage| format!("use {usage}"));
+            let hint = hint.as_deref().unwrap_or("+help lists them");
+            Err(format!("There is no command {command}; {hint}. Other users did not see what you wrote."))
+        }
         _ => Err(
             "That looks like a command with a password, so it was not sent to other users. Commands begin with +."
                 .to_owned(),
@@ -308,31 +341,16 @@ fn about(command: &str, who: String, rest: &str) -> Result<Option<Request>, Stri
             nick: who,
             text: rest.to_owned(),
         },
-        "+unreg" => Order::RemoveAccount { nick: who },
-        "+redirect" => {
-            let (is_for_good, rest) = match take(rest)? {
-                (word, rest) if word == "permanent" => (true, rest),
-                _ => (false, rest),
-            };
-            let (address, rest) = take(rest)?;
-            if address.is_empty() {
-                return Ok(None);
-            }
-            let (nick, reason) = (who, reason(rest));
-            if is_for_good {
-                Order::RedirectForGood {
-                    nick,
-                    address,
-                    reason,
-                }
-            } else {
-                Order::Redirect {
-                    nick,
-                    address,
-                    reason,
-                }
-            }
+        "+unreg" => {
+            check_end(rest)?;
+            Order::RemoveAccount { nick: who }
         }
+        "+rename" => {
+            let (new_nick, rest) = take(rest)?;
+            check_end(rest)?;
+            return Ok((!new_nick.is_empty()).then_some(Request::Rename { nick: who, new_nick }));
+        }
+        "+redirect" => return Ok(redirect(who, rest)?.map(Request::Order)),
         _ => {
             let (class, password) = take(rest)?;
             let Some(class) = typo::class_named(&class).filter(|_| !password.is_empty()) else {
@@ -346,6 +364,39 @@ fn about(command: &str, who: String, rest: &str) -> Result<Option<Request>, Stri
         }
     };
     Ok(Some(Request::Order(order)))
+}
+
+/// Parses the arguments of `+redirect` after the user; `None` if the address is missing.
+fn redirect(nick: String, rest: &str) -> Result<Option<Order>, String> {
+    let (is_for_good, rest) = match take(rest)? {
+        (word, rest) if word == "permanent" => (true, rest),
+        _ => (false, rest),
+    };
+    let (address, rest) = take(rest)?;
+    let reason = reason(rest);
+    Ok(if address.is_empty() {
+        None
+    } else if is_for_good {
+        Some(Order::RedirectForGood {
+            nick,
+            address,
+            reason,
+        })
+    } else {
+        Some(Order::Redirect {
+            nick,
+            address,
+            reason,
+        })
+    })
+}
+
+/// Refuses further words. They may be the rest of a nick, whose first word names another user.
+fn check_end(rest: &str) -> Result<(), String> {
+    if rest.is_empty() {
+        return Ok(());
+    }
+    Err("The command has too many words, so nothing was done. Write a nick with spaces in quotes.".to_owned())
 }
 
 fn usage(command: &str) -> &'static str {

@@ -180,27 +180,40 @@ fn relayable(params: &str, origin: Origin, is_hybrid: bool, secret: impl Fn(&Tag
 impl Login {
     /// Checks the client against the hub's entry requirements. The error is the message for the client.
     pub(super) fn within(&self, settings: &Settings) -> Result<(), String> {
-        // A value that is not a 64-bit number counts as 0.
-        let number = |name: &str| {
-            let value = fields(&self.inf).find_map(|field| field.strip_prefix(name));
-            value.and_then(|value| value.parse::<u64>().ok()).unwrap_or(0)
-        };
-        if number("SS") < settings.share_bytes_min {
-            let least = in_bytes(settings.share_bytes_min);
-            return Err(format!("Share at least {least} to come in"));
+        let value = |name: &str| fields(&self.inf).find_map(|field| field.strip_prefix(name));
+        ["SS", "SL", "HN"]
+            .into_iter()
+            .try_for_each(|name| check_requirement(name, value(name).unwrap_or_default(), settings))
+            .map_err(|requirement| format!("{requirement} to come in"))
+    }
+}
+
+/// Checks the fields of an `INF` update against the hub's requirements. The error is the message for the client.
+pub(super) fn update_within(changes: &str, settings: &Settings) -> Result<(), String> {
+    fields(changes)
+        .filter_map(|field| field.split_at_checked(2))
+        .try_for_each(|(name, value)| check_requirement(name, value, settings))
+        .map_err(|requirement| format!("{requirement} to stay"))
+}
+
+/// Checks one `INF` field of a guest. The error names the requirement.
+fn check_requirement(name: &str, value: &str, settings: &Settings) -> Result<(), String> {
+    // A value that is not a 64-bit number counts as 0.
+    let number = value.parse::<u64>().unwrap_or(0);
+    match name {
+        "SS" if number < settings.share_bytes_min => {
+            Err(format!("Share at least {}", in_bytes(settings.share_bytes_min)))
         }
-        if number("SL") < settings.slots_min.into() {
-            return Err(format!("Open at least {} slots to come in", settings.slots_min));
+        "SL" if number < settings.slots_min.into() => {
+            Err(format!("Open at least {} slots", settings.slots_min))
         }
         // `HN` counts the hubs in which the client is an unregistered user. Hub list pingers see this limit as `XU`
         // (ADC-EXT, PING).
-        if number("HN") > settings.hubs_max.into() {
-            return Err(format!(
-                "You may be an unregistered user of at most {} hubs to come in",
-                settings.hubs_max
-            ));
-        }
-        Ok(())
+        "HN" if number > settings.hubs_max.into() => Err(format!(
+            "You may be an unregistered user of at most {} hubs",
+            settings.hubs_max
+        )),
+        _ => Ok(()),
     }
 }
 

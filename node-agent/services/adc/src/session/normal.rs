@@ -32,6 +32,7 @@ impl Session {
             return;
         }
         match message.header {
+            Header::Broadcast(_) if &message.command == b"INF" => self.update(class, message),
             Header::Broadcast(_) => self.for_all(message),
             Header::Feature { wanted, .. } => {
                 let passes = match &message.command {
@@ -63,8 +64,9 @@ impl Session {
         }
         let to_all = matches!(message.header, Header::Broadcast(_) | Header::Feature { .. });
         let (bucket, what) = match (&message.command, to_all) {
-            (b"MSG", true) => (&mut self.buckets.chat, "talk"),
-            (b"MSG", false) => (&mut self.buckets.private, "talk"),
+            // Clients show a user's status like a message.
+            (b"MSG" | b"STA", true) => (&mut self.buckets.chat, "talk"),
+            (b"MSG" | b"STA", false) => (&mut self.buckets.private, "talk"),
             (b"SCH", _) => (&mut self.buckets.search, "search"),
             (b"INF", _) => (&mut self.buckets.info, "update"),
             _ => (&mut self.buckets.other, "send"),
@@ -117,14 +119,26 @@ impl Session {
         }
     }
 
+    fn update(&mut self, class: Class, message: &Message<'_>) {
+        if message.named(0, "NI").is_some_and(|nick| *nick != *self.nick) {
+            let text = format!(
+                "A nick cannot change during a session, so you are still {}. Reconnect to use the new one.",
+                self.nick
+            );
+            self.tell(&text);
+        }
+        let fields = login::update(message.params_raw(), self.origin, self.is_hybrid);
+        if class == Class::Guest
+            && let Err(text) = login::update_within(&fields, &self.settings)
+        {
+            self.refuse_code(220, &text, None);
+        } else if !fields.is_empty() {
+            self.out.push(Output::Update(fields));
+        }
+    }
+
     fn for_all(&mut self, message: &Message<'_>) {
         match &message.command {
-            b"INF" => {
-                let fields = login::update(message.params_raw(), self.origin, self.is_hybrid);
-                if !fields.is_empty() {
-                    self.out.push(Output::Update(fields));
-                }
-            }
             b"MSG" => {
                 if !self.takes_command(message)
                     && let Some(text) = message.params().next().filter(|text| !text.is_empty())

@@ -25,25 +25,60 @@ pub struct Policy {
     /// How long the login history keeps a session, in milliseconds.
     pub visits_for_ms: u64,
     nicks: Vec<String>,
-    words: Vec<String>,
+    words: Vec<Word>,
+}
+
+/// An entry of the word filter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Word {
+    look: String,
+    /// Whether a match must begin, and end, at the edge of a word.
+    is_at_start: bool,
+    is_at_end: bool,
+}
+
+impl Word {
+    fn is_in(&self, text: &str) -> bool {
+        let mut from = 0;
+        while let Some(at) = text[from..].find(&self.look).map(|at| from + at) {
+            let (before, after) = (&text[..at], &text[at + self.look.len()..]);
+            let is_inside = self.is_at_start && before.ends_with(char::is_alphanumeric)
+                || self.is_at_end && after.starts_with(char::is_alphanumeric);
+            if !is_inside {
+                return true;
+            }
+            // The next match may overlap this one.
+            from = at + self.look.chars().next().map_or(1, char::len_utf8);
+        }
+        false
+    }
 }
 
 impl Policy {
-    /// Sets the nicks that guests may not use, in which `*` stands for any text, and the texts that messages may not
-    /// contain. Both are compared by their appearance, and in any case.
+    /// Sets the nicks that guests may not use, in which `*` stands for any text, and the texts that users may not show,
+    /// in which a leading or trailing space stands for the edge of a word. Both are compared by their appearance, and in
+    /// any case.
     pub fn forbid(&mut self, nicks: &[String], words: &[String]) {
-        let looks = |texts: &[String]| {
-            let looks = texts.iter().map(|text| look_of(text, false));
-            looks.filter(|look| !look.is_empty()).collect()
-        };
-        (self.nicks, self.words) = (looks(nicks), looks(words));
+        let nicks = nicks.iter().map(|nick| look_of(nick, false));
+        self.nicks = nicks.filter(|look| !look.is_empty()).collect();
+        let words = words.iter().map(|word| Word {
+            look: look_of(word, false),
+            is_at_start: word.starts_with(char::is_whitespace),
+            is_at_end: word.ends_with(char::is_whitespace),
+        });
+        self.words = words.filter(|word| !word.look.is_empty()).collect();
     }
 
-    /// Whether guests may not use this nick.
+    /// Whether guests may not use this nick: it matches a pattern, or contains a forbidden word.
     #[must_use]
     pub fn forbids_nick(&self, nick: &str) -> bool {
         let look = look_of(nick, false);
-        self.nicks.iter().any(|pattern| matches(pattern, &look))
+        self.nicks.iter().any(|pattern| matches(pattern, &look)) || self.forbids_text(nick)
+    }
+
+    /// Whether a user of this class must use TLS, to log in and to send a password.
+    pub(crate) fn needs_tls(&self, class: Class) -> bool {
+        self.tls.is_some_and(|least| class >= least)
     }
 
     /// Whether any words are forbidden.
@@ -57,7 +92,7 @@ impl Policy {
     pub fn forbids_text(&self, text: &str) -> bool {
         self.has_words() && {
             let look = look_of(text, false);
-            self.words.iter().any(|word| look.contains(word))
+            self.words.iter().any(|word| word.is_in(&look))
         }
     }
 }
@@ -92,5 +127,18 @@ mod tests {
         }
         assert!(policy.forbids_text("so \u{ff22}U\u{200b}Y\n now!"));
         assert!(!policy.forbids_text("buy later"));
+        assert!(policy.forbids_nick("BUY NOW here"));
+    }
+
+    #[test]
+    fn a_space_around_an_entry_stands_for_the_edge_of_a_word() {
+        let mut policy = Policy::default();
+        policy.forbid(&[], &[" ass ", " bet", " ä-ä "].map(String::from));
+        for text in ["ass", "an ASS!", "class ass", "betting", "xä-ä-ä"] {
+            assert!(policy.forbids_text(text), "{text}");
+        }
+        for text in ["class", "assume", "alphabet", "cl\u{200b}ass"] {
+            assert!(!policy.forbids_text(text), "{text}");
+        }
     }
 }

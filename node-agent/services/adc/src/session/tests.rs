@@ -1,5 +1,7 @@
 //! Transcripts: what a client sends, and what the session does.
 
+mod updates;
+
 use expect_test::{Expect, expect};
 
 use super::*;
@@ -384,7 +386,7 @@ fn what_a_user_sends_goes_where_it_should() {
         .line("DCTM AAAB AAAC ADC/1.0 1412 x")
         .line("DRNT AAAB AAAC ADC/1.0 1412 x")
         .line("BXYZ AAAB new")
-        .line("BINF AAAB SS1 ID2 PD3 NIx CT16 I41.2.3.4 I6::1 U61 SUTCP6,TCP4 DE")
+        .line("BINF AAAB SS1 ID2 PD3 NIme CT16 I41.2.3.4 I6::1 U61 SUTCP6,TCP4 DE")
         .check(expect![[r#"
             ! Relay { reach: All, line: "BSCH AAAB ANfoo TOx\n" }
             ! Relay { reach: Selected("+TCP4-NAT0"), line: "FSCH AAAB +TCP4-NAT0 ANfoo TOx\n" }

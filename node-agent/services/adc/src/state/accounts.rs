@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Account, AdcState, Class, Departure, Limits, Order, OrderError, Ordered, SealedPassword, folded,
+    Account, AdcState, Class, Departure, Effect, Limits, Order, OrderError, Ordered, SealedPassword, folded,
 };
 
 /// What a guest is told when the file of registered users registers its nick.
@@ -195,6 +195,57 @@ impl AdcState {
         let removed = self.remove_account(nick, limits);
         self.forget_entry(&folded(nick, limits));
         removed
+    }
+
+    /// Gives an account another nick, if its stored password is still `former`.
+    pub(super) fn rename_account(
+        &mut self,
+        nick: &str,
+        new_nick: String,
+        (former, password): (&SealedPassword, SealedPassword),
+        limits: &Limits,
+    ) -> Ordered {
+        let (key, new_key) = (folded(nick, limits), folded(&new_nick, limits));
+        let account = self.account(&key);
+        let account = account.ok_or_else(|| OrderError::NotFound(format!("account {nick}")))?;
+        let refusal = if account.password != *former {
+            Some("the account has just changed: try again")
+        } else if crate::message::check_nick(&new_nick).is_err() || super::is_reference(&new_nick) {
+            Some("the new nick is invalid")
+        } else if new_key != key && self.accounts.contains_key(&new_key) {
+            Some("the new nick is registered already")
+        } else if self.is_listed(&key) {
+            // A later removal from the file would miss the renamed account.
+            Some("this account comes from usersFile: rename it there")
+        } else if self.mutes.contains_key(&key) || self.has_nick_ban(&key) || self.has_nick_ban(&new_key) {
+            Some("one of the nicks is banned or muted: lift that first")
+        } else {
+            None
+        };
+        if let Some(refusal) = refusal {
+            return Err(OrderError::Invalid(refusal));
+        }
+        let (class, what) = (
+            account.class,
+            format!("renamed the account {} to {new_nick}", account.nick),
+        );
+        let user = self.user_by_nick(&key).filter(|user| user.class > Class::Guest);
+        if let Some((front, sid)) = user.and_then(|user| Some((user.home.front()?, user.sid))) {
+            let text =
+                format!("Your account is called {new_nick} now: enter this nick in your client's settings.");
+            self.effects.push(Effect::Answered { front, sid, text });
+        }
+        self.account_changes += 1;
+        self.accounts.remove(&key);
+        self.accounts.insert(
+            new_key,
+            Account {
+                nick: new_nick,
+                class,
+                password,
+            },
+        );
+        Ok(what)
     }
 
     pub(super) fn remove_account(&mut self, nick: &str, limits: &Limits) -> Ordered {

@@ -8,7 +8,7 @@ use super::{AdcState, Class, User};
 use crate::message::{Cid, fields, unescape};
 
 /// Maximum number of events that a member keeps, and of the bytes of their texts.
-const ACTIVITIES_MAX: usize = 4096;
+pub(super) const ACTIVITIES_MAX: usize = 4096;
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// What happened.
@@ -22,6 +22,10 @@ pub enum ActivityKind {
     Chat,
     /// An order was recorded in the audit log.
     Order,
+    /// A user typed a bot's command.
+    Command,
+    /// A user sent a bot a private message.
+    Private,
 }
 
 impl ActivityKind {
@@ -33,6 +37,8 @@ impl ActivityKind {
             Self::Departure => "departure",
             Self::Chat => "chat",
             Self::Order => "order",
+            Self::Command => "command",
+            Self::Private => "private",
         }
     }
 }
@@ -52,6 +58,8 @@ pub struct Activity {
     pub client: Option<(Cid, IpAddr, Class)>,
     /// For chat, the message's parameters as they were sent.
     text: Arc<str>,
+    /// The name of the only token that may read this; `None` if every reader may.
+    reader: Option<Arc<str>>,
 }
 
 impl Activity {
@@ -63,7 +71,21 @@ impl Activity {
             nick: user.nick.clone(),
             client: Some((user.cid, user.address, user.class)),
             text,
+            reader: None,
         }
+    }
+
+    pub(super) fn only_for(self, token: &str) -> Self {
+        Self {
+            reader: Some(token.into()),
+            ..self
+        }
+    }
+
+    /// Whether the admin token with this name may read the event. `None` stands for the group's token.
+    #[must_use]
+    pub fn is_for(&self, token: Option<&str>) -> bool {
+        self.reader.is_none() || self.reader.as_deref() == token
     }
 
     pub(super) fn order(by: &str, what: &str) -> Self {
@@ -74,10 +96,11 @@ impl Activity {
             nick: by.into(),
             client: None,
             text: what.into(),
+            reader: None,
         }
     }
 
-    /// The chat message, how the session ended, or what the order did. Empty for a login.
+    /// The message, the command without its prefix, how the session ended, or what the order did. Empty for a login.
     #[must_use]
     pub fn text(&self) -> String {
         match self.kind {

@@ -7,13 +7,15 @@ use std::net::IpAddr;
 use std::ops::Deref;
 
 use super::{AdcState, Ban, BanTarget, User, fold_nick};
-use crate::message::{Cid, Sid};
+use crate::message::{Cid, Sid, look_of};
 
 /// The bans by their IDs.
 #[derive(Debug, Default)]
 pub(super) struct Bans {
     by_id: BTreeMap<u64, Ban>,
     by_key: BTreeSet<(Key, u64)>,
+    /// The bans of nicks, by the nick's appearance.
+    by_look: BTreeSet<(String, u64)>,
     /// The prefix lengths that keys have had: at most 129.
     prefixes: BTreeSet<u32>,
 }
@@ -58,6 +60,13 @@ fn host_mask(prefix: u32) -> u128 {
     u128::MAX.checked_shr(prefix).unwrap_or(0)
 }
 
+fn look_key(id: u64, ban: &Ban) -> Option<(String, u64)> {
+    match &ban.target {
+        BanTarget::Nick(nick) => Some((look_of(nick, true), id)),
+        _ => None,
+    }
+}
+
 impl Bans {
     /// Adds a ban with a new ID.
     pub(super) fn insert(&mut self, id: u64, ban: Ban) {
@@ -66,18 +75,23 @@ impl Bans {
             self.prefixes.insert(prefix);
         }
         self.by_key.insert((key, id));
+        self.by_look.extend(look_key(id, &ban));
         self.by_id.insert(id, ban);
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Ban> {
         let ban = self.by_id.remove(&id)?;
         self.by_key.remove(&(Key::of(&ban.target), id));
+        if let Some(key) = look_key(id, &ban) {
+            self.by_look.remove(&key);
+        }
         Some(ban)
     }
 
     pub(super) fn expire(&mut self, unix_ms: u64) {
-        for (id, ban) in self.by_id.extract_if(.., |_, ban| !ban.is_in_force(unix_ms)) {
-            self.by_key.remove(&(Key::of(&ban.target), id));
+        let ended = self.by_id.iter().filter(|(_, ban)| !ban.is_in_force(unix_ms));
+        for id in Vec::from_iter(ended.map(|(id, _)| *id)) {
+            self.remove(id);
         }
     }
 
@@ -155,6 +169,29 @@ impl AdcState {
                 .any(|(_, ban)| ban.is_in_force(unix_ms))
     }
 
+    /// Whether `nick` differs from a banned one only by invisible characters or ornamental letters. A nick without any
+    /// never counts: banning an impostor must not keep the imitated user out.
+    pub(crate) fn is_banned_in_disguise(&self, unix_ms: u64, nick: &str, exact_nicks: bool) -> bool {
+        if self.bans.by_look.is_empty() {
+            return false;
+        }
+        let is_banned = |look: String| {
+            let ids = self.bans.by_look.range((look.clone(), 0)..=(look, u64::MAX));
+            ids.filter_map(|(_, id)| self.bans.get(id))
+                .any(|ban| ban.is_in_force(unix_ms))
+        };
+        let look = look_of(nick, true);
+        // The log itself refuses a nick that is banned as it is, and gives the reason.
+        look != fold_nick(nick, true)
+            && !self.has_nick_ban(&fold_nick(nick, exact_nicks))
+            && (is_banned(look) || is_banned(look_of(nick, false)))
+    }
+
+    /// Whether a ban of this folded nick is stored.
+    pub(super) fn has_nick_ban(&self, folded: &str) -> bool {
+        self.bans.with(Key::Nick(folded.to_owned())).next().is_some()
+    }
+
     /// The users that a ban of `target` hits, by SID.
     pub(super) fn users_hit_by(&self, target: &BanTarget) -> impl Iterator<Item = &User> {
         let candidates: BTreeSet<&Sid> = match Key::of(target) {
@@ -210,6 +247,26 @@ mod tests {
             assert!(state.is_banned_in_other_form(1, "Eve", !was_exact));
             assert!(!state.is_banned_in_other_form(9, "Eve", !was_exact));
             assert!(!state.is_banned_in_other_form(1, "Bob", !was_exact));
+        }
+    }
+
+    #[test]
+    fn invisible_characters_evade_no_ban_and_ban_no_imitated_user() {
+        for banned in ["eve", "eve\u{200b}"] {
+            let mut state = AdcState::default();
+            let ban = Ban {
+                target: BanTarget::Nick(banned.to_owned()),
+                until_unix_ms: Some(5),
+                reason: String::new(),
+                by: String::new(),
+            };
+            state.bans.insert(1, ban);
+            let nicks = ["E\u{200c}ve", "\u{ff25}ve", "Eve", "Bob\u{200c}"];
+            let barred = nicks.map(|nick| state.is_banned_in_disguise(1, nick, false));
+            assert_eq!(barred, [true, true, false, false]);
+            assert!(!state.is_banned_in_disguise(9, nicks[0], false));
+            state.bans.expire(9);
+            assert!(state.bans.by_look.is_empty());
         }
     }
 

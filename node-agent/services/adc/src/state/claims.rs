@@ -84,8 +84,13 @@ impl AdcState {
             return Err(Refusal::RegisteredOnly);
         }
         let is_orphan = |user: &User| user.orphan_until().is_some();
-        if self.users.get(&claim.sid).is_some_and(|user| !is_orphan(user)) {
+        if self.users.get(&claim.sid).is_some_and(|user| !is_orphan(user))
+            || self.bot_by_sid(claim.sid).is_some()
+        {
             return Err(Refusal::SidTaken);
+        }
+        if self.bot(&claim.nick).is_some() {
+            return Err(Refusal::NickTaken);
         }
         let own = self.user_by_cid(&claim.cid);
         if own.is_some_and(|user| !is_orphan(user)) {

@@ -113,6 +113,17 @@ pub enum Event {
         /// What is to be done, with the rights of that user.
         order: Order,
     },
+    /// A user typed a bot's command, or sent it a private message. Only proposed while the directory has that bot.
+    CallBot {
+        /// The user.
+        sid: Sid,
+        /// The bot.
+        bot: Sid,
+        /// The command without its prefix, or the message; unescaped.
+        text: String,
+        /// Whether it is a private message.
+        is_private: bool,
+    },
 }
 
 /// The limits of the hub that `apply` needs. They are the same on every member, except during a rollout of a

@@ -3,7 +3,7 @@
 
 use replication::EntrySummary;
 
-use super::{Command, Event};
+use super::{Command, Event, Order};
 
 pub(super) fn describe(command: &Command) -> EntrySummary {
     let plain = |what| EntrySummary::of([(what, None::<&str>)]);
@@ -11,6 +11,10 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
         Command::Open { .. } => plain("a member starts serving users"),
         Command::Lose { .. } => plain("a member is lost; its users' sessions are kept"),
         Command::Expire => plain("expiry of sessions, bans and mutes"),
+        Command::Order {
+            order: Order::BotSays { .. },
+            ..
+        } => plain("message of a bot"),
         Command::Order { .. } => plain("order of an operator"),
         Command::KeepVisits { .. } => plain("retention of the login history"),
         Command::Reseal(_) => plain("passwords encrypted with a new key"),
@@ -30,5 +34,6 @@ fn what(event: &Event) -> &'static str {
         Event::Leave { .. } => "user leaves",
         Event::Release { .. } => "user's session is kept for a reconnect",
         Event::Order { .. } => "order of an operator",
+        Event::CallBot { .. } => "user calls a bot",
     }
 }

@@ -101,6 +101,26 @@ pub enum Effect {
         /// The message, unescaped.
         text: String,
     },
+    /// A bot was added, changed or removed. All users are notified.
+    Bot {
+        /// The bot's SID.
+        sid: Sid,
+        /// Its `INF` fields, escaped; `None` if it was removed.
+        inf: Option<Arc<str>>,
+    },
+    /// A bot's message for one user.
+    BotSaid {
+        /// The member that holds the user's connection.
+        front: NodeId,
+        /// The bot.
+        from: Sid,
+        /// The user.
+        to: Sid,
+        /// The text, escaped.
+        text: Arc<str>,
+        /// Whether the client shows a private message instead of a line in the main chat.
+        is_private: bool,
+    },
 }
 
 /// Why a user is gone.
@@ -221,6 +241,7 @@ impl Effects {
 fn text_bytes(effect: &Effect) -> usize {
     match effect {
         Effect::Said(ChatLine { text, .. })
+        | Effect::BotSaid { text, .. }
         | Effect::Joined { inf: text, .. }
         | Effect::Updated { changes: text, .. }
         | Effect::Returned {

@@ -91,6 +91,10 @@ impl Order {
                 | Self::FollowFile { .. }
                 | Self::Import { .. }
                 | Self::LinkedBan { .. }
+                | Self::RenameAccount { .. }
+                | Self::PutBot(_)
+                | Self::RemoveBot { .. }
+                | Self::BotSays { .. }
         )
     }
 }

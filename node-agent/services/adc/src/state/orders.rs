@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::accounts::summary;
 use super::{
-    Account, Activity, AdcState, Ban, BanTarget, Class, Departure, Effect, FileChange, Limits, Mute,
-    SealedPassword, folded,
+    Account, Activity, AdcState, Ban, BanTarget, BotMessage, BotProfile, Class, Departure, Effect,
+    FileChange, Limits, Mute, SealedPassword, folded,
 };
 use crate::message::Sid;
 
@@ -167,6 +167,31 @@ pub enum Order {
         /// The nick with whose bans this one is lifted; `None` if it stands alone.
         nick: Option<String>,
     },
+    /// Gives an account another nick. Needs [`replication::Feature::HubBots`].
+    RenameAccount {
+        /// The registered nick.
+        nick: String,
+        /// The new nick.
+        new_nick: String,
+        /// The account's stored password. The order fails if that has changed since.
+        former: SealedPassword,
+        /// The same password, encrypted for the new nick.
+        password: SealedPassword,
+    },
+    /// Adds a bot, or replaces its profile. Needs [`replication::Feature::HubBots`].
+    PutBot(BotProfile),
+    /// Removes a bot. Only proposed while the directory has it.
+    RemoveBot {
+        /// The bot's nick.
+        nick: String,
+    },
+    /// Sends a bot's message. Only proposed while the directory has the bot. Not recorded in the audit log.
+    BotSays {
+        /// The name of the bot's token.
+        token: String,
+        /// The message.
+        message: BotMessage,
+    },
 }
 
 impl Order {
@@ -179,6 +204,10 @@ impl Order {
             | Self::ListAccount { .. }
             | Self::UnlistAccount { .. }
             | Self::FollowFile { .. }
+            | Self::RenameAccount { .. }
+            | Self::PutBot(_)
+            | Self::RemoveBot { .. }
+            | Self::BotSays { .. }
             | Self::Import { .. } => Class::Owner,
             _ => Class::Operator,
         }
@@ -260,7 +289,10 @@ impl AdcState {
         if order.is_extended() {
             self.extend();
         }
-        let is_audited = !matches!(order, Order::Tell { .. } | Order::TellOperators { .. });
+        let is_audited = !matches!(
+            order,
+            Order::Tell { .. } | Order::TellOperators { .. } | Order::BotSays { .. }
+        );
         let what = self.execute(at, by, class, order, limits)?;
         if is_audited {
             self.record(at, by, what.clone());
@@ -358,6 +390,15 @@ impl AdcState {
             Order::Tell { nick, text } => self.tell(&nick, text, &limits)?,
             Order::TellOperators { text } => self.tell_operators(by, &text)?,
             Order::ClearHistory => self.clear_history(),
+            Order::RenameAccount {
+                nick,
+                new_nick,
+                former,
+                password,
+            } => self.rename_account(&nick, new_nick, (&former, password), &limits)?,
+            Order::PutBot(profile) => self.put_bot(profile, &limits)?,
+            Order::RemoveBot { nick } => self.remove_bot(&nick)?,
+            Order::BotSays { token, message } => self.bot_says(at, &token, message, &limits)?,
             Order::FollowFile { changes } => self.follow_file(by, changes, &limits),
             Order::Import { accounts, bans } => {
                 let accounts = accounts.into_iter();

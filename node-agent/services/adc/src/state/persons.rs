@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::ban_links::mark;
 use super::orders::check_text;
-use super::{AdcState, BanTarget, Class, Limits, Mute, Order, OrderError, User, Visit, folded};
-use crate::message::{Cid, Sid};
+use super::{AdcState, BanTarget, BotMessage, Class, Limits, Mute, Order, OrderError, User, Visit, folded};
+use crate::message::{Cid, Sid, look_of};
 
 /// Leading bits of an IPv6 address that are the same for a whole household.
 const IPV6_HOUSEHOLD_BITS: u8 = 64;
@@ -65,6 +65,10 @@ impl AdcState {
         }
         if let Order::Kick { nick, .. }
         | Order::Tell { nick, .. }
+        | Order::BotSays {
+            message: BotMessage { to: Some(nick), .. },
+            ..
+        }
         | Order::Redirect { nick, .. }
         | Order::RedirectForGood { nick, .. } = &mut order
         {
@@ -72,6 +76,7 @@ impl AdcState {
         }
         self.check_order(&order, limits)?;
         self.check_change_lasts(&order, limits)?;
+        self.check_bots(&order, limits)?;
         Ok(match order {
             Order::Ban {
                 target: BanTarget::Nick(name),
@@ -96,6 +101,24 @@ impl AdcState {
                 nick: self.muted_nick(&nick, limits),
             }],
             order => vec![order],
+        })
+    }
+
+    /// A warning for the author of a ban whose nick no user is known to have had, since it may be mistyped.
+    pub(crate) fn doubt_about(&self, order: &Order, limits: &Limits) -> Option<String> {
+        let Order::Ban {
+            target: BanTarget::Nick(name),
+            ..
+        } = order
+        else {
+            return None;
+        };
+        let Name::Nick(nick) = Name::of(name) else {
+            return None;
+        };
+        let is_known = self.person(name, limits).is_some() || self.account(&folded(nick, limits)).is_some();
+        (!is_known).then(|| {
+            format!("no user, account or entry of the login history has the nick {nick}: check its spelling")
         })
     }
 
@@ -167,10 +190,32 @@ impl AdcState {
     /// The mute that silences a user: that of its nick, or one that covers its CID or address.
     #[must_use]
     pub fn mute_of(&self, user: &User) -> Option<&Mute> {
-        self.mutes.get(&user.folded_nick).or_else(|| {
-            let nick = self.covering_nick(user.cid, user.address);
-            self.mutes.get(nick.filter(|_| user.class < Class::Operator)?)
+        self.mute_of_client(&user.folded_nick, user.cid, user.address, user.class)
+    }
+
+    fn mute_of_client(&self, folded: &str, cid: Cid, address: IpAddr, class: Class) -> Option<&Mute> {
+        self.mutes.get(folded).or_else(|| {
+            let nick = self.covering_nick(cid, address);
+            self.mutes.get(nick.filter(|_| class < Class::Operator)?)
         })
+    }
+
+    /// Like [`AdcState::mute_of`], also for a client that is logging in, and for a guest whose nick only looks like a
+    /// muted one. `apply` must not use it, because older members do not.
+    pub(crate) fn mute_in_effect(
+        &self,
+        folded: &str,
+        cid: Cid,
+        address: IpAddr,
+        class: Class,
+    ) -> Option<&Mute> {
+        self.mutes.first_key_value()?;
+        let of_look = || {
+            self.mutes
+                .get(&look_of(folded, true))
+                .filter(|_| class == Class::Guest)
+        };
+        self.mute_of_client(folded, cid, address, class).or_else(of_look)
     }
 
     fn covering_nick(&self, cid: Cid, address: IpAddr) -> Option<&String> {

@@ -1,4 +1,5 @@
 mod ban_links;
+mod bots;
 mod extended;
 
 use std::net::{IpAddr, Ipv4Addr};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
 use crate::session::bot::read_ban_target;
-use crate::state::{Account, BanTarget, Order, folded};
+use crate::state::{Account, BanTarget, Class, Order, folded};
 
 /// Maximum number of bans in one log entry. Applying each looks at every user.
 const BULK_BANS_MAX: usize = 100;
@@ -20,6 +20,8 @@ pub struct Imported {
     pub unchanged: usize,
     /// The entries that were left out, each with the reason.
     pub conflicts: Vec<String>,
+    /// The nick and class of each new operator and owner.
+    pub privileged: Vec<(String, Class)>,
 }
 
 impl HubAdmin {
@@ -39,6 +41,10 @@ impl HubAdmin {
         let accounts = self.new_accounts(users, &mut imported)?;
         let bans = self.new_bans(targets, &mut imported);
         (imported.accounts, imported.bans) = (accounts.len(), bans.len());
+        let privileged = accounts.iter().filter(|account| account.class >= Class::Operator);
+        imported.privileged = privileged
+            .map(|account| (account.nick.clone(), account.class))
+            .collect();
         let order = |accounts: &[Account], bans: &[BanTarget]| Order::Import {
             accounts: accounts.to_vec(),
             bans: bans.to_vec(),
@@ -76,6 +82,8 @@ impl HubAdmin {
                 continue;
             } else if self.read(|state| state.account(&key).is_some()) {
                 "the hub has this account with another password or class".to_owned()
+            } else if self.read(|state| state.bot(&user.nick).is_some()) {
+                "a bot has this nick".to_owned()
             } else if accounts.len() == room {
                 "accountsMax is reached".to_owned()
             } else {

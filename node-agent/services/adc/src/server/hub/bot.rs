@@ -8,7 +8,7 @@ use tokio_util::task::TaskTracker;
 
 use super::super::events::ToWorker;
 use super::super::peer_client::PeerClient;
-use super::super::{NOT_UPGRADED, is_upgraded, orders_for, render};
+use super::super::{NOT_UPGRADED, is_upgraded, orders_for, renaming, render};
 use super::{Client, Hub, lists};
 use crate::message::Sid;
 use crate::peer::Setting;
@@ -19,6 +19,8 @@ const PASSWORD_BYTES_MAX: usize = 256;
 /// Maximum number of `+set` commands in flight at one member.
 const SETTINGS_MAX: usize = 8;
 const NOT_ALLOWED: &str = "You may not do this.";
+const NEEDS_TLS: &str = "This hub takes passwords only over TLS, so nothing was done. Connect with adcs://, and choose another \
+                         password: this one has crossed the network unencrypted.";
 
 /// Passes `+set` commands to the leader.
 pub(super) struct Setter {
@@ -60,13 +62,21 @@ impl Setter {
 
 impl Hub {
     /// Executes a user's command, or responds to it.
-    pub(super) fn command(&mut self, link: LinkId, text: &str) {
+    pub(super) fn command(&mut self, link: LinkId, text: &str, is_tls: bool) {
         let Some(Client::User { sid }) = self.clients.get(&link) else {
             return;
         };
         let sid = *sid;
         let class = self.replica.local(|state| state.class_now(sid));
+        if self.calls_bot(sid, text) {
+            return;
+        }
+        // The rule for the account's next login also holds for setting its password.
+        let is_exposed = !is_tls && self.options.policy.needs_tls(class.max(Class::Registered));
         match bot::parse(text) {
+            Ok(Request::Register { .. } | Request::RegisterOther { .. }) if is_exposed => {
+                self.say_to(sid, NEEDS_TLS)
+            }
             Ok(request) => self.request(sid, class, link, request),
             Err(error) => self.say_to(sid, &error),
         }
@@ -80,13 +90,7 @@ impl Hub {
 
     fn request(&mut self, sid: Sid, class: Class, link: LinkId, request: Request) {
         let answer = match request {
-            Request::Help => bot::help_with(
-                class,
-                Offers {
-                    accounts: self.vault.is_some(),
-                    self_registration: self.options.settings.self_registration,
-                },
-            ),
+            Request::Help => self.help(class),
             Request::Rules if self.options.settings.rules.is_empty() => "There are no rules.".to_owned(),
             Request::Rules => self.options.settings.rules.clone(),
             Request::Motd if self.options.settings.motd.is_empty() => {
@@ -107,7 +111,8 @@ impl Hub {
             Request::Bans => self.find(class, List::Bans, ""),
             Request::Accounts => self.find(class, List::Accounts, ""),
             Request::Find(list, text) => self.find(class, list, &text),
-            Request::Set { .. } if class < Class::Owner => NOT_ALLOWED.to_owned(),
+            Request::Set { .. } | Request::Rename { .. } if class < Class::Owner => NOT_ALLOWED.to_owned(),
+            Request::Rename { nick, new_nick } => return self.rename(sid, class, (nick, new_nick)),
             Request::Set { option, value } => match self.setter.start(sid, Setting { option, value }) {
                 Ok(()) => return,
                 Err(error) => error.to_owned(),
@@ -145,6 +150,21 @@ impl Hub {
         self.say_to(sid, &answer);
     }
 
+    fn help(&self, class: Class) -> String {
+        let offers = Offers {
+            accounts: self.vault.is_some(),
+            self_registration: self.options.settings.self_registration,
+        };
+        bot::help_with(class, offers) + &self.bot_help()
+    }
+
+    fn rename(&mut self, sid: Sid, class: Class, nicks: (String, String)) {
+        match renaming(&self.replica, self.vault.as_deref(), nicks, &self.options.limits) {
+            Ok(order) => self.give(sid, class, order),
+            Err(error) => self.say_to(sid, &error.to_string()),
+        }
+    }
+
     fn find(&self, class: Class, list: List, text: &str) -> String {
         let needed = if list == List::Accounts {
             Class::Owner
@@ -173,9 +193,15 @@ impl Hub {
     /// Proposes an operator's order, or tells the operator why it is invalid.
     fn give(&mut self, sid: Sid, class: Class, order: Order) {
         let lasts = matches!(order, Order::Ban { for_ms: None, .. });
+        let doubt = self
+            .replica
+            .local(|state| state.doubt_about(&order, &self.options.limits));
         match orders_for(&self.replica, class, order, &self.options.limits) {
             Ok(orders) => {
                 self.put_orders(sid, orders);
+                if let Some(doubt) = doubt {
+                    self.say_to(sid, &format!("Note: {doubt}."));
+                }
                 if lasts {
                     self.say_to(
                         sid,

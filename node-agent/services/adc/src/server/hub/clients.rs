@@ -38,7 +38,7 @@ impl Hub {
                 ToHub::WrongPassword { link } => self.wrong_password(link),
                 ToHub::Claim { link, login } => self.claim(link, *login),
                 ToHub::Event(event) => self.event(event),
-                ToHub::Command { link, text } => self.command(link, &text),
+                ToHub::Command { link, text, is_tls } => self.command(link, &text, is_tls),
                 ToHub::Relay { link, reach, line } => self.relay(link, reach, line),
                 ToHub::Prove { link, proof } => self.proves(link, proof),
                 ToHub::Ended { link, departure } => self.ended(link, departure),
@@ -47,14 +47,16 @@ impl Hub {
         }
     }
 
-    /// Proposes what a user did, unless it is a line of chat that may not pass.
-    fn event(&mut self, event: Event) {
-        if let Event::Say { sid, text, .. } = &event
-            && !self.may_speak(*sid, text)
-        {
-            return;
+    /// Proposes what a user did, without the texts that other users may not see.
+    fn event(&mut self, mut event: Event) {
+        let passes = match &mut event {
+            Event::Say { sid, text, .. } => self.may_speak(*sid, text),
+            Event::Update { sid, fields } => self.may_update(*sid, fields),
+            _ => true,
+        };
+        if passes {
+            self.batcher.put(event);
         }
-        self.batcher.put(event);
     }
 
     fn need_sid(&mut self, link: LinkId, offer: &str, address: IpAddr) {
@@ -100,7 +102,9 @@ impl Hub {
         }
     }
 
-    fn claim(&mut self, link: LinkId, login: Login) {
+    fn claim(&mut self, link: LinkId, mut login: Login) {
+        let withheld = self.screen_login(&mut login);
+        self.explain_wait(link);
         if let Some(prompt) = self.logins.throttle.ends(link) {
             self.logins.rights.knows(link, prompt.password);
         }
@@ -124,6 +128,7 @@ impl Hub {
             since: Instant::now(),
             again_at: None,
             is_gone: false,
+            withheld,
         };
         self.clients.insert(link, client);
         self.order_claim(link);
@@ -143,7 +148,7 @@ impl Hub {
             (
                 own.filter(|user| user.orphan_until().is_some())
                     .map(|user| user.sid),
-                holder.is_some_and(|holder| holder.cid != claim.cid),
+                holder.is_some_and(|holder| holder.cid != claim.cid) || state.bot_by_sid(claim.sid).is_some(),
             )
         });
         match own {
@@ -248,9 +253,9 @@ impl Hub {
             return;
         };
         let sid = *sid;
-        if !self.may_relay(sid, &reach, &line) {
+        let Some(line) = self.screen_line(sid, &reach, line) else {
             return;
-        }
+        };
         let relayed = match &reach {
             Reach::All | Reach::Selected(_) => {
                 let relayed = Relayed { reach, line };
@@ -268,7 +273,10 @@ impl Hub {
             }
             Reach::One(_) => Relayed { reach, line },
         };
-        self.deliver(relayed);
+        match relayed.reach {
+            Reach::One(bot) if self.bots.contains_key(&bot) => self.write_to_bot(sid, bot, &relayed.line),
+            _ => self.deliver(relayed),
+        }
     }
 
     /// Delivers a line to its recipients at this member. A direct line for a user of another member is relayed there.

@@ -1,7 +1,7 @@
 //! Periodic maintenance. Every member pings the fronts (client-facing parts) of the other members. The leader also
 //! declares unreachable fronts lost, and expires reconnect grace periods, bans and mutes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,9 +32,6 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(4);
 const NOTICES_MAX: usize = 64;
 /// Interval at which the leader checks for expired grace periods, bans and mutes.
 const EXPIRE: Duration = Duration::from_secs(1);
-/// How long chat lines may stay uncommitted before their authors are told that the hub has no quorum. It is longer than
-/// an election.
-const NO_QUORUM_NOTICE_AFTER: Duration = Duration::from_secs(3);
 /// Interval at which this member's users in the replicated state are compared with its actual connections.
 const RECONCILE_EVERY: Duration = Duration::from_secs(1);
 
@@ -281,18 +278,6 @@ impl Hub {
             self.check_rights();
             self.tidy_seconds();
         }
-    }
-
-    /// Notifies each user whose chat lines wait for a quorum, once.
-    pub(super) fn notify_no_quorum(&mut self) {
-        let unheard: BTreeSet<Sid> = self.batcher.unheard(NO_QUORUM_NOTICE_AFTER).collect();
-        for sid in unheard.difference(&self.chat.waiting.clone()) {
-            self.say_to(
-                *sid,
-                "Your messages are delayed: most servers of this hub are unreachable. They are sent as soon as the servers are back.",
-            );
-        }
-        self.chat.waiting = unheard;
     }
 
     /// Reconciles this member's users in the replicated state with its actual connections. Called only when no batch is

@@ -125,6 +125,18 @@ impl Hub {
                 }
             }
             Effect::Notice { class, text } => self.say_to_class(*class, text),
+            Effect::Bot { sid, inf } => self.show_bot(*sid, inf.clone()),
+            Effect::BotSaid {
+                front,
+                from,
+                to,
+                text,
+                is_private,
+            } => {
+                if *front == self.me {
+                    self.deliver_from_bot(*from, *to, text, *is_private);
+                }
+            }
         }
     }
 
@@ -190,12 +202,17 @@ impl Hub {
                 Some(Client::Claiming {
                     is_gone: false,
                     claim,
+                    withheld,
                     ..
                 }) => {
                     super::logins::log_login(claim);
                     let unpacks = claim.offer.split(' ').any(|feature| feature == "ZLIF");
+                    let withheld = *withheld;
                     self.clients.insert(link, Client::User { sid });
                     self.admit(&newcomer, read, unpacks);
+                    if let Some(notice) = withheld {
+                        self.say_to(sid, notice);
+                    }
                 }
                 Some(Client::User { sid: own }) if *own == sid => {}
                 _ => {
@@ -231,7 +248,7 @@ impl Hub {
         let inf = inf.unwrap_or_default();
         let mut own = BytesMut::new();
         roster::put_inf(&mut own, sid, &inf);
-        let admitted = Admitted {
+        let mut admitted = Admitted {
             link,
             sid,
             class: read.classes.get(&sid).copied().unwrap_or_default(),
@@ -245,6 +262,12 @@ impl Hub {
             welcome: welcome.into(),
             features: roster::features(&inf).unwrap_or_default().to_owned(),
         };
+        if let Some(bots) = self.bot_lines() {
+            if let Some(packed) = &mut admitted.packed {
+                packed.rest.push(bots.clone());
+            }
+            admitted.list.push(bots);
+        }
         self.order(link, ToWorker::Admitted(Box::new(admitted)));
     }
 
@@ -296,7 +319,7 @@ impl Hub {
     /// Resynchronizes the users: sends them the difference between the replicated state and what they have seen. This
     /// is needed when the individual changes (effects) are unavailable: at startup, and after a snapshot was installed.
     pub(super) fn compare(&mut self) {
-        let (users, next, said) = self.replica.local(|state| {
+        let (users, bots, next, said) = self.replica.local(|state| {
             let users: BTreeMap<Sid, _> = state
                 .users()
                 .map(|user| (user.sid, (user.inf.clone(), roster::home(user), user.class)))
@@ -304,7 +327,13 @@ impl Hub {
             let missed = state
                 .history()
                 .filter(|said| said.number >= self.broadcast.cursor);
-            (users, state.next_effect(), missed.cloned().collect::<Vec<_>>())
+            let bots = state.bots().map(|bot| (bot.sid, bot.inf())).collect();
+            (
+                users,
+                bots,
+                state.next_effect(),
+                missed.cloned().collect::<Vec<_>>(),
+            )
         });
         let is_start = self.roster.len() == 0 && self.clients.is_empty();
         let gone: Vec<Sid> = self
@@ -316,6 +345,7 @@ impl Hub {
         for sid in gone {
             self.left(sid, &Departure::Lost);
         }
+        self.show_bots(bots);
         self.broadcast.cursor = next;
         let read = Read {
             effects: Vec::new(),

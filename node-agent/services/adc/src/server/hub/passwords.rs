@@ -27,9 +27,10 @@ impl Hub {
             .local(|state| state.account(&key).map(|account| account.password.clone()));
         let Some(password) = sealed else {
             let (now, is_exact) = (self.replica.unix_ms(), self.options.limits.exact_nicks);
-            let is_banned = self
-                .replica
-                .local(|state| state.is_banned_in_other_form(now, nick, is_exact));
+            let is_banned = self.replica.local(|state| {
+                state.is_banned_in_other_form(now, nick, is_exact)
+                    || state.is_banned_in_disguise(now, nick, is_exact)
+            });
             if self.is_lookalike(nick) {
                 let barred = Barred::Lookalike;
                 self.order(link, ToWorker::Barred { link, barred });
@@ -101,11 +102,15 @@ impl Hub {
         self.order(link, ToWorker::Account { link, account });
     }
 
-    /// Whether a guest's nick could be confused with the hub's name or a registered nick.
+    /// Whether a guest's nick could be confused with the hub's name, a registered nick or a bot.
     fn is_lookalike(&self, nick: &str) -> bool {
         let look = look_of(nick, self.options.limits.exact_nicks);
         let is_hubs = look_of(nick, false) == look_of(&self.options.settings.name, false);
-        look.is_empty() || is_hubs || self.replica.local(|state| state.account(&look).is_some())
+        look.is_empty()
+            || is_hubs
+            || self
+                .replica
+                .local(|state| state.account(&look).is_some() || state.bot(&look).is_some())
     }
 
     /// Records wrong passwords in the replicated audit log, by briefly banning the client that gave the last one.

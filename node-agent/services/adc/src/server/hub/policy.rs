@@ -1,12 +1,13 @@
-//! Enforces mutes, the rights of each class, and the filters, before a user's line reaches other users.
+//! Enforces the policy before a user's line reaches other users. `session/screening.rs` decides about texts.
 
 use std::collections::VecDeque;
 
 use super::super::events::{Plain, ToWorker};
 use super::Hub;
-use crate::message::{LineBuilder, Message, Sid, fields, unescape};
-use crate::session::Reach;
-use crate::state::{Class, LinkId, folded};
+use crate::message::{LineBuilder, Sid};
+use crate::session::screening::{Author, Screened, needs};
+use crate::session::{Login, Reach};
+use crate::state::{Class, LinkId, Mute, folded};
 
 /// Maximum number of unanswered requests for an upload that a member remembers. Clients answer within a round trip.
 const UPLOADS_MAX: usize = 1024;
@@ -20,39 +21,42 @@ impl Hub {
     /// Whether a message for the main chat may pass. `parameters` begin with its escaped text. If it may not, the user
     /// is told why.
     pub(super) fn may_speak(&mut self, sid: Sid, parameters: &str) -> bool {
-        let (class, muted) = self.replica.local(|state| {
-            let mute = state.user(sid).and_then(|user| state.mute_of(user));
-            (state.class_now(sid), mute.map(|mute| mute.until_unix_ms))
-        });
-        let text = unescape(fields(parameters).next().unwrap_or_default());
-        let lines_max = self
-            .options
-            .policy
-            .chat_lines_max
-            .filter(|_| class < Class::Operator);
-        let refusal = if let Some(until) = muted {
-            let left_s = until.map(|until| until.saturating_sub(self.replica.unix_ms()).div_ceil(1000));
-            let for_long = left_s.map_or_else(String::new, |left_s| format!(" for {left_s} seconds more"));
-            Some(format!("You are muted{for_long}: your message was not sent"))
-        } else if let Some(lines_max) = lines_max.filter(|lines_max| lines_of(&text) > *lines_max) {
-            Some(format!(
-                "A message may have at most {lines_max} lines: yours was not sent"
-            ))
-        } else {
-            needs(class, self.options.policy.chat, "write in the main chat")
-                .or_else(|| self.filter(class, &text))
-        };
-        self.passes(sid, refusal)
+        let screened = self.options.policy.screen_message(self.author(sid), parameters);
+        self.passes(sid, screened.err())
     }
 
-    /// Whether a line for other users may pass. If it may not, the user is told why.
-    pub(super) fn may_relay(&mut self, sid: Sid, reach: &Reach, line: &str) -> bool {
+    /// Removes the texts that may not be shown from an `INF` update, and tells the user. Returns whether any field is left.
+    pub(super) fn may_update(&mut self, sid: Sid, fields: &mut String) -> bool {
+        if let Some(notice) = self.options.policy.screen_inf(fields, false, || self.author(sid)) {
+            self.say_to(sid, notice);
+        }
+        !fields.is_empty()
+    }
+
+    /// Removes the texts that may not be shown from a login's `INF`. Returns the notice for the user, if there were any.
+    pub(super) fn screen_login(&self, login: &mut Login) -> Option<&'static str> {
+        let author = || {
+            let (key, now) = (folded(&login.nick, &self.options.limits), self.replica.unix_ms());
+            self.replica.local(|state| {
+                let account = state.account(&key).filter(|_| login.knows_password);
+                let class = account.map_or(Class::Guest, |account| account.class);
+                author_with(
+                    class,
+                    state.mute_in_effect(&key, login.cid, login.address, class),
+                    now,
+                )
+            })
+        };
+        self.options.policy.screen_inf(&mut login.inf, true, author)
+    }
+
+    /// The line that other users get in place of a user's line; `None` if they get none.
+    pub(super) fn screen_line(&mut self, sid: Sid, reach: &Reach, line: String) -> Option<String> {
         let to = match reach {
             Reach::One(to) | Reach::Echo(to) => Some(*to),
             Reach::All | Reach::Selected(_) => None,
         };
         let refusal = match (line.get(1..4), to) {
-            (Some("MSG"), _) => return self.may_send_message(sid, to, line),
             (Some("SCH"), _) if self.options.policy.search > Class::Guest => {
                 needs(self.class_of(sid), self.options.policy.search, "search")
             }
@@ -64,32 +68,26 @@ impl Hub {
             }
             _ => None,
         };
-        self.passes(sid, refusal)
+        let users = || (self.author(sid), to.map_or(Class::Guest, |to| self.class_of(to)));
+        match refusal.map_or_else(|| self.options.policy.screen_line(&line, users), Screened::Refuse) {
+            Screened::Pass => Some(line),
+            Screened::Replace(line) => Some(line),
+            Screened::Refuse(refusal) => {
+                self.say_to(sid, &refusal);
+                None
+            }
+            Screened::Drop => None,
+        }
     }
 
-    fn may_send_message(&mut self, sid: Sid, to: Option<Sid>, line: &str) -> bool {
-        let is_free = self.options.policy.private == Class::Guest && !self.options.policy.has_words();
-        // The named parameters follow the command, two SIDs and the text.
-        let is_private = to.is_some() && line.split(' ').skip(4).any(|field| field.starts_with("PM"));
-        if is_private && is_free {
-            return true;
-        }
-        let Ok(message) = Message::parse(line.trim_end_matches('\n').as_bytes()) else {
-            return false;
-        };
-        // Clients show any other message in the main chat.
-        let Some(to) = to.filter(|_| is_private) else {
-            return self.may_speak(sid, message.params_raw());
-        };
-        let class = self.class_of(sid);
-        let refusal = needs(
-            class,
-            self.options.policy.private,
-            "send private messages, except to operators",
-        )
-        .filter(|_| self.class_of(to) < Class::Operator)
-        .or_else(|| self.filter(class, &unescape(message.params().next().unwrap_or_default())));
-        self.passes(sid, refusal)
+    pub(super) fn author(&self, sid: Sid) -> Author {
+        let now = self.replica.unix_ms();
+        self.replica.local(|state| {
+            let mute = state
+                .user(sid)
+                .and_then(|user| state.mute_in_effect(&user.folded_nick, user.cid, user.address, user.class));
+            author_with(state.class_now(sid), mute, now)
+        })
     }
 
     /// Remembers that a user of this member is asked for a connection.
@@ -113,14 +111,14 @@ impl Hub {
 
     /// Redirects a client without TLS to `adcs://` if its nick's class needs TLS. Returns whether it did.
     pub(super) fn sends_to_tls(&mut self, link: LinkId, nick: &str, plain: Plain) -> bool {
-        let Some(least) = self.options.policy.tls else {
+        if self.options.policy.tls.is_none() {
             return false;
-        };
+        }
         let key = folded(nick, &self.options.limits);
         let class = self
             .replica
             .local(|state| state.account(&key).map(|account| account.class));
-        if class.unwrap_or_default() < least {
+        if !self.options.policy.needs_tls(class.unwrap_or_default()) {
             return false;
         }
         let public = self.options.settings.about.address.split_once("://");
@@ -150,28 +148,16 @@ impl Hub {
         self.replica.local(|state| state.class_now(sid))
     }
 
-    fn filter(&self, class: Class, text: &str) -> Option<String> {
-        let is_refused = class < Class::Operator && self.options.policy.forbids_text(text);
-        is_refused.then(|| "Your message contains a word that this hub forbids: it was not sent".to_owned())
-    }
-
     fn passes(&mut self, sid: Sid, refusal: Option<String>) -> bool {
         refusal.map(|refusal| self.say_to(sid, &refusal)).is_none()
     }
 }
 
-/// The refusal for a user whose class is below `least`.
-fn needs(class: Class, least: Class, what: &str) -> Option<String> {
-    (class < least).then(|| format!("You need the class {} to {what}", least.name()))
-}
-
-/// Counts lines as clients show them, which also break at Unicode's line and paragraph separators.
-fn lines_of(text: &str) -> usize {
-    let is_break = |letter| {
-        matches!(
-            letter,
-            '\n' | '\r' | '\u{b}' | '\u{c}' | '\u{85}' | '\u{2028}' | '\u{2029}'
-        )
-    };
-    text.split(is_break).count() - text.matches("\r\n").count()
+fn author_with(class: Class, mute: Option<&Mute>, unix_ms: u64) -> Author {
+    let until = mute.and_then(|mute| mute.until_unix_ms);
+    Author {
+        class,
+        is_muted: mute.is_some(),
+        muted_for_s: until.map(|until| until.saturating_sub(unix_ms).div_ceil(1000)),
+    }
 }

@@ -1,4 +1,4 @@
-//! Applies account changes to connected users. A user whose rights were reduced or whose password changed must log in
+//! Applies account changes and bans to connected users. A user whose rights were reduced or whose password changed must log in
 //! again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::id_map::IdMap;
 use super::{Client, Hub};
 use crate::message::Sid;
-use crate::state::{AdcState, Departure, Event, LinkId, SealedPassword};
+use crate::state::{AdcState, Class, Departure, Event, LinkId, SealedPassword};
 use crate::vault::Vault;
 
 /// The message that a user gets before it is disconnected.
@@ -17,6 +17,8 @@ const LOST: &str = "Your account was changed: please log in again.";
 pub(super) struct Rights {
     /// The value of [`AdcState::account_changes`] when the users' rights were last checked.
     seen: u64,
+    /// The number of the last ban when the guests' nicks were last checked.
+    seen_ban: u64,
     /// Encrypted passwords that each user logged in with, or has set since.
     passwords: BTreeMap<LinkId, Vec<SealedPassword>>,
     /// Users who were told that they get more rights when they log in again.
@@ -64,6 +66,32 @@ impl Hub {
         let changes = self.replica.local(AdcState::account_changes);
         if std::mem::replace(&mut self.logins.rights.seen, changes) != changes {
             self.check_rights();
+        }
+    }
+
+    /// After a new ban, disconnects the guests whose nicks are disguises of a banned one. The log cannot, because older
+    /// members would not.
+    pub(super) fn follow_bans(&mut self) {
+        let last = self.replica.local(AdcState::last_ban);
+        if std::mem::replace(&mut self.logins.rights.seen_ban, last) == last {
+            return;
+        }
+        let (now, is_exact) = (self.replica.unix_ms(), self.options.limits.exact_nicks);
+        let disguised: Vec<Sid> = self.replica.local(|state| {
+            // Nearly all disguises need other characters than ASCII, and the next login finds the rest.
+            let guests = state
+                .users()
+                .filter(|user| user.class == Class::Guest && !user.nick.is_ascii());
+            let banned = guests.filter(|user| state.is_banned_in_disguise(now, &user.nick, is_exact));
+            banned.map(|user| user.sid).collect()
+        });
+        for sid in disguised {
+            let Some(link) = self.link_of(sid) else { continue };
+            self.cut(link, sid);
+            let departure = Departure::Dropped {
+                reason: "the nick looks like a banned one".to_owned(),
+            };
+            self.batcher.put(Event::Leave { sid, departure });
         }
     }
 

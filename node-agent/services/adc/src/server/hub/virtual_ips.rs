@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use tracing::info;
 
 use super::super::events::ToWorker;
+use super::super::render;
 use super::{Client, Hub};
 use crate::state::{Departure, Event, LinkId};
 
@@ -61,6 +62,18 @@ impl Hub {
                 self.vacate(&self.virtual_ips.addresses.clone());
             }
             Leadership::Follower { .. } => {}
+        }
+    }
+
+    /// Sends a chat message from the hub to the users who connected to a virtual IP.
+    pub(super) fn say_at_virtual_ips(&mut self, text: &str) {
+        if self.virtual_ips.addresses.is_empty() {
+            return;
+        }
+        self.seal();
+        for worker in &mut self.workers {
+            let (addresses, lines) = (self.virtual_ips.addresses.clone(), render::notice(text).into());
+            worker.outbox.push(ToWorker::AtAddresses { addresses, lines });
         }
     }
 

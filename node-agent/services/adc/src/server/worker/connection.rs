@@ -139,6 +139,14 @@ impl Connection {
         local.is_ok_and(|local| addresses.contains(&local.ip().to_canonical()))
     }
 
+    /// Lets the connection send although this machine has lost the address that the client connected to.
+    pub(super) fn outlive_address(&self) {
+        // This needs the capability that a virtual IP needs too. Without it, the lines wait for the address.
+        socket2::SockRef::from(&self.stream)
+            .set_ip_transparent_v4(true)
+            .ok();
+    }
+
     /// The SID that the client was given.
     pub(super) fn sid(&self) -> Option<Sid> {
         self.session.sid()
@@ -313,7 +321,11 @@ impl Connection {
                     third_person,
                 }));
             }
-            Output::Command(text) => to_hub.push(ToHub::Command { link, text }),
+            Output::Command(text) => to_hub.push(ToHub::Command {
+                link,
+                text,
+                is_tls: self.wire.is_tls(),
+            }),
             Output::Relay { reach, line } => to_hub.push(self.relay(reach, line)),
             Output::Close(departure) => {
                 self.close();

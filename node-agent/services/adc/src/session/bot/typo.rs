@@ -27,6 +27,8 @@ pub fn gives_password(text: &str) -> bool {
         let rest = rest.trim();
         match command.to_lowercase().as_str() {
             "reg" => takes_a_class(rest),
+            // Luadch also takes `#` as a prefix: `#setpass nick NICK PASSWORD`.
+            "setpass" => rest.starts_with("nick ") || rest.starts_with("myself "),
             "regme" | "passwd" => !rest.is_empty() && !rest.contains(char::is_whitespace),
             _ => false,
         }
@@ -80,6 +82,7 @@ mod tests {
             "reg \"carol b\" owner Hunter2",
             "hello\n+reg carol operator Hunter2",
             ".regme Hunter2",
+            "#setpass nick carol Hunter2",
         ] {
             assert!(is_command(text), "{text}");
         }
