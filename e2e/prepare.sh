@@ -75,6 +75,7 @@ install_programs() {
     command -v cc >/dev/null || missing+=(gcc libc6-dev)
     command -v curl >/dev/null || missing+=(curl)
     command -v jq >/dev/null || missing+=(jq)
+    command -v openssl >/dev/null || missing+=(openssl)
     command -v atftp >/dev/null || missing+=(atftp)
     # Another package has a program of the same name, which knows other options.
     tftp -V 2>/dev/null | grep -q '^tftp-hpa' || missing+=(tftp-hpa)

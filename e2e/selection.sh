@@ -19,7 +19,7 @@ long_e2e=$(named long_boot:: damage::long::)
 long_kubernetes=$(named certificates:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
 
 campaigns=$(named adc_churn:: kill_campaign:: kv_faults:: verdict::)
-foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_patroni::)
+foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_etcd_random::ten_thousand kv_patroni::)
 emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::firmware:: boot_records::firmware firmware:: \
     last_machine:: machines::{grub,uefi})
 # Most of these take over 20 s.

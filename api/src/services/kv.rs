@@ -92,6 +92,13 @@ options! {
         #[cfg_attr(feature = "resources", schemars(range(min = 1, max = i32::MAX)))]
         [live]
         user_token_seconds: Option<std::num::NonZeroU32> = None;
+
+        /// Host names or IP addresses, at most 64. If there are any, a client's certificate must be valid for one of
+        /// them. Requires mTLS, and applies to new connections. Like etcd's `--client-cert-allowed-hostname`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[cfg_attr(feature = "resources", schemars(length(max = 64), inner(length(min = 1, max = 253)), extend("x-kubernetes-list-type" = "set")))]
+        [live]
+        allowed_client_hostnames: Vec<String> = Vec::new();
     }
 }
 
@@ -130,6 +137,16 @@ settings! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
         pub client_ca_file: Option<PathBuf>,
+        /// Certificate revocation lists of the client CAs, in PEM or DER. Requires `clientCaFile`. Reloaded within
+        /// seconds of a change; applies to new connections. Like etcd's `--client-crl-file`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub client_crl_file: Option<PathBuf>,
+        /// A TCP address that serves only etcd's `/metrics`, `/health`, `/livez`, `/readyz` and `/version`, by plain HTTP
+        /// and without authentication. Like etcd's `--listen-metrics-urls`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub metrics_listen: Option<SocketAddr>,
     }
 }
 
@@ -180,6 +197,8 @@ impl KvSettings {
             tokens_file: None,
             tls: None,
             client_ca_file: None,
+            client_crl_file: None,
+            metrics_listen: None,
         }
     }
 
@@ -195,6 +214,19 @@ impl KvSettings {
             return Err(
                 "kv option clientCaFile: client certificates require TLS, so set `tls`, too".to_owned(),
             );
+        }
+        if self.client_crl_file.is_some() && self.client_ca_file.is_none() {
+            return Err("kv option clientCrlFile: set `clientCaFile`, too".to_owned());
+        }
+        let hostnames = &self.limits.allowed_client_hostnames;
+        if !hostnames.is_empty() && self.client_ca_file.is_none() {
+            return Err(
+                "kv option allowedClientHostnames: clients present certificates only with mTLS, so set a client CA, too"
+                    .to_owned(),
+            );
+        }
+        if hostnames.len() > 64 {
+            return Err("kv option allowedClientHostnames may list at most 64 names".to_owned());
         }
         let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
         if !self.limits.advertised_client_url.iter().all(is_url) {
@@ -242,5 +274,10 @@ mod tests {
         let mut config = KvSettings::at(listen, member);
         config.client_ca_file = Some("ca.pem".into());
         assert!(config.validate().unwrap_err().contains("set `tls`, too"));
+        let mut config = KvSettings::at(listen, member);
+        config.limits.allowed_client_hostnames = vec!["app.example.com".into()];
+        assert!(config.validate().unwrap_err().contains("set a client CA"));
+        config.client_crl_file = Some("revoked.pem".into());
+        assert!(config.validate().unwrap_err().contains("set `clientCaFile`"));
     }
 }

@@ -103,7 +103,7 @@ fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
     let password = format!("--user=app:{APP} get app/k");
     for (name, words, expected) in [
         ("app", "put other 1", "etcdserver: permission denied"),
-        ("stranger", "get app/k", "etcdserver: user name is empty"),
+        ("stranger", "get app/k", "etcdserver: permission denied"),
         ("stranger", "--user=app:guess get app/k", "authentication failed"),
         ("stranger", &password, "app/k\n1\n"),
     ] {

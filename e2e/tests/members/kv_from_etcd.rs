@@ -163,6 +163,11 @@ fn users_and_roles_move_from_etcd_and_back() {
     printed(port, "bash", &["-c", GUARDED]);
     let save = r#"etcdctl --user root:password user add late:comer && etcdctl --user root:password snapshot save "$1""#;
     printed(port, "bash", &["-c", save, "save", &back]);
+    let checked = group.succeed(&["restore", &from, "--check"]).unwrap();
+    assert!(
+        checked.ends_with("users: 2, roles: 6, authentication: enabled\n"),
+        "{checked}"
+    );
     group
         .succeed(&["restore", &from, "--trial", "--drop-users"])
         .unwrap();

@@ -39,6 +39,8 @@ mod kv_command;
 mod kv_etcd;
 mod kv_etcd_access;
 mod kv_etcd_operations;
+mod kv_etcd_random;
+mod kv_etcd_site;
 mod kv_faults;
 mod kv_from_etcd;
 mod kv_last_log;

@@ -49,7 +49,7 @@ pub use fetch::{Purpose, discard, fetch};
 use lock::Lock;
 use members::SourceMembers;
 pub use restore::{convert_etcd_snapshot, load, read, service_of, verify_contents_beside};
-pub use services::verify_state;
+pub use services::{describe_users, verify_state};
 
 /// Writes a backup of the group to `file`. Returns its header, and its size in bytes.
 ///

@@ -34,6 +34,28 @@ fn verify_hub(backup: &Backup) -> anyhow::Result<()> {
         .map_err(anyhow::Error::msg)
 }
 
+/// Describes the users and roles of a key-value backup in one line; `None` if it has none.
+#[cfg(feature = "kv")]
+pub fn describe_users(service: ServiceKind, backup: &Backup) -> anyhow::Result<Option<String>> {
+    if service != ServiceKind::Kv {
+        return Ok(None);
+    }
+    let state = decode::<kv::state::KvState>(backup)?;
+    let (users, roles) = (state.auth().users.len(), state.auth().roles.len());
+    let enabled = if state.auth().is_enabled {
+        "enabled"
+    } else {
+        "disabled"
+    };
+    Ok((users + roles > 0).then(|| format!("users: {users}, roles: {roles}, authentication: {enabled}")))
+}
+
+/// Only key-value backups have users.
+#[cfg(not(feature = "kv"))]
+pub fn describe_users(_: ServiceKind, _: &Backup) -> anyhow::Result<Option<String>> {
+    Ok(None)
+}
+
 fn decode<S: State>(backup: &Backup) -> anyhow::Result<S> {
     Ok(S::read(&mut *backup.state.open())?)
 }

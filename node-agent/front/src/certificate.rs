@@ -1,15 +1,21 @@
 //! A server's TLS certificate, and the verification of client certificates.
 
+mod algorithms;
+mod clients;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use base::pem::{certificate_refused, certificates, private_key};
 use base::{Reloadable, TextInput};
+use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{RootCertStore, ServerConfig};
+
+use clients::ClientVerifier;
+pub use clients::{handshake_refusal, is_valid_for_any};
 
 /// A certificate chain and its key, for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, changed files are reloaded
 /// for new connections; open connections are not affected. Invalid files are ignored. Clones share the certificate.
@@ -57,6 +63,20 @@ impl Certificate {
         )
     }
 
+    /// Like [`Certificate::open_for`] with client CAs. It refuses the certificates that a list in `crl_file` revokes.
+    ///
+    /// # Errors
+    /// As [`Certificate::open`].
+    pub fn open_with_revocations(
+        (client_ca_file, crl_file): (&Path, &Path),
+        cert_file: &Path,
+        key_file: &Path,
+        protocols: &[&str],
+    ) -> Result<Self, String> {
+        let files = [cert_file, key_file, client_ca_file, crl_file].map(TextInput::from);
+        Self::load_as(Trust::Validated, files.into(), protocols)
+    }
+
     /// Like [`Certificate::open_for`], for PEM texts that may be in memory instead of in files.
     ///
     /// # Errors
@@ -67,7 +87,8 @@ impl Certificate {
         key: TextInput,
         protocols: &[&str],
     ) -> Result<Self, String> {
-        Self::load_as(Trust::Validated, client_cas, chain, key, protocols)
+        let files = [chain, key].into_iter().chain(client_cas).collect();
+        Self::load_as(Trust::Validated, files, protocols)
     }
 
     /// Like [`Certificate::load`], for clients that only compare the certificate's fingerprint. It may then be of X.509
@@ -76,21 +97,22 @@ impl Certificate {
     /// # Errors
     /// As [`Certificate::open`].
     pub fn load_pinned(chain: TextInput, key: TextInput, protocols: &[&str]) -> Result<Self, String> {
-        Self::load_as(Trust::Pinned, None, chain, key, protocols)
+        Self::load_as(Trust::Pinned, vec![chain, key], protocols)
     }
 
-    fn load_as(
-        trust: Trust,
-        client_cas: Option<TextInput>,
-        chain: TextInput,
-        key: TextInput,
-        protocols: &[&str],
-    ) -> Result<Self, String> {
+    /// `files` has the chain, the key, and optionally the client CAs and then their revocation lists.
+    fn load_as(trust: Trust, files: Vec<TextInput>, protocols: &[&str]) -> Result<Self, String> {
         let protocols: Vec<_> = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let files = [chain, key].into_iter().chain(client_cas).collect();
         let parse = move |contents: &[Vec<u8>]| {
-            let client_cas = contents.get(2).map(Vec::as_slice);
-            tls_config(trust, &contents[0], &contents[1], client_cas, &protocols)
+            let crls = contents.get(3).map(Vec::as_slice);
+            let clients = contents.get(2).map(|cas| ClientVerifier::new(cas, crls));
+            tls_config(
+                trust,
+                &contents[0],
+                &contents[1],
+                clients.transpose()?,
+                &protocols,
+            )
         };
         Reloadable::load("certificate", files, parse).map(Self)
     }
@@ -157,25 +179,16 @@ fn tls_config(
     trust: Trust,
     chain: &[u8],
     key: &[u8],
-    client_cas: Option<&[u8]>,
+    clients: Option<ClientVerifier>,
     protocols: &[Vec<u8>],
 ) -> Result<ServerTlsConfig, String> {
     let chain = certificates(chain, "certificate")?;
     let own = chain[0].clone();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let clients = match client_cas {
+    let is_mutual = clients.is_some();
+    let clients = match clients {
         None => WebPkiClientVerifier::no_client_auth(),
-        Some(client_cas) => {
-            let mut trusted = RootCertStore::empty();
-            for ca in certificates(client_cas, "client CA")? {
-                trusted
-                    .add(ca)
-                    .map_err(|error| format!("a client CA certificate is invalid: {error}"))?;
-            }
-            WebPkiClientVerifier::builder_with_provider(trusted.into(), provider.clone())
-                .build()
-                .map_err(|error| error.to_string())?
-        }
+        Some(clients) => Arc::new(clients),
     };
     let certified = certified_key(trust, chain, key, &provider)?;
     let mut config = ServerConfig::builder_with_provider(provider)
@@ -183,7 +196,7 @@ fn tls_config(
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    if client_cas.is_some() {
+    if is_mutual {
         // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});

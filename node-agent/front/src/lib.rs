@@ -17,7 +17,7 @@ mod peers;
 mod port;
 mod threads;
 
-pub use certificate::{Certificate, common_name};
+pub use certificate::{Certificate, common_name, handshake_refusal, is_valid_for_any};
 pub use connections::{Connections, Serve};
 pub use limit::{ConnectionLimit, Permit};
 pub use listener::Listener;

@@ -99,6 +99,11 @@ async fn restore_from(
         verify(&backup)?;
     }
     writeln!(output::stdout(), "{}", backup::describe(&backup.header))?;
+    if args.check
+        && let Some(users) = backup::describe_users(service, &backup)?
+    {
+        writeln!(output::stdout(), "{users}")?;
+    }
     // Free the memory of a converted etcd snapshot: the group may run for days.
     drop(backup);
     if args.check {

@@ -146,6 +146,9 @@ fn live_settings(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
             user_token_ttl: limits
                 .user_token_seconds
                 .map(|seconds| Duration::from_secs(seconds.get().into())),
+            allowed_client_hostnames: limits.allowed_client_hostnames.clone(),
+            client_crl_file: kv.client_crl_file.clone(),
+            metrics_listen: kv.metrics_listen,
         }),
     })
 }

@@ -55,17 +55,32 @@ impl LocalOptions for LocalArgs {
 pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceSettings> {
     let own = member.own.unwrap_or(member.leader);
     let saved: SavedOptions = member.chosen()?;
-    with_options(
+    let mut config = with_options(
         &ServiceSettings::Kv(KvSettings::at(member.leader, own)),
         saved.kv.unwrap_or_default(),
-    )
+    )?;
+    // The members share one machine, so the option names the first of consecutive ports.
+    if let ServiceSettings::Kv(kv) = &mut config
+        && let Some(address) = &mut kv.metrics_listen
+    {
+        let step = own.port().saturating_sub(member.leader.port()).saturating_sub(1);
+        let port = address.port().checked_add(step);
+        address.set_port(port.context("the port of metricsListen is too high for all members")?);
+    }
+    Ok(config)
 }
 
 /// Validates a file's options, and makes their paths absolute.
 fn checked(mut options: Value) -> anyhow::Result<Map<String, Value>> {
     make_absolute(
         &mut options,
-        &["/tokensFile", "/clientCaFile", "/tls/certFile", "/tls/keyFile"],
+        &[
+            "/tokensFile",
+            "/clientCaFile",
+            "/clientCrlFile",
+            "/tls/certFile",
+            "/tls/keyFile",
+        ],
     )?;
     let options: Map<String, Value> = serde_json::from_value(options)?;
     ensure!(

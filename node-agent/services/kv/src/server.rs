@@ -4,6 +4,7 @@ mod authority;
 mod http2;
 mod layers;
 mod listener;
+mod monitoring;
 #[cfg(simulation)]
 pub mod simulated;
 
@@ -131,6 +132,8 @@ impl Kv {
             };
             let own = Listener::bind(options.member_listen)
                 .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
+            let metrics_listen = layers.handles.limits.etcd().metrics_listen;
+            let monitoring = monitoring::open(metrics_listen, layers.handles.clone(), until.clone())?;
             replica.health().well(MEMBER_PORT);
             let port = LeaderPort::tcp(options.listen, replica);
             let connections =
@@ -147,6 +150,7 @@ impl Kv {
                 () = reconfigure => {}
                 () = connections.accept(&own) => {}
                 () = connections.accept_as_leader(port, options.socket.as_ref()) => {}
+                () = monitoring => {}
                 () = layers.run() => {}
                 () = until.requested() => {}
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kv_native::EdgeRouter;
-use kv_requests::peer::TokensCopy;
+use kv_requests::peer::{Login, LoginOutcome, TokensCopy};
 use kv_requests::{Handles, Upstream};
 use kv_store::{KvState, OfflineWrite, Outcome, Owner};
 use replication::{NodeId, Replica};
@@ -68,6 +68,17 @@ impl Upstream for EdgeCache {
 
     fn tokens_alarm(&self) -> Option<String> {
         self.tokens.alarm()
+    }
+
+    fn login(&self, group: u128, login: Login) -> BoxFuture<'_, Option<LoginOutcome>> {
+        Box::pin(async move {
+            let outcome = self.cache.login(login).await?;
+            if matches!(outcome, LoginOutcome::Token(_)) {
+                // The group records a token at its first login.
+                self.tokens.refresh(group).await.ok()?;
+            }
+            Some(outcome)
+        })
     }
 
     fn merge(

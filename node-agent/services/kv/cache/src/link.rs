@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::StreamExt as _;
 use kv_requests::deadline::now;
-use kv_requests::peer::{self, FeedPart, PeerRequest, PeerResponse};
+use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
 use replication::edge::UpstreamLink;
 use replication::{AskError, Leadership, NodeId, Replica, ReplyStream, same_lineage};
@@ -305,6 +305,21 @@ impl KvCacheLink {
                 None
             }
         }
+    }
+
+    /// Forwards a login. Returns `None` if no member responded. An unrelated group gets no password.
+    pub(crate) async fn login(&self, login: Login) -> Option<LoginOutcome> {
+        if self.link_state().doubts_group {
+            return None;
+        }
+        let PeerResponse::Login(outcome) = self.ask_any(&PeerRequest::Login(login)).await? else {
+            return None;
+        };
+        if matches!(outcome, LoginOutcome::Unavailable(_)) {
+            // This member may be partitioned from its quorum, so try another one next time.
+            self.fail_over();
+        }
+        Some(outcome)
     }
 
     /// Sends an idempotent request to any member that responds.

@@ -10,7 +10,8 @@ use etcd_api::etcdserverpb::auth_server::Auth;
 use etcd_api::etcdserverpb::permission::Type;
 use etcd_api::etcdserverpb::*;
 use kv_requests::access::{Grant, Level, Tokens, client_address};
-use kv_requests::users::{UserError, Users};
+use kv_requests::peer::{Login, Secret};
+use kv_requests::users::Users;
 use kv_store::auth::{self, Access, AuthChange, PasswordHash, ROOT};
 use kv_store::etcd::{End, Span};
 use tonic::{Code, Request, Response, Status};
@@ -52,7 +53,7 @@ impl Auth for EtcdService {
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
-    /// As in etcd 3.7, this needs no token.
+    /// As in etcd 3.7, this needs no token, but refuses an invalid one.
     async fn auth_status(
         &self,
         request: Request<AuthStatusRequest>,
@@ -64,6 +65,9 @@ impl Auth for EtcdService {
             .current(caller.deadline)
             .await
             .map_err(status)?;
+        if let Err(invalid @ Error::InvalidAuthToken) = self.grant(request.metadata().as_ref()) {
+            return Err(invalid.into());
+        }
         Ok(Response::new(AuthStatusResponse {
             header: Some(self.header_now()),
             enabled: auth.is_enabled || has_tokens(self),
@@ -75,32 +79,16 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
-        let caller = self.anonymous(request.metadata())?;
-        let from = client_address(request.metadata().as_ref()).to_owned();
+        let headers = request.metadata().as_ref();
+        let (deadline, from) = (self.deadline(headers), client_address(headers).to_owned());
         let AuthenticateRequest { name, password } = request.into_inner();
-        let ttl = self.handles.authenticator.token_ttl();
-        let token = match self
+        let password = Secret(password);
+        let token = self
             .handles
-            .authenticator
-            .tokens(|tokens| tokens.has(&name, &password))
-        {
-            Some(true) => password,
-            in_file => match self
-                .handles
-                .users
-                .login(&name, password, ttl, caller.deadline)
-                .await
-            {
-                Err(UserError::Disabled) if in_file.is_none() => {
-                    return Err(user_status(UserError::Disabled));
-                }
-                Err(UserError::Disabled | UserError::WrongPassword) => {
-                    base::audit::failed_login(&name, &from);
-                    return Err(Error::AuthFailed.into());
-                }
-                token => token.map_err(user_status)?,
-            },
-        };
+            .users
+            .login(Login { name, password, from }, deadline)
+            .await;
+        let token = token.map_err(user_status)?;
         Ok(Response::new(AuthenticateResponse {
             header: Some(self.header_now()),
             token,
@@ -246,7 +234,10 @@ impl Auth for EtcdService {
             .tokens(|tokens| tokens.rules(name))
             .unwrap_or_default();
         let permissions = match auth.roles.get(name) {
-            Some(_) if name == ROOT => vec![of_rule((Level::Admin, "".into()))],
+            Some(_) if name == ROOT => vec![auth::Permission {
+                span: Span::of_prefix(b""),
+                access: Access::ReadWrite,
+            }],
             Some(permissions) => permissions.clone(),
             None if rules.is_empty() => return Err(Error::RoleNotFound.into()),
             None => rules.into_iter().map(of_rule).collect(),

@@ -44,7 +44,7 @@ impl Cluster for EtcdService {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        // As in etcd, listing the members needs no token: Patroni lists them before it authenticates.
+        // As in etcd 3.6, this needs no token. etcd 3.7 asks for one, but Patroni 3.0 lists the members before it logs in.
         let caller = self.anonymous(request.metadata())?;
         if request.into_inner().linearizable {
             let barrier = self.handles.reads.barrier();

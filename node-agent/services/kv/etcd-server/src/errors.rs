@@ -5,9 +5,9 @@ use hyper::StatusCode;
 use kv_api::Refusal;
 use kv_requests::RequestError;
 use kv_requests::users::UserError;
-use kv_store::Outcome;
 use kv_store::auth::AuthError;
 use kv_store::etcd::Declined;
+use kv_store::{AlarmKind, Outcome};
 use tonic::Status;
 
 /// Converts an error of the request layer to etcd's gRPC status. [`Error::NoLeader`] tells the client that a write was
@@ -63,6 +63,8 @@ pub(crate) const fn declined(why: Declined) -> Error {
         Declined::Future => Error::FutureRev,
         Declined::LeaseExists => Error::LeaseExist,
         Declined::ForeignLease => Error::PermissionDenied,
+        Declined::Alarm(AlarmKind::NoSpace) => Error::NoSpace,
+        Declined::Alarm(AlarmKind::Corrupt) => Error::Corrupt,
         Declined::Auth(why) => match why {
             AuthError::Anonymous => Error::UserEmpty,
             AuthError::Outdated => Error::InvalidAuthToken,
@@ -89,7 +91,7 @@ pub(crate) fn user_status(error: UserError) -> Status {
         UserError::WrongPassword => Error::AuthFailed.into(),
         UserError::Unusable(why) => Status::invalid_argument(why),
         UserError::Outdated => Status::failed_precondition(error.to_string()),
-        UserError::Busy => Status::unavailable(error.to_string()),
+        UserError::Busy | UserError::Unavailable(_) => Status::unavailable(error.to_string()),
     }
 }
 

@@ -135,6 +135,7 @@ impl Kv for EtcdService {
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
         let caller = self.begin(request.metadata()).await?;
+        caller.check_root_unless_token()?;
         let compact = Change::Compact {
             revision: requests::natural(request.get_ref().revision),
         };

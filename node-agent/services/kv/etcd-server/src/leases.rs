@@ -34,7 +34,7 @@ impl Lease for EtcdService {
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
         let caller = self.begin(request.metadata()).await?;
-        check_somewhere(&caller)?;
+        check_uses_leases(&caller)?;
         let LeaseGrantRequest { ttl, id } = request.into_inner();
         if ttl > TTL_MAX {
             return Err(Error::LeaseTtlTooLarge.into());
@@ -78,7 +78,7 @@ impl Lease for EtcdService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let metadata = request.metadata().clone();
         let caller = self.begin(&metadata).await?;
-        check_somewhere(&caller)?;
+        check_uses_leases(&caller)?;
         let open = (self.until.clone(), request.into_inner());
         let asked = stream::unfold(Some(open), |open| async move {
             let (until, mut requests) = open?;
@@ -100,7 +100,7 @@ impl Lease for EtcdService {
         let kept = ended_by(kept, async { Err(leaderless.await.into()) });
         Ok(Response::new(self.while_allowed(
             &caller.grant,
-            Grant::writes_somewhere,
+            Grant::uses_leases,
             kept,
         )))
     }
@@ -182,9 +182,8 @@ async fn keep_alive(
     })
 }
 
-/// Refuses a client that has no write access to any prefix.
-fn check_somewhere(caller: &EtcdCaller) -> Result<(), Error> {
-    match caller.grant.writes_somewhere() {
+fn check_uses_leases(caller: &EtcdCaller) -> Result<(), Error> {
+    match caller.grant.uses_leases() {
         true => Ok(()),
         false => Err(Error::PermissionDenied),
     }

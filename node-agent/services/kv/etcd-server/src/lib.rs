@@ -3,13 +3,14 @@
 //!
 //! - `service`, `errors`: authentication, deadlines, headers and error codes for all calls
 //! - `requests`, `messages`, `large`: conversion from and to etcd's messages
-//! - `keys`, `watch`, `leases`, `locks`, `auth`, `cluster`, `maintenance`: the gRPC services
+//! - `keys`, `watch`, `leases`, `locks`, `auth`, `cluster`, `maintenance`, `alarms`: the gRPC services
 //! - `unary`: the fast path for calls of the `KV` service
 //! - `range_stream`: the one call that etcd 3.7 adds
 //! - `gateway`, `websocket`, `cors`: the same calls in JSON, also for browsers
 //! - `snapshot`: the store as an etcd snapshot file
 //! - `probes`, `metering`: the version, health checks and metrics
 
+mod alarms;
 mod auth;
 mod cluster;
 mod cors;
@@ -45,6 +46,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use kv_requests::Handles;
+use kv_requests::cluster::{ETCD_COMMON_VERSION as COMMON_VERSION, ETCD_VERSION as VERSION};
 use kv_requests::deadline::now;
 use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
@@ -57,16 +59,12 @@ use tonic::codegen::Service as _;
 pub use cors::has_foreign_origin;
 pub use gateway::{is_json_path, serve_json};
 use metering::count;
-pub use probes::is_probe_path;
+pub use probes::{is_probe_path, serve_probe};
 use service::EtcdService;
 pub use websocket::WebSocketSession;
 
 /// Maximum size of a message on a request stream. Such messages carry no values, and reserve no memory.
 const STREAMED_BYTES_MAX: usize = kv_requests::budget::FREE_BODY_BYTES;
-/// The etcd version that this API reports. Kubernetes uses it to detect features.
-const VERSION: &str = "3.6.7";
-/// The cluster and storage version that etcd reports at that version.
-const COMMON_VERSION: &str = "3.6.0";
 
 /// Whether a gRPC path belongs to one of etcd's services.
 #[must_use]

@@ -3,13 +3,11 @@
 use std::future::ready;
 
 use etcd_api::Error;
-use etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use etcd_api::etcdserverpb::maintenance_server::Maintenance;
 use etcd_api::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
-    HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
-    StatusResponse,
+    AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo, DowngradeRequest,
+    DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -21,33 +19,12 @@ use tonic::{Request, Response, Status};
 use crate::errors::{declined, refused, status};
 use crate::service::{EtcdCaller, EtcdService, reported};
 use crate::snapshot::{self, SnapshotContents};
-use crate::{COMMON_VERSION, VERSION, messages, requests};
+use crate::{COMMON_VERSION, VERSION, alarms, messages, requests};
 
 #[tonic::async_trait]
 impl Maintenance for EtcdService {
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        self.caller(request.metadata())?;
-        let request = request.into_inner();
-        if request.action == i32::from(AlarmAction::Activate) {
-            return Err(Status::unimplemented(
-                "alarms follow the store's state, and cannot be activated",
-            ));
-        }
-        let wanted =
-            request.alarm == i32::from(AlarmType::None) || request.alarm == i32::from(AlarmType::Nospace);
-        let is_asked = request.action == i32::from(AlarmAction::Get) && wanted;
-        let is_full = self.handles.writes.is_out_of_space();
-        if request.action == i32::from(AlarmAction::Deactivate) && wanted {
-            self.handles.writes.disarm_alarm();
-        }
-        let alarm = AlarmMember {
-            member_id: self.replica().id(),
-            alarm: AlarmType::Nospace.into(),
-        };
-        Ok(Response::new(AlarmResponse {
-            header: Some(self.header_now()),
-            alarms: (is_asked && is_full).then_some(alarm).into_iter().collect(),
-        }))
+        alarms::serve(self, request).await.map(Response::new)
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
@@ -59,15 +36,9 @@ impl Maintenance for EtcdService {
         };
         let applied = *replica.applied().borrow();
         let (used, past) = replica.local(|state| (state.used(), state.past_bytes()));
-        let members = replica.members();
-        let own = members.iter().find(|member| member.id == replica.id());
         let mut errors = Vec::from_iter(leader.is_none().then(|| Error::NoLeader.text().to_owned()));
-        errors.extend(
-            self.handles
-                .writes
-                .is_out_of_space()
-                .then(|| format!("memberID:{} alarm:NOSPACE ", replica.id())),
-        );
+        let alarms = self.handles.writes.alarms().into_iter();
+        errors.extend(alarms.map(|alarm| format!("memberID:{} alarm:{} ", alarm.member, alarm.kind.name())));
         Ok(Response::new(StatusResponse {
             header: Some(self.header_now()),
             version: VERSION.to_owned(),
@@ -79,7 +50,7 @@ impl Maintenance for EtcdService {
             raft_applied_index: applied,
             errors,
             db_size_in_use: messages::signed(used.max(1)),
-            is_learner: own.is_some_and(|member| !member.voter),
+            is_learner: self.handles.cluster.is_learner(),
             storage_version: COMMON_VERSION.to_owned(),
             db_size_quota: messages::signed(self.handles.limits.quota_bytes()),
             downgrade_info: Some(DowngradeInfo::default()),
@@ -91,10 +62,9 @@ impl Maintenance for EtcdService {
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        self.caller(request.metadata())?;
-        Ok(Response::new(DefragmentResponse {
-            header: Some(self.header_now()),
-        }))
+        self.caller(request.metadata())?.check_root_unless_token()?;
+        // etcd sends no header either.
+        Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {

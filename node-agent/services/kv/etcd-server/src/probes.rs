@@ -1,12 +1,17 @@
 //! etcd's endpoints for monitoring: its version, health checks and metrics. They need no token.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use hyper::{Request, Response, StatusCode, Uri};
+use kv_requests::Handles;
+use kv_requests::budget::EvictionSignal;
 use kv_requests::deadline::Deadline;
-use kv_transport::http::{HttpResponse, JSON, complete};
+use kv_store::AlarmKind;
+use kv_transport::http::{ConnectionSignals, HttpResponse, JSON, complete};
+use replication::Shutdown;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
@@ -32,58 +37,168 @@ pub fn is_probe_path(path: &str) -> bool {
 }
 
 pub(crate) fn is_path(path: &str) -> bool {
-    matches!(
-        path,
-        "/version"
-            | "/metrics"
-            | "/health"
-            | "/readyz"
-            | "/livez"
-            | "/readyz/linearizable_read"
-            | "/readyz/serializable_read"
-            | "/livez/serializable_read"
-    )
+    matches!(path, "/version" | "/metrics" | "/health") || checks_of(path).is_some()
 }
 
-/// Serves a path that [`is_path`] accepts. A member without a leader is not healthy, but it is live, because it still serves
-/// local reads.
+/// One check of `/readyz` or `/livez`.
+#[derive(Clone, Copy)]
+enum Check {
+    DataCorruption,
+    SerializableRead,
+    LinearizableRead,
+    NonLearner,
+}
+
+impl Check {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::DataCorruption => "data_corruption",
+            Self::SerializableRead => "serializable_read",
+            Self::LinearizableRead => "linearizable_read",
+            Self::NonLearner => "non_learner",
+        }
+    }
+
+    /// Why the check fails.
+    async fn fault(self, service: &EtcdService) -> Option<&'static str> {
+        match self {
+            Self::DataCorruption => {
+                let mut alarms = service.handles.writes.alarms().into_iter();
+                let is_corrupt = alarms.any(|alarm| alarm.kind == AlarmKind::Corrupt);
+                is_corrupt.then_some("alarm activated: CORRUPT")
+            }
+            // A member without a leader is live, because it still serves local reads.
+            Self::SerializableRead => None,
+            Self::LinearizableRead => read_fault(service).await.map(|(_, line)| line),
+            Self::NonLearner => service
+                .handles
+                .cluster
+                .is_learner()
+                .then_some("this member is a learner"),
+        }
+    }
+}
+
+/// The checks of a path. Unlike in etcd, a learner serves all requests, so `/readyz` does not include `non_learner`.
+fn checks_of(path: &str) -> Option<&'static [Check]> {
+    Some(match path {
+        // The read comes first, because it may apply an alarm.
+        "/readyz" => &[
+            Check::LinearizableRead,
+            Check::SerializableRead,
+            Check::DataCorruption,
+        ],
+        "/readyz/linearizable_read" => &[Check::LinearizableRead],
+        "/readyz/data_corruption" => &[Check::DataCorruption],
+        "/readyz/non_learner" => &[Check::NonLearner],
+        "/livez" | "/livez/serializable_read" | "/readyz/serializable_read" => &[Check::SerializableRead],
+        _ => return None,
+    })
+}
+
+/// Serves a request to the port that has only the version, the metrics and the health checks.
+pub async fn serve_probe(handles: Arc<Handles>, until: Shutdown, uri: &Uri) -> HttpResponse {
+    let eviction = EvictionSignal::default();
+    serve(
+        &EtcdService::new(handles, ConnectionSignals { until, eviction }),
+        uri,
+    )
+    .await
+}
+
+/// Serves the paths that [`is_path`] accepts.
 pub(crate) async fn serve(service: &EtcdService, uri: &Uri) -> HttpResponse {
-    let (path, has) = (uri.path(), |pair| {
-        uri.query().unwrap_or_default().split('&').any(|one| one == pair)
-    });
-    let fault = match path {
-        "/version" => {
+    let query = Query(uri.query().unwrap_or_default());
+    match (uri.path(), checks_of(uri.path())) {
+        (_, Some(checks)) => run_checks(service, checks, query).await,
+        ("/health", _) => health(service, query).await,
+        ("/version", _) => {
             let versions = format!(
                 r#"{{"etcdserver":"{VERSION}","etcdcluster":"{COMMON_VERSION}","storage":"{COMMON_VERSION}"}}"#
             );
-            return complete(StatusCode::OK, JSON, versions);
+            complete(StatusCode::OK, JSON, versions)
         }
-        "/metrics" => {
-            return match service
-                .handles
-                .etcd_metrics
-                .render(&service.handles, resident_bytes())
-            {
-                Ok(text) => complete(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
-                Err(error) => complete(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
-            };
-        }
-        // Liveness probes that were written before etcd had `/livez` use this instead. A restart frees no space.
-        "/health" if has("serializable=true") => None,
-        "/health" if !has("exclude=NOSPACE") && service.handles.writes.is_out_of_space() => {
-            Some(("ALARM NOSPACE", ""))
-        }
-        "/health" | "/readyz" | "/readyz/linearizable_read" => read_fault(service).await,
-        _ => None,
+        ("/metrics", _) => match service.handles.etcd_metrics.render(&service.handles) {
+            Ok(text) => complete(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
+            Err(error) => complete(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
+        },
+        _ => complete(
+            StatusCode::NOT_FOUND,
+            TEXT,
+            "this port has only /metrics, /health, /livez, /readyz and /version\n",
+        ),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Query<'a>(&'a str);
+
+impl<'a> Query<'a> {
+    /// The values of the parameter `name`.
+    fn values(self, name: &str) -> impl Iterator<Item = &'a str> {
+        let pairs = self
+            .0
+            .split('&')
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.filter_map(move |(key, value)| (key == name).then_some(value))
+    }
+
+    fn has(self, name: &str, value: &str) -> bool {
+        self.values(name).any(|given| given == value)
+    }
+}
+
+async fn health(service: &EtcdService, query: Query<'_>) -> HttpResponse {
+    // Liveness probes that were written before etcd had `/livez` use this instead. A restart ends no alarm.
+    let fault = if query.has("serializable", "true") {
+        None
+    } else {
+        let unreadable = read_fault(service).await.map(|(reason, _)| reason.to_owned());
+        let mut alarms = service
+            .handles
+            .writes
+            .alarms()
+            .into_iter()
+            .map(|alarm| alarm.kind.name());
+        let alarm = alarms.find(|name| !query.has("exclude", name));
+        alarm.map(|name| format!("ALARM {name}")).or(unreadable)
     };
-    let (status, (reason, line)) = fault.map_or((StatusCode::OK, ("", "ok")), |fault| {
-        (StatusCode::SERVICE_UNAVAILABLE, fault)
-    });
-    let body = match path {
-        "/health" => format!(r#"{{"health":"{}","reason":"{reason}"}}"#, fault.is_none()),
-        _ => format!("{line}\n"),
+    let (is_healthy, reason) = (fault.is_none(), fault.unwrap_or_default());
+    complete(
+        status_of(is_healthy),
+        TEXT,
+        format!(r#"{{"health":"{is_healthy}","reason":"{reason}"}}"#),
+    )
+}
+
+/// As in etcd, the response lists the checks if one fails, or with `?verbose`.
+async fn run_checks(service: &EtcdService, checks: &[Check], query: Query<'_>) -> HttpResponse {
+    let (mut list, mut all_pass) = (String::new(), true);
+    for check in checks {
+        let name = check.name();
+        if query.has("exclude", name) {
+            continue;
+        }
+        let fault = check.fault(service).await;
+        all_pass &= fault.is_none();
+        list += &fault.map_or_else(
+            || format!("[+]{name} ok\n"),
+            |why| format!("[-]{name} failed: {why}\n"),
+        );
+    }
+    let body = match (all_pass, query.values("verbose").next()) {
+        (true, None) => "ok\n".to_owned(),
+        (true, Some(_)) => list + "ok\n",
+        (false, _) => list,
     };
-    complete(status, TEXT, body)
+    complete(status_of(all_pass), TEXT, body)
+}
+
+const fn status_of(is_healthy: bool) -> StatusCode {
+    match is_healthy {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    }
 }
 
 /// Makes a linearizable read. Returns why it fails, as `/health` and as `/readyz` say it.
@@ -107,7 +222,7 @@ async fn read_fault(service: &EtcdService) -> Option<(&'static str, &'static str
         .map(|_| ("RANGE ERROR:context deadline exceeded", "the read timed out"))
 }
 
-/// Serves `grpc.health.v1.Health`, which agrees with `/readyz`.
+/// Serves `grpc.health.v1.Health`, which agrees with `/readyz/linearizable_read`.
 pub(crate) async fn grpc_health(
     service: EtcdService,
     request: Request<Body>,
@@ -173,12 +288,4 @@ impl Health for EtcdService {
         });
         Ok(tonic::Response::new(Box::pin(changes)))
     }
-}
-
-fn resident_bytes() -> u64 {
-    // proc(5): `VmRSS:     1234 kB`.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = resident.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or_default() * 1024
 }

@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::{Refusal, RequestOptions};
-use kv_requests::access::{self, ETCD_TOKEN, Grant, ended_by};
+use kv_requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, ended_by};
 use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::deadline::Deadline;
 use kv_requests::history::HistoryError;
@@ -66,6 +66,14 @@ impl EtcdCaller {
             grant: &self.grant,
             deadline: self.deadline,
             awaits_apply: !self.terms.local,
+        }
+    }
+
+    /// Refuses a call that etcd reserves for the role `root`. The entries of a tokens file have rules of their own.
+    pub(crate) fn check_root_unless_token(&self) -> Result<(), Error> {
+        match (self.grant.is_user() || self.grant.is_guest()) && !self.grant.is_administrator() {
+            true => Err(Error::PermissionDenied),
+            false => Ok(()),
         }
     }
 
@@ -136,7 +144,7 @@ impl EtcdService {
     pub(crate) fn anonymous(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
         if self.handles.cluster.is_edge_cache() {
             return Err(Status::unimplemented(
-                "an edge cache does not serve etcd's API: connect to a member of its group",
+                "an edge cache serves only the login of etcd's API: connect to a member of its group",
             ));
         }
         Ok(EtcdCaller {
@@ -149,7 +157,7 @@ impl EtcdService {
     /// Authenticates the client of a call that touches keys. The first such call enables the MVCC history.
     pub(crate) async fn begin(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
         let caller = match self.caller(metadata) {
-            Ok(caller) if !caller.grant.ignores_credential() => caller,
+            Ok(caller) if !caller.grant.ignores_credential() && !caller.grant.is_guest() => caller,
             _ if self.handles.users.may_be_stale() => Box::pin(self.caller_once_current(metadata)).await?,
             judged => judged?,
         };
@@ -200,7 +208,7 @@ impl EtcdService {
     }
 
     /// Looks up the client's rights. Its token is in etcd's `token` metadata or in the `Authorization` header.
-    fn grant(&self, headers: &HeaderMap) -> Result<Grant, Error> {
+    pub(crate) fn grant(&self, headers: &HeaderMap) -> Result<Grant, Error> {
         let given = headers.get(ETCD_TOKEN).or_else(|| headers.get(AUTHORIZATION));
         let mut asked = HeaderMap::new();
         if let Some(given) = given {
@@ -212,11 +220,20 @@ impl EtcdService {
             };
             let header = HeaderValue::from_bytes(&header).map_err(|_| Error::InvalidAuthToken)?;
             asked.insert(AUTHORIZATION, header);
+            // A refused token is logged with the client's address.
+            asked.extend(
+                headers
+                    .get(CLIENT_ADDRESS)
+                    .map(|from| (CLIENT_ADDRESS, from.clone())),
+            );
         }
-        self.handles.authenticator.grant(&asked).map_err(|_| match given {
-            Some(_) => Error::InvalidAuthToken,
-            None => Error::UserEmpty,
-        })
+        self.handles
+            .authenticator
+            .grant_or_guest(&asked)
+            .map_err(|_| match given {
+                Some(_) => Error::InvalidAuthToken,
+                None => Error::UserEmpty,
+            })
     }
 
     /// Ends a stream with an error once the client's token is removed, or its rights no longer satisfy `allows`.
@@ -271,7 +288,7 @@ impl EtcdService {
     }
 
     /// The deadline for a call, which leaves time to send the response.
-    fn deadline(&self, headers: &HeaderMap) -> Deadline {
+    pub(crate) fn deadline(&self, headers: &HeaderMap) -> Deadline {
         let given = headers.get("grpc-timeout").and_then(timeout);
         let mut timeout = given.map_or(TIMEOUT, usable);
         if needs_leader(headers) && self.handles.cluster.leader().is_none() {

@@ -21,7 +21,7 @@ use kv_transport::outgoing::Outgoing;
 use kv_transport::outgoing::protobuf::streamed_all;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::errors::status;
 use crate::service::EtcdService;
@@ -51,7 +51,16 @@ impl Watch for EtcdService {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let caller = self.begin(request.metadata()).await?;
+        let caller = match self.begin(request.metadata()).await {
+            Ok(caller) => caller,
+            Err(status) => {
+                let mut of_tokens = [Error::UserEmpty, Error::InvalidAuthToken].into_iter();
+                let why = of_tokens
+                    .find(|why| why.text() == status.message())
+                    .ok_or(status)?;
+                return Ok(Response::new(refuse_all(self.clone(), request, why)));
+            }
+        };
         self.require_leader(request.metadata()).await?;
         let watches = self
             .handles
@@ -85,12 +94,71 @@ impl Watch for EtcdService {
         });
         // If the client's token is removed, the whole stream ends. If the token only loses access to a prefix,
         // `StreamDriver` cancels just the watches under that prefix.
-        Ok(streamed_all(self.while_allowed(
-            &caller.grant,
-            |_| true,
-            responses.boxed(),
-        )))
+        let responses = self.while_allowed(&caller.grant, |_| true, responses.boxed());
+        Ok(streamed_all(
+            responses.map(|response| response.map_err(resumable)).boxed(),
+        ))
     }
+}
+
+/// Makes the end of a stream whose token is missing or outdated resumable. After `Unavailable`, etcd's client logs in again
+/// and resumes its watches. After `Unauthenticated` it gives them up.
+fn resumable(status: Status) -> Status {
+    match status.code() {
+        Code::Unauthenticated => Status::unavailable(status.message()),
+        _ => status,
+    }
+}
+
+/// The reason for a watch that is refused for the client's rights. etcd sends the text of the gRPC error, and its clients
+/// compare that.
+fn denial(why: Error) -> String {
+    format!("rpc error: code = {:?} desc = {why}", why.code())
+}
+
+fn refusal(service: &EtcdService, cancel_reason: String) -> WatchResponse {
+    WatchResponse {
+        header: Some(service.header_now()),
+        watch_id: NO_WATCH,
+        created: true,
+        canceled: true,
+        cancel_reason,
+        ..WatchResponse::default()
+    }
+}
+
+/// Serves the stream of a client without a valid token. As in etcd, it opens, and each watch is refused.
+fn refuse_all(
+    service: EtcdService,
+    request: Request<Streaming<WatchRequest>>,
+    why: Error,
+) -> BoxStream<'static, Result<WatchResponse, Status>> {
+    let (metadata, _, requests) = request.into_parts();
+    let refusals = stream::try_unfold(
+        (service, metadata, requests),
+        move |(service, metadata, mut requests)| async move {
+            loop {
+                let request = tokio::select! {
+                    request = requests.message() => request?,
+                    () = service.until.requested() => return Err(Error::Stopped.into()),
+                };
+                let reason = match request.map(|request| request.request_union) {
+                    None => return Ok(None),
+                    Some(Some(RequestUnion::CreateRequest(create))) if create.start_revision < 0 => {
+                        Error::Compacted.to_string()
+                    }
+                    // Authentication has been disabled, or this member has learnt of the token.
+                    Some(Some(RequestUnion::CreateRequest(_))) if service.caller(&metadata).is_ok() => {
+                        return Err(resumable(Error::InvalidAuthToken.into()));
+                    }
+                    Some(Some(RequestUnion::CreateRequest(_))) => denial(why),
+                    Some(_) => continue,
+                };
+                return Ok(Some((refusal(&service, reason), (service, metadata, requests))));
+            }
+        },
+    );
+    refusals.boxed()
 }
 
 /// Handles the requests of one stream and sends its responses.
@@ -239,15 +307,7 @@ impl StreamDriver {
         let revision = self.revision();
         let cursor = match self.cursor(&request, revision) {
             Ok(cursor) => cursor,
-            Err(reason) => {
-                let refused = WatchResponse {
-                    created: true,
-                    canceled: true,
-                    cancel_reason: reason.to_owned(),
-                    ..self.response(revision, NO_WATCH)
-                };
-                return self.send(refused).await;
-            }
+            Err(reason) => return self.send(refusal(&self.service, reason)).await,
         };
         let id = match request.watch_id {
             0 => {
@@ -286,7 +346,7 @@ impl StreamDriver {
     }
 
     /// Validates a create request. The error is the reason for the client.
-    fn cursor(&self, request: &WatchCreateRequest, revision: u64) -> Result<WatchCursor, &'static str> {
+    fn cursor(&self, request: &WatchCreateRequest, revision: u64) -> Result<WatchCursor, String> {
         // In a watch, an empty key means the smallest key.
         let key = if request.key.is_empty() {
             &b"\0"[..]
@@ -298,21 +358,23 @@ impl StreamDriver {
             end: match &request.range_end[..] {
                 [] => End::Here,
                 [0] => End::Nowhere,
-                end if end <= key => return Err(EMPTY_RANGE),
                 end => End::Before(Key::from(end)),
             },
         };
         if request.start_revision < 0 {
-            return Err(Error::Compacted.text());
+            return Err(Error::Compacted.to_string());
         }
         if !self.grant.allows_span(Level::Read, &span) {
-            return Err(Error::PermissionDenied.text());
+            return Err(denial(Error::PermissionDenied));
+        }
+        if matches!(&span.end, End::Before(end) if *end <= span.key) {
+            return Err(EMPTY_RANGE.to_owned());
         }
         if request.watch_id != 0 && self.watches.cursor(request.watch_id).is_some() {
-            return Err(DUPLICATE_ID);
+            return Err(DUPLICATE_ID.to_owned());
         }
         if self.watches.len() >= WATCHES_MAX {
-            return Err(TOO_MANY);
+            return Err(TOO_MANY.to_owned());
         }
         let has_filter = |filter: FilterType| request.filters.contains(&filter.into());
         Ok(WatchCursor {

@@ -130,6 +130,7 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
             StatusCode::FORBIDDEN,
             ": grant one of your own with POST /v1/leases",
         ),
+        RequestError::Declined(Declined::Alarm(_)) => refuse(StatusCode::INSUFFICIENT_STORAGE),
         RequestError::Declined(Declined::Auth(AuthError::Denied)) => refuse(StatusCode::FORBIDDEN),
         RequestError::Declined(Declined::Auth(_)) => refuse(StatusCode::UNAUTHORIZED),
         RequestError::Declined(_) => Ok(ApiResponse::default()),

@@ -117,6 +117,8 @@ pub struct Grant {
     /// Set at an edge cache that does not know its group's tokens. A member must then authorize and execute the
     /// request.
     is_unverified: bool,
+    /// Set for a trusted certificate whose name is neither a user nor a token. It has no rights.
+    is_guest: bool,
     /// The credential that an edge cache forwards to a member; `None` on members.
     authorization: Option<Authorization>,
     /// The generation of the tokens that granted these rights; `None` if no client was authenticated.
@@ -165,6 +167,7 @@ impl Grant {
         granted: None,
         credential: None,
         is_unverified: false,
+        is_guest: false,
         authorization: None,
         generation: None,
     };
@@ -188,6 +191,27 @@ impl Grant {
     /// Whether this is [`Grant::of_member`]. Every client with rights has a credential.
     fn is_of_member(&self) -> bool {
         self.credential.is_none() && self.granted.is_some() && self.owner() == Self::of_member().owner()
+    }
+
+    /// The grant of a trusted certificate whose name is neither a user nor a token.
+    fn of_guest(name: &Arc<str>) -> Self {
+        let rights = TokenRights {
+            name: name.to_string(),
+            owner: Owner::of("\0guest"),
+            rules: Vec::new(),
+            users: None,
+        };
+        Self {
+            granted: Some(rights),
+            is_guest: true,
+            ..Self::unrestricted(Some(&Credential::Certificate(name.clone())))
+        }
+    }
+
+    /// Whether the client has only shown a trusted certificate whose name is unknown. etcd's API admits it without rights.
+    #[must_use]
+    pub const fn is_guest(&self) -> bool {
+        self.is_guest
     }
 
     /// Whether the client is a user of etcd's Auth API, and not a name in the tokens file.
@@ -326,6 +350,21 @@ impl Grant {
             .is_none_or(|granted| granted.allows_somewhere(Level::Write))
     }
 
+    /// Whether the client may grant leases. As in etcd every user may, but a token must be able to write a key.
+    #[must_use]
+    pub fn uses_leases(&self) -> bool {
+        self.granted
+            .as_ref()
+            .is_none_or(|granted| granted.users.is_some())
+            || self.writes_somewhere()
+    }
+
+    /// Whether etcd 3.7 would refuse to list a lease or its keys: the client is a user, and may not read one of the keys.
+    pub(crate) fn is_denied_lease(&self, state: &KvState, lease: u64) -> bool {
+        self.user()
+            .is_some_and(|(user, _)| state.auth().is_enabled && !state.user_may_read_lease(user, lease))
+    }
+
     /// The prefixes that the client may write.
     pub(crate) fn writable(&self) -> Vec<Arc<str>> {
         match &self.granted {
@@ -400,7 +439,7 @@ impl Grant {
         match need {
             Need::Read(span) => self.check_span(Level::Read, span),
             Need::Write(span) => self.check_span(Level::Write, span),
-            Need::WriteSomewhere => self.refuse_unless(self.writes_somewhere(), Level::Write, ""),
+            Need::WriteSomewhere => self.refuse_unless(self.uses_leases(), Level::Write, ""),
             Need::Admin => self.check(Level::Admin, ""),
         }
     }

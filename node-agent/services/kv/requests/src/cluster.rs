@@ -15,6 +15,10 @@ use crate::access::Authenticator;
 use crate::peer::{self, PeerRequest, PeerResponse};
 pub use peer_server::PeerServer;
 
+/// The etcd version that members report. Kubernetes uses it to detect features.
+pub const ETCD_VERSION: &str = "3.6.7";
+/// The cluster and storage version that etcd reports at that version.
+pub const ETCD_COMMON_VERSION: &str = "3.6.0";
 /// How long a member may take to report its client endpoint.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -72,6 +76,13 @@ impl Cluster {
             Leadership::Leader { .. } => Some(self.replica.id()),
             Leadership::Follower { leader } => leader.filter(|_| self.replica.is_current()),
         }
+    }
+
+    /// Whether this member is in its group without a vote.
+    #[must_use]
+    pub fn is_learner(&self) -> bool {
+        let (members, own) = (self.replica.members(), self.replica.id());
+        members.iter().any(|member| member.id == own && !member.voter)
     }
 
     /// This member's client endpoint.

@@ -144,7 +144,7 @@ pub fn start(
         replica.clone(),
         proposer.clone(),
         outbox.clone(),
-        upstream,
+        upstream.clone(),
         limits.clone(),
     );
     let renewals = Renewals::start(leader.clone(), tasks);
@@ -156,7 +156,13 @@ pub fn start(
         limits.clone(),
     );
     let writes = Arc::new(writes);
-    let users = Users::new(leader.clone(), barrier.clone(), batcher.clone(), writes.clone());
+    let users = Users::new(
+        (leader.clone(), batcher.clone()),
+        barrier.clone(),
+        writes.clone(),
+        authenticator.clone(),
+        upstream,
+    );
     let history = Arc::new(MvccHistory::new(
         barrier.clone(),
         batcher.clone(),
@@ -173,7 +179,7 @@ pub fn start(
         tasks.clone(),
     );
     let background = MemberTasks {
-        peers: PeerServer::new(leader.clone(), bus.local(), authenticator.clone()),
+        peers: PeerServer::new(leader.clone(), bus.local(), authenticator.clone(), users.clone()),
         session: parts.session,
         writes: writes.clone(),
         expiry: Expiry::new(leader, batcher),

@@ -7,6 +7,7 @@ pub(crate) mod timers;
 use std::sync::Arc;
 
 use kv_api::{ApiResponse, Row};
+use kv_store::auth::AuthError;
 use kv_store::etcd::{Declined, Span};
 use kv_store::{Key, KvState, Owner};
 use replication::Replica;
@@ -21,6 +22,8 @@ use renewals::Renewals;
 pub const ETCD_IDS_ABOVE: u64 = 1 << 40;
 /// The list of a lease's keys ends once its keys and values reach this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
+
+const DENIED: RequestError = RequestError::Declined(Declined::Auth(AuthError::Denied));
 
 /// The number above which the group with this UUID chooses lease and session IDs. A client may keep a lease of a store
 /// that was then rebuilt empty, and must not renew another client's lease under that ID.
@@ -124,7 +127,7 @@ impl Leases {
     /// client may read.
     ///
     /// # Errors
-    /// When the lease belongs to another token, or the deadline passes.
+    /// When the lease belongs to another token, a user may not read one of the keys, or the deadline passes.
     pub async fn inspect(
         &self,
         id: u64,
@@ -133,6 +136,9 @@ impl Leases {
     ) -> Result<Fetched<Option<LeaseInfo>>, RequestError> {
         let read = |state: &KvState| {
             check_owner(state, id, requester.grant)?;
+            if with_keys && requester.grant.is_denied_lease(state, id) {
+                return Err(DENIED);
+            }
             let keys = |all| if with_keys { all } else { Vec::new() };
             Ok(lookup(state, id).map(|lease| LeaseInfo {
                 keys: keys(lease.keys),
@@ -160,16 +166,24 @@ impl Leases {
     /// The IDs of all leases that the client may see.
     ///
     /// # Errors
-    /// When the deadline passes.
+    /// When a user may not read all their keys, or the deadline passes.
     pub async fn list(&self, requester: Requester<'_>) -> Result<Fetched<Vec<u64>>, RequestError> {
         let read = |state: &KvState| {
             let mut leases = state.lease_ids();
             leases.retain(|lease| requester.grant.may_inspect(state, *lease));
-            leases
+            let is_denied = |lease: &u64| requester.grant.is_denied_lease(state, *lease);
+            match requester.grant.is_guest() || leases.iter().any(is_denied) {
+                true => Err(DENIED),
+                false => Ok(leases),
+            }
         };
         // The response holds a second copy of the list.
-        let memory = |leases: &Vec<u64>| 2 * size_of_val(&leases[..]);
-        self.barrier.fetch(requester.deadline, read, memory).await
+        let memory =
+            |leases: &Result<Vec<u64>, _>| leases.as_ref().map_or(0, |all| 2 * size_of_val(&all[..]));
+        self.barrier
+            .fetch(requester.deadline, read, memory)
+            .await?
+            .transpose()
     }
 
     /// Milliseconds left until `expires_ms`, by this member's clock.

@@ -1,5 +1,7 @@
 //! The options of the request layer that may change while the member runs.
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +49,12 @@ pub struct EtcdSettings {
     pub cors_origins: Vec<String>,
     /// How long a user's token is valid after the login; `None` until the password changes.
     pub user_token_ttl: Option<Duration>,
+    /// If there are any, a client's certificate must be valid for one of these host names or IP addresses.
+    pub allowed_client_hostnames: Vec<String>,
+    /// The revocation lists of the client CAs. Only the value at the start counts.
+    pub client_crl_file: Option<PathBuf>,
+    /// The plain HTTP port for metrics and probes. Only the value at the start counts.
+    pub metrics_listen: Option<SocketAddr>,
 }
 
 impl Default for EtcdSettings {
@@ -59,6 +67,9 @@ impl Default for EtcdSettings {
             client_url: None,
             cors_origins: Vec::new(),
             user_token_ttl: None,
+            allowed_client_hostnames: Vec::new(),
+            client_crl_file: None,
+            metrics_listen: None,
         }
     }
 }

@@ -170,7 +170,7 @@ impl Locks {
             0 => self.grant_lease(requester).await?,
             lease => lease,
         };
-        let mut revoked = pin!(self.authenticator.revoked(requester.grant, may_write));
+        let mut revoked = pin!(self.authenticator.right_lost(requester.grant, may_write));
         let attempt = tokio::select! {
             biased;
             refusal = &mut revoked => return Err(RequestError::Denied(refusal).into()),

@@ -1,6 +1,7 @@
 //! The Prometheus metrics of the service.
 
 mod etcd;
+mod process;
 mod raft;
 
 use std::time::Duration;
@@ -186,7 +187,7 @@ pub const fn outcome(answer: &ApiResponse) -> &'static str {
     }
 }
 
-/// Gauges of the outbox and the access files. They are computed on each scrape.
+/// Gauges of the outbox and the access files, and the metrics under etcd's names. They are computed on each scrape.
 struct StatusGauges {
     status: StatusHandle,
     pending: IntGauge,
@@ -238,6 +239,12 @@ impl Collector for StatusGauges {
                 .and_then(Authenticator::alarm)
                 .is_some(),
         ));
-        self.all().into_iter().flat_map(Collector::collect).collect()
+        let handles = self
+            .status
+            .handles()
+            .filter(|handles| !handles.cluster.is_edge_cache());
+        let of_etcd = handles.and_then(|handles| handles.etcd_metrics.gather(&handles).ok());
+        let own = self.all().into_iter().flat_map(Collector::collect);
+        own.chain(of_etcd.into_iter().flatten()).collect()
     }
 }

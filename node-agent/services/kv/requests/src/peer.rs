@@ -4,6 +4,7 @@
 //! Members of different versions use this wire format during a rolling upgrade, so only append variants and fields.
 
 mod feed;
+mod login;
 mod tokens;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Authorization;
 pub use feed::{FeedPart, FeedRequest, FeedScope, FeedStep};
+pub use login::{Login, LoginOutcome, Secret};
 pub use tokens::{GroupTokens, TokensCopy};
 
 /// A request to a member. The first three variants are for the leader; any member serves the others.
@@ -61,6 +63,8 @@ pub enum PeerRequest {
     Leases(Vec<LeaseQuery>),
     /// Waits until the recipient has applied this log index.
     AwaitApplied(u64),
+    /// Logs a client of an edge cache in. Older members cannot decode this request.
+    Login(Login),
 }
 
 /// A request about one lease.
@@ -177,6 +181,8 @@ pub enum PeerResponse {
     },
     /// For [`PeerRequest::Leases`]: the status of each lease, in order.
     Leases(Vec<LeaseStatus>),
+    /// For [`PeerRequest::Login`].
+    Login(LoginOutcome),
 }
 
 /// Why a command was not appended to the log.

@@ -1,11 +1,12 @@
 //! What the status page and the metrics read from a running service.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use kv_store::KvState;
 use replication::Replica;
 
+use crate::Handles;
 use crate::access::Authenticator;
 use crate::outbox::Outbox;
 
@@ -17,7 +18,10 @@ const CHARS_SHOWN: usize = 200;
 /// Gives the status page and the metrics access to the outbox and the authenticator. Empty until the service has
 /// started. Clones share the state.
 #[derive(Clone, Default)]
-pub struct StatusHandle(Arc<OnceLock<(Outbox, Authenticator)>>);
+pub struct StatusHandle(
+    Arc<OnceLock<(Outbox, Authenticator)>>,
+    Arc<OnceLock<Weak<Handles>>>,
+);
 
 impl std::fmt::Debug for StatusHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -29,6 +33,15 @@ impl StatusHandle {
     /// Fills the handle. Only the first call has an effect.
     pub(crate) fn set(&self, outbox: Outbox, authenticator: Authenticator) {
         self.0.set((outbox, authenticator)).ok();
+    }
+
+    /// Lets the admin port show the metrics under etcd's names. Only the first call has an effect.
+    pub fn set_handles(&self, handles: &Arc<Handles>) {
+        self.1.set(Arc::downgrade(handles)).ok();
+    }
+
+    pub(crate) fn handles(&self) -> Option<Arc<Handles>> {
+        self.1.get()?.upgrade()
     }
 
     /// The number and total size of the queued offline writes, and any alarm about them; see [`Outbox::summary`].

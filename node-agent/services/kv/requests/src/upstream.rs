@@ -7,7 +7,7 @@ use kv_store::{OfflineWrite, Outcome, Owner};
 use replication::NodeId;
 use tokio::sync::watch;
 
-use crate::peer::TokensCopy;
+use crate::peer::{Login, LoginOutcome, TokensCopy};
 
 /// The group that an edge cache mirrors. Implemented by the crate `kv-cache`.
 pub trait Upstream: Send + Sync {
@@ -22,6 +22,10 @@ pub trait Upstream: Send + Sync {
 
     /// Why the group's tokens are not fully enforced here; `None` if they are.
     fn tokens_alarm(&self) -> Option<String>;
+
+    /// Logs a client in at a member of the group with the UUID `group`. A token is in force here when this returns. Returns
+    /// `None` if no member responded.
+    fn login(&self, group: u128, login: Login) -> BoxFuture<'_, Option<LoginOutcome>>;
 
     /// Asks the group to merge queued offline writes. Returns `None` if no member reported the outcome.
     fn merge(&self, member: NodeId, writes: Vec<(Owner, OfflineWrite)>) -> BoxFuture<'_, Option<Outcome>>;

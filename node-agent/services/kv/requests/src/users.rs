@@ -18,16 +18,16 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::access::TokenDigest;
 use crate::access::expiring::Signer;
+use crate::access::{Authenticator, TokenDigest};
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, wait_before_retry};
 use crate::consensus::may_write_format_5;
 use crate::deadline::{Deadline, reached};
-use crate::peer::PeerRequest;
+use crate::peer::{Login, LoginOutcome, PeerRequest, Secret};
 use crate::reads::ReadBarrier;
 use crate::writes::Writes;
-use crate::{RequestError, Requester};
+use crate::{RequestError, Requester, Upstream};
 
 /// The bcrypt cost of new passwords, as in etcd: about 0.1 s.
 const COST: u32 = 10;
@@ -35,8 +35,13 @@ const COST: u32 = 10;
 const COST_MAX: u32 = 16;
 /// bcrypt ignores the bytes of a password beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Maximum number of passwords that a member hashes at a time. Further logins wait until their deadlines.
-const HASHES_MAX: usize = 2;
+/// A member hashes passwords on half of its cores, within these bounds. Further logins wait until their deadlines.
+const HASHES_MIN: usize = 2;
+const HASHES_MAX: usize = if cfg!(simulation) { HASHES_MIN } else { 32 };
+/// How long a login waits for this member to catch up on users. It then continues without a quorum.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
+/// How long a member may take for an edge cache's login.
+const FORWARDED_LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the response to a change waits for the other members to apply it.
 const SPREAD_WAIT: Duration = Duration::from_millis(500);
 
@@ -61,30 +66,41 @@ pub enum UserError {
     /// The member is hashing too many passwords.
     #[error("this member is busy with other logins: retry")]
     Busy,
+    /// An edge cache has got no decision on a login from its group.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
-/// Serves the requests about users and roles.
+/// Serves the requests about users and roles. Clones share the limit on hashing.
+#[derive(Clone)]
 pub struct Users {
     leader: Arc<LeaderClient>,
     barrier: Arc<ReadBarrier>,
     batcher: Batcher,
     writes: Arc<Writes>,
+    authenticator: Authenticator,
+    /// On an edge cache, the group that checks passwords.
+    upstream: Option<Arc<dyn Upstream>>,
     hashing: Arc<Semaphore>,
 }
 
 impl Users {
     pub(crate) fn new(
-        leader: Arc<LeaderClient>,
+        (leader, batcher): (Arc<LeaderClient>, Batcher),
         barrier: Arc<ReadBarrier>,
-        batcher: Batcher,
         writes: Arc<Writes>,
+        authenticator: Authenticator,
+        upstream: Option<Arc<dyn Upstream>>,
     ) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             leader,
             barrier,
             batcher,
             writes,
-            hashing: Arc::new(Semaphore::new(HASHES_MAX)),
+            authenticator,
+            upstream,
+            hashing: Arc::new(Semaphore::new((cores / 2).clamp(HASHES_MIN, HASHES_MAX))),
         }
     }
 
@@ -121,7 +137,11 @@ impl Users {
     /// Those of [`Writes::submit`], and when the group has an older member.
     pub async fn change(&self, change: AuthChange, requester: Requester<'_>) -> Result<(), UserError> {
         // The heartbeats of this read also tell a member that has just started which formats the others read.
-        self.current(requester.deadline).await?;
+        let (auth, grant) = (self.current(requester.deadline).await?, requester.grant);
+        if auth.already_has(&change) && grant.is_administrator() && !self.authenticator.is_outdated(grant) {
+            return Ok(());
+        }
+        drop(auth);
         if !may_write_format_5(&self.leader.replica) {
             return Err(UserError::Outdated);
         }
@@ -177,20 +197,88 @@ impl Users {
         }
     }
 
-    /// Checks a password, and returns a token that is valid for `ttl`, or without an expiry. Only the first login with a
-    /// password needs a quorum.
+    /// Exchanges a user's password for a token. An entry of the tokens file has its token as its password. An edge cache
+    /// asks a member. Only the first login with a password needs a quorum.
     ///
     /// # Errors
     /// When the password is wrong, authentication is disabled, or the deadline passes.
-    pub async fn login(
+    pub async fn login(&self, login: Login, deadline: Deadline) -> Result<String, UserError> {
+        if let Some(upstream) = &self.upstream {
+            return self.login_at_member(&**upstream, login, deadline).await;
+        }
+        let Login {
+            name,
+            password: Secret(password),
+            from,
+        } = login;
+        let in_file = self.authenticator.tokens(|tokens| tokens.has(&name, &password));
+        if in_file == Some(true) {
+            return Ok(password);
+        }
+        match self.login_user(&name, password, deadline).await {
+            Err(UserError::Disabled) if in_file.is_none() => Err(UserError::Disabled),
+            Err(UserError::Disabled | UserError::WrongPassword) => {
+                base::audit::failed_login(&name, &from);
+                Err(UserError::WrongPassword)
+            }
+            token => token,
+        }
+    }
+
+    async fn login_at_member(
+        &self,
+        upstream: &dyn Upstream,
+        login: Login,
+        deadline: Deadline,
+    ) -> Result<String, UserError> {
+        let group = self
+            .leader
+            .replica
+            .local(|state| state.extent().map_or(0, |extent| extent.group));
+        let outcome = tokio::select! {
+            outcome = upstream.login(group, login) => outcome,
+            () = reached(deadline.at) => None,
+        };
+        match outcome {
+            Some(LoginOutcome::Token(Secret(token))) => Ok(token),
+            Some(LoginOutcome::Disabled) => Err(UserError::Disabled),
+            Some(LoginOutcome::WrongPassword) => Err(UserError::WrongPassword),
+            Some(LoginOutcome::Unavailable(why)) => Err(UserError::Unavailable(why)),
+            None => Err(UserError::Unavailable(
+                "a login at an edge cache needs the WAN link, and upgraded members: retry".to_owned(),
+            )),
+        }
+    }
+
+    /// Serves the login that an edge cache has forwarded.
+    pub(crate) async fn login_for_cache(&self, login: Login) -> LoginOutcome {
+        if let Err(why) = self.leader.replica.await_rules().await {
+            return LoginOutcome::Unavailable(why.to_string());
+        }
+        match self
+            .login(login, Deadline::new(FORWARDED_LOGIN_TIMEOUT, Duration::ZERO))
+            .await
+        {
+            Ok(token) => LoginOutcome::Token(Secret(token)),
+            Err(UserError::Disabled) => LoginOutcome::Disabled,
+            Err(UserError::WrongPassword) => LoginOutcome::WrongPassword,
+            Err(other) => LoginOutcome::Unavailable(other.to_string()),
+        }
+    }
+
+    async fn login_user(
         &self,
         name: &str,
         password: String,
-        ttl: Option<Duration>,
         deadline: Deadline,
     ) -> Result<String, UserError> {
         if !self.barrier.recovered(deadline).await {
             return Err(RequestError::Recovering.into());
+        }
+        if self.leader.replica.is_current() {
+            // A client logs in right after another member has ended its stream. A token of the former password, or the
+            // news that it needs none, would end its watches for good.
+            timeout(CATCH_UP_WAIT, self.current(deadline)).await.ok();
         }
         let auth = self.leader.replica.local(|state| state.auth().clone());
         if !auth.is_enabled {
@@ -200,7 +288,7 @@ impl Users {
         let (stamp, known, salt_name) = (user.stamp, user.token, name.to_owned());
         let checked = self.slowly(deadline, move || check_password(&salt_name, &user, &password));
         let (lasting, signer) = checked.await?.ok_or(UserError::WrongPassword)?;
-        let (digest, token) = match ttl {
+        let (digest, token) = match self.authenticator.token_ttl() {
             Some(ttl) => (
                 signer.digest(),
                 signer.token(self.leader.replica.unix_ms() + ttl.as_secs() * 1000),

@@ -151,6 +151,12 @@ impl Writes {
         // Do not refuse a retry for the quota here: an earlier attempt may have been applied, and the client must then
         // get that outcome. An edge cache does not check the quota, because its group does.
         let is_edge_cache = self.offline.is_edge_cache();
+        // No alarm stops the merge of a queued write.
+        if let Some(kind) = self.replica.local(|state| state.alarm_against(&change))
+            && !requester.may_be_retry()
+        {
+            return Err(RequestError::Declined(Declined::Alarm(kind)));
+        }
         if !requester.may_be_retry()
             && !is_edge_cache
             && let Some(reason) = self.exceeds_quota(&change, deadline()).await

@@ -34,8 +34,10 @@ impl Layers {
         let edge =
             cache.map(|cache| Arc::new(EdgeCache::open(cache, &settings.outbox_file, has_tokens_file)));
         let upstream = edge.clone().map(|edge| edge as Arc<dyn Upstream>);
+        let status = settings.status.clone();
         let (handles, background) = kv_requests::start(settings, replica, upstream, tasks)?;
         let handles = Arc::new(handles);
+        status.set_handles(&handles);
         let router = edge
             .as_ref()
             .map(|edge| edge.router(handles.clone(), tasks.clone()));

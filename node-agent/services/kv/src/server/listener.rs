@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use front::{Serve, common_name};
+use front::{Serve, common_name, handshake_refusal, is_valid_for_any};
 use futures::future::{BoxFuture, FutureExt as _};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue, ORIGIN};
@@ -22,7 +22,7 @@ use kv_transport::http::{ConnectionSignals, HttpResponse, without_body};
 use replication::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, rustls};
 use tracing::debug;
 
 use super::http2;
@@ -55,7 +55,7 @@ pub(super) struct ClientConnection {
     pub(super) signals: ConnectionSignals,
     /// Whether the connection exceeds the connection limit. All its requests are then refused.
     pub(super) is_full: bool,
-    /// The common name of the client's certificate.
+    /// The common name of the client's certificate; empty if it has none, and `None` without a certificate.
     name: Option<Arc<str>>,
     /// The client's IP address, for the audit log.
     address: HeaderValue,
@@ -106,6 +106,12 @@ impl ClientConnection {
             .identify(self.name.as_deref(), request.headers_mut());
         request.headers_mut().insert(CLIENT_ADDRESS, self.address.clone());
         Ok(Admitted(request))
+    }
+
+    /// Logs why a TLS client is refused, with its address. The client itself often reports only a timeout.
+    fn log_refusal(&self, why: &str) {
+        let from = self.address.to_str().unwrap_or_default();
+        base::audit::failed_login(&format!("a client whose TLS handshake failed: {why}"), from);
     }
 
     /// Passes a gRPC request to etcd's API or to the native one. Each future is boxed on its own: a combined one would
@@ -167,21 +173,35 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
             Ok(Err(_)) | Err(_) => {}
         };
     };
+    let is_own_machine =
+        stream.peer_addr().ok().map(|peer| peer.ip()) == stream.local_addr().ok().map(|own| own.ip());
     let handshake = TlsAcceptor::from(tls).accept(stream);
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(stream)) => {
             let session = stream.get_ref().1;
             let own = session.peer_certificates().and_then(<[_]>::first);
-            let client = ClientConnection {
-                name: own.and_then(common_name).map(Into::into),
-                ..client
-            };
+            let name = own.map(|own| Arc::<str>::from(common_name(own).unwrap_or_default()));
+            let settings = client.handles.limits.etcd();
+            let allowed = &settings.allowed_client_hostnames;
+            if !allowed.is_empty() && !own.is_some_and(|own| is_valid_for_any(own, allowed)) {
+                let name = name.unwrap_or_default();
+                return client.log_refusal(&format!(
+                    "the certificate of `{name}` is valid for none of allowedClientHostnames"
+                ));
+            }
+            let client = ClientConnection { name, ..client };
             match session.alpn_protocol() {
                 Some(b"h2") => http2::serve(stream, client).await,
                 _ => serve_http1(stream, client).await,
             }
         }
-        Ok(Err(error)) => debug!(%error, "the TLS handshake with a client failed"),
+        Ok(Err(error)) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            // The member's own health probe has no certificate.
+            Some(rustls::Error::NoCertificatesPresented) if is_own_machine => {}
+            Some(cause) => client.log_refusal(&handshake_refusal(cause)),
+            // Health checks of load balancers only connect.
+            None => debug!(%error, "a client disconnected during its TLS handshake"),
+        },
         Err(_) => debug!("a client did not finish its TLS handshake in time"),
     }
 }

@@ -50,6 +50,10 @@ impl KvState {
     }
 
     pub(crate) fn apply_change(&mut self, at: LogTime, owner: Owner, change: Change) -> Outcome {
+        self.unless_alarmed(change, |state, change| state.dispatch(at, owner, change))
+    }
+
+    fn dispatch(&mut self, at: LogTime, owner: Owner, change: Change) -> Outcome {
         match change {
             Change::Set { key, value } => self.apply_set(at, key, value, Lifetime::Forever),
             Change::SetFor { key, value, lifetime } => self.apply_set(at, key, value, lifetime),
@@ -67,12 +71,7 @@ impl KvState {
                 Some(lease) => Outcome::Leased { lease, ttl_ms },
                 None => Outcome::Full,
             },
-            Change::GrantAs { lease, ttl_ms } => match self.leases.grant_as(lease, owner, ttl_ms, at.unix_ms)
-            {
-                Some(true) => Outcome::Leased { lease, ttl_ms },
-                Some(false) => Outcome::Declined(Declined::LeaseExists),
-                None => Outcome::Full,
-            },
+            Change::GrantAs { lease, ttl_ms } => self.grant_as(at, owner, lease, ttl_ms),
             Change::KeepAlive { lease } => match self.leases.keep_alive(lease, at) {
                 Some(ttl_ms) => Outcome::Leased { lease, ttl_ms },
                 None => Outcome::NoLease,
@@ -86,7 +85,14 @@ impl KvState {
                 self.done()
             }
             Change::Auth(change) => self.change_auth(*change),
-            Change::AsUser { user, stamp, change } => self.apply_as_user(at, owner, (&user, stamp), *change),
+            Change::AsUser { user, stamp, change } => {
+                self.apply_as_user(at, owner, (&user, stamp), *change, false)
+            }
+            Change::AsLeaseUser { user, stamp, change } => {
+                self.apply_as_user(at, owner, (&user, stamp), *change, true)
+            }
+            Change::RaiseAlarm(alarm) => self.raise_alarm(alarm),
+            Change::DisarmAlarm(alarm) => self.disarm_alarm(alarm),
             // `State::apply` has already expired everything that is due.
             Change::Expire => self.done(),
             Change::KeepPast { bytes_max } => self.enable_mvcc(bytes_max),
@@ -117,6 +123,14 @@ impl KvState {
                 true => self.apply_change(at, owner, *change),
                 false => Outcome::Declined(Declined::ForeignLease),
             },
+        }
+    }
+
+    fn grant_as(&mut self, at: LogTime, owner: Owner, lease: u64, ttl_ms: u64) -> Outcome {
+        match self.leases.grant_as(lease, owner, ttl_ms, at.unix_ms) {
+            Some(true) => Outcome::Leased { lease, ttl_ms },
+            Some(false) => Outcome::Declined(Declined::LeaseExists),
+            None => Outcome::Full,
         }
     }
 

@@ -192,6 +192,18 @@ impl Auth {
             }
     }
 
+    /// Whether a change asks for what already holds. etcd takes no revision for those, but a log entry would.
+    #[must_use]
+    pub fn already_has(&self, change: &AuthChange) -> bool {
+        match change {
+            AuthChange::Disable => !self.is_enabled,
+            AuthChange::GrantRole(user, role) => {
+                self.users.get(user).is_some_and(|user| user.roles.contains(role))
+            }
+            _ => false,
+        }
+    }
+
     fn user_bytes(&self, name: &str) -> usize {
         self.users.get(name).map_or(0, |user| {
             let own = name.len() + user.password.as_ref().map_or(0, |hash| hash.0.len());
@@ -398,24 +410,27 @@ impl KvState {
     }
 
     /// Applies a user's change if the user may make it now. The proposing member may have checked older permissions.
+    /// With `shares_leases`, a user who may write no key may change leases too.
     pub(crate) fn apply_as_user(
         &mut self,
         at: LogTime,
         owner: Owner,
         (user, stamp): (&str, u64),
         change: Change,
+        shares_leases: bool,
     ) -> Outcome {
         let auth = &self.auth;
         if !auth.is_enabled || auth.users.get(user).is_none_or(|user| user.stamp != stamp) {
             return Outcome::Declined(Declined::Auth(AuthError::Outdated));
         }
-        let permitted = change.check_needs(&mut |need| auth.permits(user, need).then_some(()).ok_or(()));
-        if permitted.is_err() || !self.user_may_use_leases(owner, user, &change) {
+        let mut check = |need: Need<'_>| auth.permits(user, need).then_some(()).ok_or(());
+        let is_permitted = shares_leases && change.is_of_lease() || change.check_needs(&mut check).is_ok();
+        if !is_permitted || !self.user_may_use_leases(owner, user, &change) {
             return Outcome::Declined(Declined::Auth(AuthError::Denied));
         }
         match change {
             // As in etcd, a user's lease has no owner.
-            Change::OpenLease(new) => self.open_lease(at, new, Owner::NONE),
+            Change::OpenLease(_) => self.apply_change(at, Owner::NONE, change),
             change => self.apply_change(at, owner, change),
         }
     }
@@ -427,6 +442,26 @@ impl KvState {
         self.user_may_use_leases(Owner::of_user(user), user, &Change::Revoke { lease })
     }
 
+    /// Whether a user may read all keys of a lease. etcd 3.7 requires that to list the keys, or the lease.
+    #[must_use]
+    pub fn user_may_read_lease(&self, user: &str, lease: u64) -> bool {
+        self.permits_leased_keys(lease, |span| self.auth.permits(user, Need::Read(span)))
+    }
+
+    fn permits_leased_keys(&self, lease: u64, permits: impl Fn(&Span) -> bool) -> bool {
+        let keys = self.leases.keys(lease);
+        let Some((keys, first, last)) = keys.and_then(|keys| Some((keys, keys.first()?, keys.last()?)))
+        else {
+            return true;
+        };
+        // One check usually covers all keys, however many there are.
+        let is_within_one = permits(&Span {
+            key: first.clone(),
+            end: End::Before(last.clone()),
+        }) && permits(&Span::one(last.clone()));
+        is_within_one || keys.iter().all(|key| permits(&Span::one(key.clone())))
+    }
+
     /// As in etcd, revoking a lease or attaching a key to it needs the right to write all of its keys.
     fn user_may_use_leases(&self, owner: Owner, user: &str, change: &Change) -> bool {
         let leases = match change {
@@ -435,21 +470,10 @@ impl KvState {
             Change::Revoke { lease } => vec![*lease],
             change => change.leases(),
         };
-        let may_write = |span: Span| self.auth.permits(user, Need::Write(&span));
-        let may_write_all = |keys: &BTreeSet<Key>| {
-            let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
-                return true;
-            };
-            // One check usually covers all keys, however many there are.
-            let is_within_one = may_write(Span {
-                key: first.clone(),
-                end: End::Before(last.clone()),
-            }) && may_write(Span::one(last.clone()));
-            is_within_one || keys.iter().all(|key| may_write(Span::one(key.clone())))
-        };
-        leases.into_iter().all(|lease| {
-            !self.is_foreign_lease(lease, owner) && self.leases.keys(lease).is_none_or(may_write_all)
-        })
+        let may_write = |span: &Span| self.auth.permits(user, Need::Write(span));
+        let may_use =
+            |lease| !self.is_foreign_lease(lease, owner) && self.permits_leased_keys(lease, may_write);
+        leases.into_iter().all(may_use)
     }
 }
 

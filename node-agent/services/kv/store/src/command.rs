@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::auth::{AuthChange, AuthError};
 use crate::etcd::{Txn, TxnDone};
 use crate::{
-    Caller, LeaseStart, Lifetime, Mirrored, NewLease, OfflineWrite, Owner, StepResult, Transaction, Value,
+    Alarm, AlarmKind, Caller, LeaseStart, Lifetime, Mirrored, NewLease, OfflineWrite, Owner, StepResult,
+    Transaction, Value,
 };
 
 /// One log entry.
@@ -201,6 +202,19 @@ pub enum Change {
         /// The IDs of this and all later sessions are greater.
         above: u64,
     },
+    /// Raises an alarm. This and the following variants require log format 12.
+    RaiseAlarm(Alarm),
+    /// Disarms an alarm.
+    DisarmAlarm(Alarm),
+    /// Like [`Change::AsUser`], but a change of a lease needs only the rights on that lease's keys, as in etcd.
+    AsLeaseUser {
+        /// The user's name.
+        user: Arc<str>,
+        /// The [`User::stamp`](crate::auth::User::stamp) of the password that the user authenticated with.
+        stamp: u64,
+        /// The grant, renewal or revocation.
+        change: Box<Change>,
+    },
 }
 
 impl Change {
@@ -220,6 +234,19 @@ impl Change {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Whether the change grants, renews or revokes a lease.
+    #[must_use]
+    pub const fn is_of_lease(&self) -> bool {
+        matches!(
+            self,
+            Self::Grant { .. }
+                | Self::GrantAs { .. }
+                | Self::OpenLease(_)
+                | Self::KeepAlive { .. }
+                | Self::Revoke { .. }
+        )
     }
 
     /// Builds a [`Change::Set`], or a [`Change::SetFor`] if the key expires.
@@ -265,7 +292,7 @@ pub enum Outcome {
         /// The store's revision after the change.
         revision: u64,
     },
-    /// Nothing changed: a swap found a different value, or the key or journal to delete does not exist.
+    /// Nothing changed: a swap found a different value, or the key, journal or alarm to remove does not exist.
     Differs {
         /// The current value; `None` if the key does not exist.
         value: Option<Value>,
@@ -300,7 +327,7 @@ pub enum Outcome {
         /// Total number of lines ever extracted for this server, including these.
         total: u64,
     },
-    /// Nothing changed: the limit on leases, journals or server logs is reached.
+    /// Nothing changed: the limit on leases, journals, server logs or alarms is reached.
     Full,
     /// A transaction of the native API was executed.
     Transacted {
@@ -370,4 +397,7 @@ pub enum Declined {
     /// Users and roles forbid the change.
     #[error(transparent)]
     Auth(AuthError),
+    /// An alarm forbids the change.
+    #[error("the alarm {} is raised, so nothing was changed: `etcdctl alarm disarm` ends it", .0.name())]
+    Alarm(AlarmKind),
 }

@@ -2,6 +2,7 @@
 
 use replication::EntrySummary;
 
+use crate::alarms::ALARMS_MAX;
 use crate::journal::JOURNALS_MAX;
 use crate::leases::LEASES_MAX;
 use crate::logs::SERVERS_MAX;
@@ -27,6 +28,7 @@ impl Change {
                 (LEASES_MAX, "leases", "revoke one, or let keys share a lease")
             }
             Self::Extract { .. } => (SERVERS_MAX, "server logs", "use the name of a known server"),
+            Self::RaiseAlarm(_) => (ALARMS_MAX, "alarms", "disarm one"),
             // The client reused the ID of a different request, which had reached a limit.
             _ => {
                 return "the earlier request with this ID reached a limit of the store: nothing was changed"
@@ -55,6 +57,8 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::ExpireLeases(_) => ("expire leases", None),
         Change::Trim { .. } => ("evict old revisions", None),
         Change::Auth(_) => ("change users or roles", None),
+        Change::RaiseAlarm(_) => ("raise an alarm", None),
+        Change::DisarmAlarm(_) => ("disarm an alarm", None),
         Change::KeepAlive { .. } => ("renew a lease", None),
         Change::Revoke { .. } => ("revoke a lease", None),
         Change::Expire => ("expire keys and leases", None),
@@ -63,7 +67,8 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::Mirror(_) => ("mirror the upstream group", None),
         Change::By { change: inner, .. }
         | Change::Guarded { change: inner, .. }
-        | Change::AsUser { change: inner, .. } => self::change(inner),
+        | Change::AsUser { change: inner, .. }
+        | Change::AsLeaseUser { change: inner, .. } => self::change(inner),
     }
 }
 

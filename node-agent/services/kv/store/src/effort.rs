@@ -26,9 +26,10 @@ fn is_wide(change: &Change) -> bool {
         | Change::KeepPast { .. }
         | Change::Mirror(_) => true,
         Change::Txn(txn) => is_wide_txn(txn),
-        Change::By { change, .. } | Change::Guarded { change, .. } | Change::AsUser { change, .. } => {
-            is_wide(change)
-        }
+        Change::By { change, .. }
+        | Change::Guarded { change, .. }
+        | Change::AsUser { change, .. }
+        | Change::AsLeaseUser { change, .. } => is_wide(change),
         _ => false,
     }
 }

@@ -310,6 +310,33 @@ impl KvState {
         self.history.since(from)
     }
 
+    /// Corrects copies of events for watchers. If a transaction writes a key twice, the later event has the transaction's own
+    /// write as its [`Trace::before`]. etcd reports the key as it was at the previous revision.
+    pub fn show_previous_revisions(&self, events: &mut [Event]) {
+        for events in events.chunk_by_mut(|one, next| one.revision == next.revision) {
+            let (revision, mut first_puts) = (events[0].revision, None);
+            for Event { key, trace, .. } in events {
+                let is_repeated =
+                    |trace: &&mut Arc<Trace>| trace.before.as_ref().is_some_and(|it| it.modified == revision);
+                if let Some(trace) = trace.as_mut().filter(is_repeated) {
+                    let first_puts = first_puts.get_or_insert_with(|| self.replaced_by_puts(revision));
+                    Arc::make_mut(trace).before = first_puts.get(&*key).copied().flatten().cloned();
+                }
+            }
+        }
+    }
+
+    /// What the first put of each key in a revision has replaced.
+    fn replaced_by_puts(&self, revision: u64) -> BTreeMap<&Key, Option<&Record>> {
+        let (events, mut replaced) = (self.history.events.since(revision), BTreeMap::new());
+        for event in events.take_while(|event| event.revision == revision) {
+            if let (Some(_), Some(trace)) = (&event.value, &event.trace) {
+                replaced.entry(&event.key).or_insert(trace.before.as_ref());
+            }
+        }
+        replaced
+    }
+
     /// Whether a watch of `span` from the evicted revision `from` misses nothing if it starts at
     /// [`KvState::watchable_from`] instead. Never true for a revision that a client has compacted.
     #[must_use]

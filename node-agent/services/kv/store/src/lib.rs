@@ -9,12 +9,14 @@
 //! - `transaction`, `range`, `write`: the engine that both APIs share
 //! - `keyspace`, `history`, `leases`: the current items, the events and MVCC history, TTLs and leases
 //! - `auth`: users, roles and permissions
+//! - `alarms`: etcd's alarms, which stop writes
 //! - `view`: an immutable copy for long reads
 //! - `quota`, `read_limits`, `large_reads`: size accounting and limits
 //! - `offline`, `mirror`: queued offline writes, and an edge cache's copy of its upstream group
 //! - `journal`, `logs`: append-only journals, and exactly-once extraction of log lines
 //! - `snapshot`: the snapshot format
 
+mod alarms;
 mod apply;
 pub mod auth;
 mod command;
@@ -45,11 +47,13 @@ mod transaction;
 mod view;
 mod write;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use replication::{EntrySummary, Frozen, Garbage, LogTime, RestoreError, State};
 
+pub use alarms::{Alarm, AlarmKind};
 pub use command::{Change, Command, Declined, Outcome, Request};
 #[doc(hidden)]
 pub use compat::*;
@@ -77,6 +81,7 @@ pub use range::{Found, Pair, PairRef, Range, Scan};
 use session::Sessions;
 pub use span::{End, Span};
 pub use view::View;
+pub use write::WriteCounts;
 
 /// The log format that adds users and roles, leader-timed leases, and the record of evicted deletions.
 pub const FORMAT_5: u32 = replication::Feature::EtcdUsersAndLeases.format();
@@ -107,6 +112,9 @@ pub struct KvState {
     extent: Option<Extent>,
     large_reads: LargeReads,
     auth: Arc<auth::Auth>,
+    alarms: BTreeSet<Alarm>,
+    /// Only for metrics: no snapshot holds it, and no outcome depends on it.
+    counts: WriteCounts,
     /// The events that the last command has compacted away; see [`State::take_garbage`].
     garbage: Vec<Arc<history::Chunk>>,
 }

@@ -55,6 +55,8 @@ const LEADER_TIMED_LEASES: u8 = 12;
 const AUTH: u8 = 13;
 /// Replaces [`HISTORY`].
 const EVENTS: u8 = 14;
+/// Exists only while an alarm is raised, which needs log format 12.
+const ALARMS: u8 = 15;
 
 /// A point-in-time copy of the state. It shares keys and values with the live state, which can continue to change.
 pub(crate) struct FrozenState {
@@ -96,6 +98,9 @@ impl FrozenState {
             append_section(&mut after, DELETIONS, deletions);
             append_section(&mut after, LEADER_TIMED_LEASES, state.leases.leader_timed());
             append_section(&mut after, AUTH, &*state.auth);
+        }
+        if !state.alarms.is_empty() {
+            append_section(&mut after, ALARMS, &state.alarms);
         }
         Self {
             store: BaseSection {
@@ -179,6 +184,7 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             DELETIONS => state.history.set_deletions(decode(from)?),
             LEADER_TIMED_LEASES => state.leases.set_leader_timed(decode(from)?),
             AUTH => state.auth = decode::<crate::auth::Auth>(from)?.indexed().into(),
+            ALARMS => read_into(from, &mut state.alarms)?,
             // This section is written last, so the items and events that it annotates are already loaded.
             MVCC => decode::<StoredMvcc>(from)?.add_to(&mut state),
             other => {

@@ -1,3 +1,4 @@
+mod alarms;
 mod equivalence;
 mod lifetimes;
 mod owners;

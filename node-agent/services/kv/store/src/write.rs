@@ -25,7 +25,22 @@ impl WriteOrigin {
     }
 }
 
+/// How many keys a state has written since it was created, or loaded from a snapshot.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct WriteCounts {
+    /// Stored values.
+    pub puts: u64,
+    /// Deleted keys.
+    pub deletes: u64,
+}
+
 impl KvState {
+    /// The numbers of puts and deletions on this member.
+    #[must_use]
+    pub const fn write_counts(&self) -> WriteCounts {
+        self.counts
+    }
+
     /// Stores a value and returns its revision.
     ///
     /// A `lifetime` of `None` keeps the key's current TTL or lease. A new TTL counts from `origin.unix_ms`. The caller must
@@ -37,6 +52,7 @@ impl KvState {
         lifetime: Option<Lifetime>,
         origin: WriteOrigin,
     ) -> u64 {
+        self.counts.puts += 1;
         let previous_lease = self.leases.lease_of(&key);
         if let Some(lifetime) = lifetime {
             self.leases.bind(&key, lifetime, origin.unix_ms);
@@ -77,6 +93,7 @@ impl KvState {
     /// Deletes a key and returns the revision of the deletion, or `None` if the key does not exist.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<u64> {
         let (key, item) = self.keyspace.remove(key)?;
+        self.counts.deletes += 1;
         let trace = self.history.is_mvcc().then(|| Trace {
             created: 0,
             version: 0,

@@ -4,6 +4,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use etcd_api::Error;
 use kv::AccessFiles;
 use serde_json::{Value, json};
 
@@ -98,6 +99,99 @@ async fn permissions_hold_on_the_native_api_and_on_an_edge_cache() {
         401
     );
     assert_eq!(status(cache, "PUT", "kv/app/y?consistent=true").await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_logs_in_at_an_edge_cache_and_is_known_there_at_once() {
+    let mut group = Group::of_three().await;
+    let cache = group.start_cache("").await;
+    eventually("the first copy", async || group.has_copied(cache)).await;
+    let login = async |password: &str| {
+        let body = json!({"name": "late", "password": password}).to_string();
+        group.ask(cache, "POST", "/v3/auth/authenticate", &body).await
+    };
+    assert_eq!(login("pw").await.json["message"], Error::AuthNotEnabled.text());
+    call(&group, "", "user/add", json!({"name": "late", "password": "pw"})).await;
+    call(&group, "", "user/grant", json!({"user": "late", "role": "root"})).await;
+    enable(&group).await;
+    assert_eq!(login("wrong").await.json["message"], Error::AuthFailed.text());
+    let token = login("pw").await.json["token"].as_str().unwrap().to_owned();
+    let queued = group
+        .ask_as(&token, cache, "PUT", "/v1/kv/k?consistent=false", "v")
+        .await;
+    assert_eq!(queued.status, 202, "{queued:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_for_a_lock_outlasts_new_authentication_and_passwords_but_not_the_permission() {
+    let group = Group::of_three().await;
+    call(&group, "", "user/add", json!({"name": "ops", "password": "pw"})).await;
+    call(&group, "", "user/grant", json!({"user": "ops", "role": "root"})).await;
+    for door in ["a", "b", "c"] {
+        assert!(
+            group
+                .ask(0, "PUT", &format!("/v1/kv/app/{door}/holder"), "")
+                .await
+                .valid()
+        );
+    }
+    let lock = async |token: &str, door: &str| {
+        let body = json!({"name": BASE64_STANDARD.encode(format!("app/{door}"))}).to_string();
+        group
+            .ask_as(token, 0, "POST", "/v3/lock/lock", &body)
+            .await
+            .status
+    };
+    let await_keys = async |token: &str, count: usize| {
+        eventually("the clients wait", async || {
+            let listed = group.ask_as(token, 0, "GET", "/v1/kv?prefix=app/", "").await;
+            listed.json["items"].as_array().unwrap().len() == count
+        })
+        .await;
+    };
+    let login = async || {
+        let login = call(
+            &group,
+            "",
+            "authenticate",
+            json!({"name": "ops", "password": "pw"}),
+        )
+        .await;
+        login["token"].as_str().unwrap().to_owned()
+    };
+    let release = async |ops: &str, door: &str| {
+        let path = format!("/v1/kv/app/{door}/holder");
+        assert!(group.ask_as(ops, 0, "DELETE", &path, "").await.valid());
+    };
+    let (anonymous, (app, ops)) = tokio::join!(lock("", "a"), async {
+        await_keys("", 4).await;
+        let tokens = (enable(&group).await, login().await);
+        release(&tokens.1, "a").await;
+        tokens
+    });
+    let ((with_old_token, without_role), ()) = tokio::join!(
+        async {
+            let first = async {
+                let status = lock(&app, "b").await;
+                call(&group, &ops, "user/revoke", json!({"name": "app", "role": "app"})).await;
+                status
+            };
+            tokio::join!(first, lock(&app, "c"))
+        },
+        async {
+            await_keys(&ops, 5).await;
+            call(
+                &group,
+                &ops,
+                "user/changepw",
+                json!({"name": "app", "password": "new"}),
+            )
+            .await;
+            // The login takes longer than the member needs to look the waiters' rights up again.
+            release(&login().await, "b").await;
+        }
+    );
+    assert_eq!([anonymous, with_old_token, without_role], [200, 200, 403]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -164,7 +164,12 @@ async fn watches_of_an_open_etcd_stream_have_the_present_rights() {
     assert_eq!(next().await.watch_id, 1);
 
     allow(group.directory(), &[]);
-    assert_eq!(end(responses).await.message(), Error::InvalidAuthToken.text());
+    // After this code, etcd's client logs in again and resumes its watches.
+    let ended = end(responses).await;
+    assert_eq!(
+        (ended.code(), ended.message()),
+        (Code::Unavailable, Error::InvalidAuthToken.text())
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,6 +37,8 @@ pub struct IncomingRequest<'a> {
     pub request: Request<Incoming>,
     budget: &'a Budget,
     reserved: Reserved,
+    /// What a large body reserves in addition, because it may be compressed.
+    inflated_bytes_max: usize,
     /// Set while a large body arrives: its memory reservation, which tracks the client's throughput, and the signal
     /// that evicts a slow client.
     paced: Option<(ReservationHold, EvictionSignal)>,
@@ -49,6 +51,7 @@ impl<'a> IncomingRequest<'a> {
             request,
             budget,
             reserved: None,
+            inflated_bytes_max: 0,
             paced: None,
         }
     }
@@ -60,6 +63,7 @@ impl<'a> IncomingRequest<'a> {
         bytes_max: usize,
         admit: impl Fn(&HeaderMap) -> Result<(), Refusal>,
     ) -> Result<Bytes, Refusal> {
+        self.inflated_bytes_max = if self.announces_gzip() { bytes_max } else { 0 };
         let headers = self.request.headers();
         let announced = headers.get(CONTENT_LENGTH);
         // In HTTP/2 a body needs neither `Content-Length` nor `Transfer-Encoding` (RFC 9113 §8.1.1). A request without
@@ -85,18 +89,18 @@ impl<'a> IncomingRequest<'a> {
             }
         }
         let read = match self.read(whole, bytes_max, &admit).await {
-            Ok(body) if self.is_gzip_message(&body) => Box::pin(self.inflate(body, bytes_max, &admit)).await,
+            Ok(body) if body.first() == Some(&1) && self.announces_gzip() => {
+                Box::pin(self.inflate(body, bytes_max, &admit)).await
+            }
             read => read,
         };
         self.paced = None;
         read
     }
 
-    fn is_gzip_message(&self, body: &[u8]) -> bool {
-        let encoding = || self.request.headers().get("grpc-encoding");
-        body.first() == Some(&1)
-            && is_grpc(&self.request)
-            && encoding().is_some_and(|encoding| encoding == "gzip")
+    fn announces_gzip(&self) -> bool {
+        let encoding = self.request.headers().get("grpc-encoding");
+        encoding.is_some_and(|encoding| encoding == "gzip") && is_grpc(&self.request)
     }
 
     /// Decompresses a gRPC message. Its full size counts against `bytes_max` and the memory budget.
@@ -114,13 +118,10 @@ impl<'a> IncomingRequest<'a> {
         if bytes > bytes_max {
             return Err(Refusal::too_large(bytes_max));
         }
-        if bytes > FREE_BODY_BYTES {
+        // A large body has reserved the maximum at once: requests that hold memory while they wait for more could deadlock.
+        if bytes > FREE_BODY_BYTES && self.reserved.is_none() {
             admit(self.request.headers())?;
-            // Requests that hold memory while they wait for more could deadlock.
-            self.reserved = match self.reserved.take() {
-                Some(_held) => self.budget.overdraw(bytes),
-                None => self.budget.take_by(bytes, None).await?,
-            };
+            self.reserved = self.budget.take_by(bytes, None).await?;
         }
         let (mut whole, mut decoder) = (vec![0; bytes], GzDecoder::new(compressed));
         whole[1..HEAD_BYTES].copy_from_slice(&size.to_be_bytes());
@@ -211,7 +212,8 @@ impl<'a> IncomingRequest<'a> {
 
     /// Waits for a reservation of `bytes`, and grows the buffer to that size.
     async fn reserve(&mut self, bytes: usize, whole: &mut BytesMut) -> Result<(), Refusal> {
-        self.reserved = self.budget.take_by(bytes, None).await?;
+        let with_inflated = bytes.saturating_add(self.inflated_bytes_max);
+        self.reserved = self.budget.take_by(with_inflated, None).await?;
         let eviction = EvictionSignal::default();
         self.paced = self
             .reserved
@@ -237,7 +239,7 @@ mod tests {
     use crate::test_budget as budget;
 
     /// Sends a body without a `Content-Length` over HTTP/2. Returns the bytes reserved while the request is served.
-    async fn taken(bytes: usize, bytes_max: usize) -> usize {
+    async fn taken(bytes: usize, bytes_max: usize, encoding: &str) -> usize {
         let rooms = budget();
         let (told, seen) = std::sync::mpsc::channel();
         let all = rooms.clone();
@@ -256,7 +258,16 @@ mod tests {
         let served = server.serve_connection(TokioIo::new(far), service);
         let pieces = vec![Bytes::from(vec![0; bytes / 4]); 4].into_iter();
         let pieces = stream::iter(pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece))));
-        let request = Request::post("http://x/").body(StreamBody::new(pieces)).unwrap();
+        let request = Request::post("http://x/").header("grpc-encoding", encoding);
+        let kind = if encoding == "gzip" {
+            "application/grpc"
+        } else {
+            "text/plain"
+        };
+        let request = request
+            .header("content-type", kind)
+            .body(StreamBody::new(pieces))
+            .unwrap();
         let client = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
         let talking = async {
             let (mut sender, connection) = client.await.unwrap();
@@ -275,8 +286,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_body_without_a_length_takes_room_until_it_is_answered() {
-        assert_eq!(taken(FREE_BODY_BYTES, 500 << 10).await, 0);
-        assert_eq!(taken(2 * FREE_BODY_BYTES, 500 << 10).await, 500 << 10);
+        assert_eq!(taken(FREE_BODY_BYTES, 500 << 10, "identity").await, 0);
+        assert_eq!(taken(2 * FREE_BODY_BYTES, 500 << 10, "identity").await, 500 << 10);
+    }
+
+    #[tokio::test]
+    async fn a_large_body_that_may_be_compressed_waits_for_the_room_of_its_content() {
+        assert!(taken(FREE_BODY_BYTES + 4, 500 << 10, "gzip").await > 500 << 10);
     }
 
     #[test]

@@ -79,10 +79,11 @@ impl Authenticator {
         upstream: Option<Arc<dyn Upstream>>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let certificate = files
-            .tls
-            .as_ref()
-            .map(|(cert, key)| Certificate::open_for(files.client_ca.as_deref(), cert, key, &PROTOCOLS));
+        let (client_ca, crl) = (files.client_ca.as_deref(), live.etcd.client_crl_file.as_deref());
+        let certificate = files.tls.as_ref().map(|(cert, key)| match client_ca.zip(crl) {
+            Some(clients) => Certificate::open_with_revocations(clients, cert, key, &PROTOCOLS),
+            None => Certificate::open_for(client_ca, cert, key, &PROTOCOLS),
+        });
         let certificate = certificate.transpose().map_err(ServeError)?;
         let changed = upstream
             .as_ref()
@@ -126,7 +127,7 @@ impl Authenticator {
     }
 
     /// How long a user's new token is valid; `None` if it does not expire.
-    pub fn token_ttl(&self) -> Option<Duration> {
+    pub(crate) fn token_ttl(&self) -> Option<Duration> {
         *self.token_ttl.borrow()
     }
 
@@ -142,11 +143,28 @@ impl Authenticator {
 
     /// Authenticates a request by its headers, and returns the client's rights.
     pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        let credential = self.certified(headers).or_else(|| Credential::bearer(headers));
+        if let Some(name) = self.certified(headers) {
+            // A certificate whose name is unknown is no failed login: the client has yet to send a token.
+            let certified = self.grant_to(Some(&Credential::Certificate(name)));
+            return certified.or_else(|_| self.grant_to(None));
+        }
+        let credential = Credential::bearer(headers);
         self.grant_to(credential.as_ref()).inspect_err(|_| {
             if credential.is_some() {
                 base::audit::failed_login("a token", super::client_address(headers));
             }
+        })
+    }
+
+    /// Like [`Authenticator::grant`], but admits a trusted certificate with an unknown name as a guest, as etcd does.
+    ///
+    /// # Errors
+    /// When the request has an unknown token, or neither a token nor a certificate.
+    pub fn grant_or_guest(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
+        self.grant(headers).or_else(|refusal| {
+            self.certified(headers)
+                .map(|name| Grant::of_guest(&name))
+                .ok_or(refusal)
         })
     }
 
@@ -278,7 +296,10 @@ impl Authenticator {
         if grant.is_of_member() {
             return Ok(grant.clone());
         }
-        let renewed = self.grant_to(grant.credential())?;
+        let renewed = match self.grant_to(grant.credential()) {
+            Err(_) if grant.is_guest() => grant.clone(),
+            renewed => renewed?,
+        };
         if renewed.is_unverified() && !grant.is_unverified() {
             let sentence = "this edge cache no longer knows its group's tokens: send the request again";
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, sentence));
@@ -375,16 +396,33 @@ impl Authenticator {
         }
     }
 
-    /// Authenticates a request without a token by its client certificate, if a token has the certificate's common name.
+    /// Like [`Authenticator::revoked`], for a wait that returns no data. It outlasts a user's token, and the enabling of
+    /// authentication: such a client may still have the right, and would lose its place by logging in again.
+    pub(crate) async fn right_lost(
+        &self,
+        grant: &Grant,
+        check: impl Fn(&Grant) -> Result<(), Refusal>,
+    ) -> Refusal {
+        let credential = match (grant.user(), grant.name(), grant.credential()) {
+            (Some((user, _)), ..) => Some(Credential::Certificate(user.clone())),
+            (None, None, None | Some(Credential::Token(_) | Credential::Expiring(..))) => {
+                return std::future::pending().await;
+            }
+            (None, _, credential) => credential.cloned(),
+        };
+        let by_name = Grant {
+            credential,
+            ..grant.for_stream()
+        };
+        self.revoked(&by_name, check).await
+    }
+
+    /// Adds the common name of the client's certificate to a request without a token.
     pub fn identify(&self, name: Option<&str>, headers: &mut HeaderMap) {
         let (Some(name), Some(proof)) = (name, &self.proof) else {
             return;
         };
-        let certified = Credential::Certificate(name.into());
-        if headers.contains_key(AUTHORIZATION)
-            || headers.contains_key(ETCD_TOKEN)
-            || self.grant_to(Some(&certified)).is_err()
-        {
+        if headers.contains_key(AUTHORIZATION) || headers.contains_key(ETCD_TOKEN) {
             return;
         }
         if let Ok(mut header) = HeaderValue::from_bytes(format!("{proof}{name}").as_bytes()) {
@@ -394,14 +432,14 @@ impl Authenticator {
     }
 
     /// Reads the certificate name that [`Authenticator::identify`] added to a request.
-    fn certified(&self, headers: &HeaderMap) -> Option<Credential> {
+    fn certified(&self, headers: &HeaderMap) -> Option<Arc<str>> {
         let proof = self.proof.as_ref()?.as_bytes();
         let (given, name) = headers
             .get(AUTHORIZATION)?
             .as_bytes()
             .split_at_checked(proof.len())?;
         let name = str::from_utf8(name).ok().filter(|_| given.ct_eq(proof).into())?;
-        Some(Credential::Certificate(name.into()))
+        Some(name.into())
     }
 
     /// Runs `read` on the current tokens; `None` if there is no tokens file.

@@ -11,16 +11,18 @@ use crate::access::Authenticator;
 use crate::bus::local::LocalBus;
 use crate::consensus::leader::{CONFIRMED_AGE_MAX, LeaderClient, NoOutcome};
 use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
+use crate::users::Users;
 
 /// How long a member waits for the index of [`PeerRequest::AwaitApplied`].
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Serves read-index requests, lease renewals, forwarded proposals, bus messages and the merges of edge caches.
+/// Serves read-index requests, lease renewals, forwarded proposals, bus messages, and the merges and logins of edge caches.
 #[derive(Clone)]
 pub struct PeerServer {
     leader: Arc<LeaderClient>,
     bus: Arc<LocalBus>,
     authenticator: Authenticator,
+    users: Users,
 }
 
 impl PeerServer {
@@ -28,11 +30,13 @@ impl PeerServer {
         leader: Arc<LeaderClient>,
         bus: Arc<LocalBus>,
         authenticator: Authenticator,
+        users: Users,
     ) -> Self {
         Self {
             leader,
             bus,
             authenticator,
+            users,
         }
     }
 
@@ -90,6 +94,9 @@ impl PeerServer {
                     .await
                     .ok();
                 PeerResponse::Index(*replica.applied().borrow())
+            }
+            PeerRequest::Login(login) => {
+                PeerResponse::Login(Box::pin(self.users.login_for_cache(login)).await)
             }
             PeerRequest::Follow(_)
             | PeerRequest::Perform(_)

@@ -303,12 +303,14 @@ pub(crate) fn size(change: &Change) -> usize {
         | Change::OpenLease(_)
         | Change::ExpireLeases(_)
         | Change::Trim { .. }
+        | Change::RaiseAlarm(_)
+        | Change::DisarmAlarm(_)
         // An edge cache proposes `Mirror` changes directly, so they never pass through the batcher.
         | Change::Mirror(_) => 0,
         Change::Merge { remembered, .. } => remembered.iter().map(size_of_one).sum(),
         Change::MergeFor { remembered, .. } => remembered.iter().map(|(_, one)| size_of_one(one)).sum(),
         Change::By { change, .. } => size(change),
-        Change::AsUser { user, change, .. } => user.len() + size(change),
+        Change::AsUser { user, change, .. } | Change::AsLeaseUser { user, change, .. } => user.len() + size(change),
         Change::Auth(change) => postcard::experimental::serialized_size(change).unwrap_or_default(),
         Change::Guarded { writable, change } => size(change) + writable.iter().map(|prefix| prefix.len()).sum::<usize>(),
         Change::Extract { server, digests } => server.len() + digests.as_ref().len(),

@@ -1,4 +1,5 @@
-//! The metrics that etcd's alerts and dashboards use, under etcd's names. The client ports serve them.
+//! The metrics that etcd's alerts and dashboards use, under etcd's names. The client ports, the metrics port and the
+//! admin port serve them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,6 +7,7 @@ use std::time::Duration;
 
 use kv_store::KvState;
 use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
 use prometheus::{
     Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
     TextEncoder,
@@ -14,6 +16,7 @@ use replication::{Leadership, Replica};
 
 use super::raft::RaftMetrics;
 use crate::Handles;
+use crate::cluster::{ETCD_COMMON_VERSION, ETCD_VERSION};
 
 const CALL_LABELS: [&str; 4] = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
 /// The values of the label `client_api_version`. Other versions count as the last, so that clients cannot create series.
@@ -210,77 +213,125 @@ impl EtcdMetrics {
         }
     }
 
-    /// All metrics in Prometheus's text format. The gauges are read from the member now.
+    /// All metrics in Prometheus's text format, with those of the process.
     ///
     /// # Errors
     /// Only if a metric's name is invalid, which is a bug.
-    #[expect(clippy::cast_precision_loss, reason = "Prometheus has only floats")]
-    pub fn render(&self, handles: &Handles, resident_bytes: u64) -> prometheus::Result<String> {
-        let (replica, leader) = (handles.cluster.replica(), handles.cluster.leader());
-        let read = |state: &KvState| (state.used(), state.keys() as u64, state.revision());
-        let (used, keys, revision) = replica.local(read);
-        self.raft.retain(&replica.members());
-        let mut families = self.registry.gather();
-        let applied = *replica.applied().borrow();
-        let gauges = [
-            (
-                "etcd_server_has_leader",
-                "1 if the member has a leader.",
-                leader.is_some().into(),
-            ),
-            (
-                "etcd_server_is_leader",
-                "1 if the member leads.",
-                (leader == Some(replica.id())).into(),
-            ),
-            (
-                "etcd_server_proposals_committed_total",
-                "The last committed log index.",
-                replica.committed(),
-            ),
-            (
-                "etcd_server_proposals_applied_total",
-                "The last applied log index.",
-                applied,
-            ),
-            (
-                "etcd_server_quota_backend_bytes",
-                "The storage quota.",
-                handles.limits.quota_bytes(),
-            ),
-            // Alerts compare the total with the quota, and advise a defragmentation if less of it is in use.
-            (
-                "etcd_mvcc_db_total_size_in_bytes",
-                "Bytes that count against the quota.",
-                used,
-            ),
-            (
-                "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Bytes that count against the quota.",
-                used,
-            ),
-            ("etcd_debugging_mvcc_keys_total", "Keys in the store.", keys),
-            (
-                "etcd_debugging_mvcc_current_revision",
-                "The store's revision.",
-                revision,
-            ),
-            (
-                "etcd_debugging_mvcc_watcher_total",
-                "Open watches.",
-                handles.watches.count() as u64,
-            ),
-            (
-                "process_resident_memory_bytes",
-                "Resident memory.",
-                resident_bytes,
-            ),
-        ];
-        for (name, help, value) in gauges {
-            let gauge = Gauge::new(name, help)?;
-            gauge.set(value as f64);
-            families.extend(gauge.collect());
-        }
+    pub fn render(&self, handles: &Handles) -> prometheus::Result<String> {
+        let mut families = self.gather(handles)?;
+        families.extend(super::process::gather()?);
         TextEncoder::new().encode_to_string(&families)
     }
+
+    /// The counters, and the values that are read from the member now.
+    pub(super) fn gather(&self, handles: &Handles) -> prometheus::Result<Vec<MetricFamily>> {
+        let replica = handles.cluster.replica();
+        self.raft.retain(&replica.members());
+        let mut families = self.registry.gather();
+        for (name, help, value) in gauges(handles) {
+            families.extend(gauge_of(Opts::new(name, help), value)?);
+        }
+        let id = format!("{:x}", replica.id());
+        for (name, help, label, value) in [
+            (
+                "etcd_server_version",
+                "The reported version.",
+                "server_version",
+                ETCD_VERSION,
+            ),
+            (
+                "etcd_cluster_version",
+                "The reported cluster version.",
+                "cluster_version",
+                ETCD_COMMON_VERSION.trim_end_matches(".0"),
+            ),
+            (
+                "etcd_server_id",
+                "The member's ID, in hexadecimal.",
+                "server_id",
+                &id,
+            ),
+        ] {
+            families.extend(gauge_of(Opts::new(name, help).const_label(label, value), 1)?);
+        }
+        let counts = replica.local(KvState::write_counts);
+        for (name, help, count) in [
+            ("etcd_mvcc_put_total", "Applied puts.", counts.puts),
+            ("etcd_mvcc_delete_total", "Deleted keys.", counts.deletes),
+        ] {
+            let counter = IntCounter::new(name, help)?;
+            counter.inc_by(count);
+            families.extend(counter.collect());
+        }
+        Ok(families)
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "Prometheus has only floats")]
+fn gauge_of(options: Opts, value: u64) -> prometheus::Result<Vec<MetricFamily>> {
+    let gauge = Gauge::with_opts(options)?;
+    gauge.set(value as f64);
+    Ok(gauge.collect())
+}
+
+/// The name, help text and current value of each gauge without labels.
+fn gauges(handles: &Handles) -> [(&'static str, &'static str, u64); 11] {
+    let (replica, leader) = (handles.cluster.replica(), handles.cluster.leader());
+    let read = |state: &KvState| (state.used(), state.keys() as u64, state.revision());
+    let (used, keys, revision) = replica.local(read);
+    let applied = *replica.applied().borrow();
+    [
+        (
+            "etcd_server_has_leader",
+            "1 if the member has a leader.",
+            leader.is_some().into(),
+        ),
+        (
+            "etcd_server_is_leader",
+            "1 if the member leads.",
+            (leader == Some(replica.id())).into(),
+        ),
+        (
+            "etcd_server_is_learner",
+            "1 if the member is a learner.",
+            handles.cluster.is_learner().into(),
+        ),
+        (
+            "etcd_server_proposals_committed_total",
+            "The last committed log index.",
+            replica.committed(),
+        ),
+        (
+            "etcd_server_proposals_applied_total",
+            "The last applied log index.",
+            applied,
+        ),
+        (
+            "etcd_server_quota_backend_bytes",
+            "The storage quota.",
+            handles.limits.quota_bytes(),
+        ),
+        // Alerts compare the total with the quota, and advise a defragmentation if less of it is in use.
+        (
+            "etcd_mvcc_db_total_size_in_bytes",
+            "Bytes that count against the quota.",
+            used,
+        ),
+        (
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+            "Bytes that count against the quota.",
+            used,
+        ),
+        ("etcd_debugging_mvcc_keys_total", "Keys in the store.", keys),
+        (
+            "etcd_debugging_mvcc_current_revision",
+            "The store's revision.",
+            revision,
+        ),
+        (
+            "etcd_debugging_mvcc_watcher_total",
+            "Open watches.",
+            handles.watches.count() as u64,
+        ),
+    ]
 }

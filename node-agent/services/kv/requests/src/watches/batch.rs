@@ -51,6 +51,19 @@ pub(crate) fn search(
     state: &KvState,
     from: u64,
     seen_max: usize,
+    wants: impl FnMut(&Event) -> bool,
+) -> Result<SearchResult, Compacted> {
+    let mut found = copy_wanted(state, from, seen_max, wants)?;
+    if let SearchResult::Small { events, .. } = &mut found {
+        state.show_previous_revisions(events);
+    }
+    Ok(found)
+}
+
+fn copy_wanted(
+    state: &KvState,
+    from: u64,
+    seen_max: usize,
     mut wants: impl FnMut(&Event) -> bool,
 ) -> Result<SearchResult, Compacted> {
     let (mut events, mut bytes, mut revision) = (Vec::<Event>::new(), 0, 0);
@@ -104,7 +117,11 @@ impl EventSource {
         let gather = async || -> Result<LoadedEvents, Compacted> {
             let size = |state: &KvState| of_revision(state, revision).map(|all| all.map(Event::memory).sum());
             let reserved = self.responses.take(self.replica.local(size)?).await;
-            let copy = |state: &KvState| of_revision(state, revision).map(|all| all.cloned().collect());
+            let copy = |state: &KvState| {
+                let mut events = Vec::from_iter(of_revision(state, revision)?.cloned());
+                state.show_previous_revisions(&mut events);
+                Ok::<_, Compacted>(events)
+            };
             let events = self.replica.local(copy)?;
             Ok(LoadedEvents { events, reserved })
         };

@@ -1,8 +1,10 @@
-//! The alarm of a store that refuses writes for its quota.
+//! etcd's alarms: those that an administrator has raised, and that of a store that refuses writes for its quota.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kv_store::KvState;
+use kv_store::{Alarm, AlarmKind, KvState};
+use replication::Feature;
 use tokio::time::Instant;
 
 use super::Writes;
@@ -14,6 +16,7 @@ const FULL_PART: u64 = 1000;
 const REFUSAL_COUNTS_FOR: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_PART: &str = "quota";
+const RAISED_HEALTH_PART: &str = "alarms";
 
 /// When this member last refused a write for the quota, and how many bytes were free then.
 pub(super) type LastRefusal = Option<(Instant, u64)>;
@@ -25,10 +28,25 @@ impl Writes {
             .saturating_sub(self.replica.local(KvState::used))
     }
 
-    /// etcd's alarm `NOSPACE`: the store is full, or this member has refused a write within the last minute and no space
-    /// was freed since.
+    /// The raised alarms that this member has applied, and `NOSPACE` for this member if it is out of space.
     #[must_use]
-    pub fn is_out_of_space(&self) -> bool {
+    pub fn alarms(&self) -> BTreeSet<Alarm> {
+        let mut alarms = self.replica.local(|state| state.alarms().clone());
+        alarms.extend(self.is_out_of_space().then(|| Alarm {
+            kind: AlarmKind::NoSpace,
+            member: self.replica.id(),
+        }));
+        alarms
+    }
+
+    /// Whether all members read the log entries of alarms. A raised alarm proves it while a member is down.
+    #[must_use]
+    pub fn takes_alarms(&self) -> bool {
+        self.replica.supports(Feature::EtcdAlarms) || self.replica.local(|state| !state.alarms().is_empty())
+    }
+
+    /// Whether the store is full, or this member has refused a write within the last minute and no space was freed since.
+    fn is_out_of_space(&self) -> bool {
         let free = self.free_bytes();
         free <= self.limits.quota_bytes() / FULL_PART
             || self
@@ -38,11 +56,11 @@ impl Writes {
     }
 
     /// Forgets the last refused write.
-    pub fn disarm_alarm(&self) {
+    pub fn forget_refusal(&self) {
         self.last_refusal.send_replace(None);
     }
 
-    /// Shows the alarm in the member's health. Never returns.
+    /// Shows the alarms in the member's health. Never returns.
     pub(crate) async fn report_quota(&self) {
         let health = self.replica.health();
         loop {
@@ -53,6 +71,16 @@ impl Writes {
                     "the store refuses writes for lack of space: delete data, or raise storageBytesMax",
                 ),
                 false => health.well(HEALTH_PART),
+            }
+            match self.replica.local(|state| state.alarms().first().copied()) {
+                Some(alarm) => health.trouble(
+                    RAISED_HEALTH_PART,
+                    format!(
+                        "the store refuses writes because the alarm {} was raised: `etcdctl alarm disarm` ends it",
+                        alarm.kind.name()
+                    ),
+                ),
+                None => health.well(RAISED_HEALTH_PART),
             }
         }
     }

@@ -31,7 +31,15 @@ pub(super) async fn guard<'a>(
     change: &'a Change,
     requester: Requester<'_>,
 ) -> Result<Cow<'a, Change>, RequestError> {
-    if requester.grant.is_user() {
+    if let Some((user, stamp)) = requester.grant.user() {
+        // The older entry needs no upgrade of the group, and serves all users who may write.
+        if change.is_of_lease()
+            && !requester.grant.writes_somewhere()
+            && replica.supports(Feature::EtcdAlarms)
+        {
+            let (user, change) = (user.clone(), Box::new(change.clone()));
+            return Ok(Cow::Owned(Change::AsLeaseUser { user, stamp, change }));
+        }
         return Ok(Cow::Owned(as_user(change.clone(), requester)));
     }
     let (owner, revokes) = (requester.owner(), matches!(change, Change::Revoke { .. }));

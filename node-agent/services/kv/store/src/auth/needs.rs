@@ -57,9 +57,9 @@ impl Change {
             | Self::KeepAlive { .. }
             | Self::Revoke { .. } => check(Need::WriteSomewhere),
             Self::Compact { .. } => check(Need::Write(&Span::of_prefix(b""))),
-            // Except for `Auth`, only members propose these changes; no client API builds them.
-            Self::Auth(_)
-            | Self::Open { .. }
+            Self::Auth(_) | Self::RaiseAlarm(_) | Self::DisarmAlarm(_) => check(Need::Admin),
+            // Only members propose these changes; no client API builds them.
+            Self::Open { .. }
             | Self::OpenAbove { .. }
             | Self::Cancel
             | Self::Merge { .. }
@@ -68,6 +68,7 @@ impl Change {
             | Self::ExpireLeases(_)
             | Self::By { .. }
             | Self::AsUser { .. }
+            | Self::AsLeaseUser { .. }
             | Self::Mirror(_)
             | Self::KeepPast { .. }
             | Self::Trim { .. }

@@ -558,3 +558,24 @@ fn only_commands_that_may_go_through_a_large_store_take_long() {
         );
     }
 }
+
+#[test]
+fn deletion_after_a_put_in_one_transaction_shows_the_previous_revision() {
+    let mut state = store();
+    run(&mut state, vec![put("a", "old")]);
+    run(
+        &mut state,
+        vec![put("a", "new"), put("b", "new"), delete("a", End::Nowhere)],
+    );
+    let deletions = state
+        .changes(state.revision())
+        .unwrap()
+        .filter(|event| event.value.is_none());
+    let mut deletions = Vec::from_iter(deletions.cloned());
+    state.show_previous_revisions(&mut deletions);
+    let previous = |event: &crate::Event| Some(event.trace.as_ref()?.before.as_ref()?.value.clone());
+    assert_eq!(
+        Vec::from_iter(deletions.iter().map(previous)),
+        [Some("old".into()), None]
+    );
+}

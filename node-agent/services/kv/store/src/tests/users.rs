@@ -132,6 +132,34 @@ fn lease_is_shared_by_those_who_may_write_its_keys() {
 }
 
 #[test]
+fn user_without_a_write_permission_gets_a_lease_only_by_the_newer_entry() {
+    let mut state = with_app(&[]);
+    let open = Change::OpenLease(NewLease {
+        lease: 7,
+        above: 0,
+        ttl_ms: 1000,
+    });
+    assert_eq!(
+        as_user(&mut state, "app", open.clone()),
+        declined(AuthError::Denied)
+    );
+    let newer = |change| Change::AsLeaseUser {
+        user: "app".into(),
+        stamp: 1,
+        change: Box::new(change),
+    };
+    assert!(matches!(apply(&mut state, newer(open)), Outcome::Leased { .. }));
+    as_user(
+        &mut state,
+        "root",
+        Change::set("k".into(), "v".into(), Lifetime::Lease(7)),
+    );
+    for forbidden in [Change::Revoke { lease: 7 }, set("k", "w")] {
+        assert_eq!(apply(&mut state, newer(forbidden)), declined(AuthError::Denied));
+    }
+}
+
+#[test]
 fn table_is_bounded_and_can_still_shrink() {
     let mut state = with_app(&[]);
     let name = |number: usize| -> Arc<str> { number.to_string().repeat(1 << 20).into() };

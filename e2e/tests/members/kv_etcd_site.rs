@@ -1,0 +1,264 @@
+//! What a site brings from etcd keeps working: its certificates and revocation lists, its monitoring, and the watches
+//! and locks of clients that run while it changes passwords.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::ensure;
+use e2e::clock::{DEADLINE, eventually};
+use e2e::etcd::programs;
+use e2e::process::Process;
+use e2e::program::stock;
+use e2e::{Group, GroupOptions};
+use operator_api::config::ServiceKind;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// Writes `NAME.crt` and `NAME.key` for each kind of certificate, the bundle `trusted.crt`, and the list `revoked.der`.
+const CERTIFY: &str = r#"
+set -e
+issue() { openssl req -x509 -nodes -subj "/CN=$1" -keyout $1.key -out $1.crt -addext subjectAltName=${SAN-IP:127.0.0.1} "${@:2}"; }
+curve() { echo -newkey ec -pkeyopt ec_paramgen_curve:$1; }
+by() { echo -CA $1.crt -CAkey $1.key -addext basicConstraints=CA:FALSE; }
+issue ca $(curve P-256); issue ca384 $(curve P-384); issue ca521 $(curve P-521); issue self-signed $(curve P-256)
+cat ca.crt ca384.crt ca521.crt self-signed.crt > trusted.crt
+for name in store root nobody revoked; do issue $name $(curve P-256) $(by ca); done
+issue p521 $(curve P-521) $(by ca)
+issue ed25519 -newkey ed25519 $(by ca)
+issue sha512 $(curve P-256) $(by ca) -sha512
+issue sha512-by-p384 $(curve P-256) $(by ca384) -sha512
+for bits in 256 384 512; do issue sha$bits-by-p521 $(curve P-256) $(by ca521) -sha$bits; done
+issue ca-flag $(curve P-256) -CA ca.crt -CAkey ca.key
+issue any-usage $(curve P-256) $(by ca) -addext extendedKeyUsage=anyExtendedKeyUsage
+issue sha1 $(curve P-256) $(by ca) -sha1
+issue untrusted $(curve P-256)
+SAN=DNS:other.example issue other-host $(curve P-256) $(by ca)
+printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\ndefault_crl_days=1\n' > ca.cnf
+touch index; echo 01 > number
+openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -revoke revoked.crt
+openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -gencrl | openssl crl -outform DER -out revoked.der
+"#;
+
+/// Adds `root`, and `app` with the right to the prefix `app/`.
+const USERS: &str = "etcdctl user add root:pw && etcdctl user grant-role root root && etcdctl role add app &&
+    etcdctl role grant-permission app --prefix readwrite app/ && etcdctl user add app:pw && etcdctl user grant-role app app";
+
+fn start(replicas: u16, options: Value) -> anyhow::Result<Group> {
+    Group::start_with(GroupOptions {
+        service: ServiceKind::Kv,
+        replicas,
+        kv_options: Some(options),
+        ..GroupOptions::default()
+    })
+}
+
+/// A script that runs in `place` with `etcdctl` on its path, and with `$URL` as its endpoints.
+fn shell(place: &Path, url: &str, script: &str) -> anyhow::Result<Command> {
+    let mut shell = Command::new("bash");
+    let script = format!("PATH={}:$PATH; exec 2>&1; {script}", programs()?.display());
+    shell
+        .args(["-c", &script])
+        .current_dir(place)
+        .env("no_proxy", "*");
+    shell.env("URL", url).env("ETCDCTL_ENDPOINTS", url);
+    // By default `etcdctl` gives a login 2 s, which a busy machine may need for the hash alone.
+    for timeout in ["ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"] {
+        shell.env(timeout, format!("{}s", DEADLINE.as_secs()));
+    }
+    Ok(shell)
+}
+
+/// Runs a script, which must print `part`.
+fn prints(place: &Path, url: &str, script: &str, part: &str) -> anyhow::Result<()> {
+    let output = String::from_utf8(shell(place, url, script)?.output()?.stdout)?;
+    ensure!(
+        output.contains(part),
+        "`{script}` prints no `{part}`, but: {output}"
+    );
+    Ok(())
+}
+
+#[test]
+fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Result<()> {
+    stock("openssl", "openssl")?;
+    let (place, metrics) = (TempDir::new()?, format!("127.0.0.1:{}", e2e::ports::free_run(1)?));
+    let file = |name| place.path().join(name);
+    prints(
+        place.path(),
+        "",
+        &format!("{CERTIFY} echo certified"),
+        "certified",
+    )?;
+    let options = json!({
+        "tls": {"certFile": file("store.crt"), "keyFile": file("store.key")}, "clientCaFile": file("trusted.crt"),
+        "clientCrlFile": file("revoked.der"), "allowedClientHostnames": ["app.example", "127.0.0.1"], "metricsListen": metrics,
+    });
+    let group = start(1, options)?;
+    let url = format!("https://127.0.0.1:{}", group.kv_member_ports()[0]);
+    let prints = |script: &str, part: &str| prints(place.path(), &url, script, part);
+    let curl = |name, tls| {
+        format!("curl -sS --tls-max {tls} --cacert ca.crt --cert {name}.crt --key {name}.key $URL/version")
+    };
+    let accepted = "p521 ed25519 sha512 sha512-by-p384 sha256-by-p521 sha384-by-p521 sha512-by-p521 ca-flag self-signed any-usage";
+    for name in accepted.split(' ') {
+        prints(&curl(name, "1.2"), "etcdserver")?;
+        prints(&curl(name, "1.3"), "etcdserver")?;
+    }
+    let etcdctl =
+        |name| format!("export ETCDCTL_CACERT=ca.crt ETCDCTL_CERT={name}.crt ETCDCTL_KEY={name}.key;");
+    for (name, reason) in [
+        ("revoked", "is revoked"),
+        ("untrusted", "is not signed by a trusted CA"),
+        ("sha1", "such as SHA-1"),
+        (
+            "other-host",
+            "`other-host` is valid for none of allowedClientHostnames",
+        ),
+    ] {
+        // OpenSSL itself refuses to present SHA-1.
+        prints(
+            &format!(
+                "{} ETCDCTL_COMMAND_TIMEOUT=1s ETCDCTL_DIAL_TIMEOUT=1s etcdctl get k || echo refused",
+                etcdctl(name)
+            ),
+            "refused",
+        )?;
+        eventually("the log has the reason and the address", DEADLINE, || {
+            let log = fs::read_to_string(group.member_dir("kv-0").join("log"))?;
+            ensure!(
+                log.lines()
+                    .any(|line| line.contains(reason) && line.contains("127.0.0.1")),
+                "{name}: {log}"
+            );
+            Ok(())
+        })?;
+    }
+    prints(
+        &format!(
+            "{} etcdctl put k v && {USERS} && etcdctl auth enable",
+            etcdctl("root")
+        ),
+        "Authentication Enabled",
+    )?;
+    prints(
+        &format!("{} etcdctl endpoint health", etcdctl("nobody")),
+        "is healthy",
+    )?;
+    prints(
+        &format!("{} etcdctl get k", etcdctl("nobody")),
+        "permission denied",
+    )?;
+
+    let admin = format!("127.0.0.1:{}", group.admin_port(0));
+    for (port, path, part) in [
+        (&metrics, "metrics", "\netcd_mvcc_put_total 1\n"),
+        (
+            &metrics,
+            "metrics",
+            "\netcd_server_version{server_version=\"3.6.7\"} 1\n",
+        ),
+        (&metrics, "metrics", "\nprocess_cpu_seconds_total "),
+        (&metrics, "metrics", "\nprocess_open_fds "),
+        (&admin, "metrics", "\netcd_server_id{"),
+        (&metrics, "health", r#"{"health":"true""#),
+        (&metrics, "readyz?verbose", "[+]data_corruption ok\nok\n"),
+        (&metrics, "v3/kv/range", "this port has only"),
+        (&metrics, "v1/kv/k", "this port has only"),
+    ] {
+        prints(&format!("curl -s '{port}/{path}'"), part)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn raised_alarm_shows_at_every_member_until_it_is_disarmed() -> anyhow::Result<()> {
+    let group = start(3, json!({}))?;
+    group.all_ready()?;
+    let urls = Vec::from_iter(
+        group
+            .kv_member_ports()
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}")),
+    );
+    let at = |member: usize, script: &str, part: &str| prints(group.scratch(), &urls[member], script, part);
+    let raise =
+        r#"curl -s $URL/v3/maintenance/alarm -d '{"action": "ACTIVATE", "memberID": 9, "alarm": "CORRUPT"}'"#;
+    eventually("the alarm is raised", DEADLINE, || {
+        at(0, raise, r#""alarm":"CORRUPT""#)
+    })?;
+    for (script, part) in [
+        ("curl -s $URL/readyz", "[-]data_corruption failed"),
+        ("curl -s $URL/readyz?exclude=data_corruption", "ok"),
+        ("curl -s $URL/health", "ALARM CORRUPT"),
+        ("etcdctl endpoint status", "alarm:CORRUPT"),
+        ("etcdctl put k v", "corrupt cluster"),
+        (
+            "curl -s -X PUT -d v $URL/v1/kv/k?consistent=false",
+            "the alarm CORRUPT is raised",
+        ),
+    ] {
+        at(1, script, part)?;
+    }
+    at(2, "etcdctl alarm disarm", "alarm:CORRUPT")?;
+    at(1, "etcdctl put k v && curl -s $URL/health", r#"{"health":"true""#)
+}
+
+#[test]
+fn watches_and_locks_continue_when_authentication_is_enabled_or_a_password_is_set() -> anyhow::Result<()> {
+    let group = start(3, json!({}))?;
+    group.all_ready()?;
+    let urls = Vec::from_iter(
+        group
+            .kv_member_ports()
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}")),
+    );
+    let (place, urls) = (group.scratch(), urls.join(","));
+    let as_root = |script: &str, part: &str| {
+        prints(
+            place,
+            &urls,
+            &format!("export ETCDCTL_USER=root:pw; {script}"),
+            part,
+        )
+    };
+    let client = |name: &str, words: &str| {
+        let command = shell(place, &urls, &format!("exec etcdctl --user app:pw {words}"))?;
+        Process::start(name, command, place.join(name))
+    };
+    let has_printed = |client: &Process, part: &str| {
+        eventually(&format!("the client prints `{part}`"), DEADLINE, || {
+            ensure!(client.output().contains(part), "{}", client.output());
+            Ok(())
+        })
+    };
+    eventually("users can be added", DEADLINE, || {
+        as_root("etcdctl role add first", "created")
+    })?;
+    as_root(&format!("{USERS} && etcdctl put app/door/holder me"), "OK")?;
+    let (watcher, waiter) = (
+        client("watcher", "watch --prefix app/ --rev 1")?,
+        client("waiter", "lock app/door")?,
+    );
+    eventually("the watcher sees the waiter's key", DEADLINE, || {
+        ensure!(
+            watcher.output().matches("PUT").count() == 2,
+            "{}",
+            watcher.output()
+        );
+        Ok(())
+    })?;
+    for (step, change) in ["auth enable", "user passwd app --interactive=false <<< pw"]
+        .iter()
+        .enumerate()
+    {
+        as_root(
+            &format!("etcdctl {change} && etcdctl put app/k after-{step}"),
+            "OK",
+        )?;
+        has_printed(&watcher, &format!("after-{step}"))?;
+    }
+    as_root("etcdctl del app/door/holder", "1")?;
+    has_printed(&waiter, "app/door/")
+}
