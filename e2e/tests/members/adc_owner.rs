@@ -153,7 +153,11 @@ fn an_owner_changes_options_and_rights_from_the_chat_of_a_follower() {
         guest.users[&guest.sid].contains("I4203.0.113.1") && guest.users[&boss.sid].contains("I4127.0.0.1")
     );
     ask(&mut member, "+set motd mine", "You may not do this");
-    ask(&mut boss, "+set usersMax 0", "at least 1");
+    ask(
+        &mut boss,
+        "+set usersMax 0",
+        "failed: usersMax is 0: it must be at least 1",
+    );
     ask(&mut boss, "+set usersMux 5", "usersMux");
     ask(&mut boss, "+set usersFile x", "cannot be shown or changed");
     for right in ["chat", "private", "search", "download"] {

@@ -28,11 +28,21 @@ pub(super) fn configure(config: LiveConfig) -> Configure {
                         ChangeError::NotLeader
                         | ChangeError::Log(ConfigError::Propose(ProposeError::NotLeader { .. })),
                     ) => None,
-                    _ => Some(format!("+set failed: {error:#}")),
+                    _ => Some(for_owner(&error)),
                 },
             }
         })
     })
+}
+
+/// An error without the place of the option in a member's file, which an owner does not know.
+fn for_owner(error: &anyhow::Error) -> String {
+    let text = format!("{error:#}");
+    let prefixes = ["field service: ", "adc options ", "adc option "].into_iter();
+    let text = prefixes.fold(text.as_str(), |text, prefix| {
+        text.strip_prefix(prefix).unwrap_or(text)
+    });
+    format!("+set failed: {text}")
 }
 
 /// The declaration of an option that the hub's owners may see and change.

@@ -66,7 +66,8 @@ impl Session {
         let (bucket, what) = match (&message.command, to_all) {
             // Clients show a user's status like a message.
             (b"MSG" | b"STA", true) => (&mut self.buckets.chat, "talk"),
-            (b"MSG" | b"STA", false) => (&mut self.buckets.private, "talk"),
+            (b"MSG", false) => (&mut self.buckets.private, "talk"),
+            (b"STA", false) if message.from().is_some() => (&mut self.buckets.private, "talk"),
             (b"SCH", _) => (&mut self.buckets.search, "search"),
             (b"INF", _) => (&mut self.buckets.info, "update"),
             _ => (&mut self.buckets.other, "send"),

@@ -111,8 +111,13 @@ impl Hub {
     /// Sends a bot's escaped text to one user of this member.
     pub(super) fn deliver_from_bot(&mut self, from: Sid, to: Sid, text: &str, is_private: bool) {
         let Some(link) = self.link_of(to) else { return };
-        let line = LineBuilder::new(&format!("DMSG {from} {to}")).raw(text);
-        let line = if is_private { line.named("PM", from) } else { line };
+        let line = if is_private {
+            let line = LineBuilder::new(&format!("DMSG {from} {to}"));
+            line.raw(text).named("PM", from)
+        } else {
+            // ncdc drops a direct message without `PM`. Every client shows a `BMSG` in its main chat.
+            LineBuilder::new(&format!("BMSG {from}")).raw(text)
+        };
         self.seal();
         self.order(
             link,
