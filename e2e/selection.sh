@@ -23,7 +23,7 @@ foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_e
 emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::firmware:: boot_records::firmware firmware:: \
     last_machine:: machines::{grub,uefi})
 # Most of these take over 20 s.
-slow_e2e=$(named adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: \
+slow_e2e=$(named adc_bots::ncdc adc_public_hub::real_clients adc_real_clients:: eligibility::preferred garbage::idle kv_memory:: \
     membership_under_load:: pause::group tftp_http::download_resumes tftp_leader_loss:: tftp_planned_transfer:: \
     tftp_upload::stock_clients_upload_and_replace)
 # The gate has these although they are slow: a failover under firmware, TFTP clients and ADC clients.
