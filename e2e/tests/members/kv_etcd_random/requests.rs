@@ -157,6 +157,19 @@ impl Requests {
         json!({"compare": self.some(1, Self::compare), "success": self.some(3, step), "failure": self.some(1, step)})
     }
 
+    /// etcd 3.7.4 crashes if a put keeps the value or lease of a key that an open-ended delete has just removed.
+    fn txn_that_etcd_survives(&mut self) -> Value {
+        loop {
+            let txn = self.txn(2);
+            let text = txn.to_string();
+            let may_delete = text.contains("request_delete_range") && text.contains(r#""range_end":"AA==""#);
+            let keeps = text.contains(r#""ignore_value":true"#) || text.contains(r#""ignore_lease":true"#);
+            if !(may_delete && keeps) {
+                return txn;
+            }
+        }
+    }
+
     pub(super) fn watch(&mut self) -> Value {
         let filters = self.pick(&[&[][..], &[], &["NOPUT"], &["NODELETE"]]);
         let start = match self.chance(3) {
@@ -174,7 +187,7 @@ impl Requests {
             1..16 => ("kv/range", self.range()),
             16..38 => ("kv/put", self.put()),
             38..44 => ("kv/deleterange", self.delete()),
-            44..68 => ("kv/txn", self.txn(2)),
+            44..68 => ("kv/txn", self.txn_that_etcd_survives()),
             68..74 => {
                 let ttl = self.pick(&[5000, 6000, 7000, 9_000_000_001_i64]);
                 ("lease/grant", json!({"ID": self.lease(), "TTL": ttl}))
