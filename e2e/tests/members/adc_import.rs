@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::adc_owner::{refusal, run, start};
 
 const SIMPLE: &str = r#"# credentials, nick, password
-ADMIN chief p\#w # the founder
+ADMIN chief p\#w # the owner
 op "two words" "a b"
 reg slash a\b\#c
 reg ann first

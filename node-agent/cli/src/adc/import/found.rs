@@ -16,7 +16,7 @@ pub(super) struct Found {
     pub(super) bans: Vec<String>,
     /// The targets of the other bans, each with the seconds that it has left.
     pub(super) timed_bans: Vec<(String, u64)>,
-    /// Nicks that no user may take, although nobody is banned.
+    /// Nicks that no user may take, without a ban on any user.
     pub(super) denied: Vec<String>,
     /// The nicks in files of `mod_auth_simple` so far, in ASCII lower case. uhub reads no later entry for them.
     pub(super) shadowing: BTreeSet<String>,
