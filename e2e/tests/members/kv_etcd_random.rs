@@ -74,7 +74,7 @@ fn compare(seed: u64, count: usize) -> anyhow::Result<BTreeMap<String, usize>> {
         run.differences.join("\n")
     );
     ended.with_context(|| format!("seed {seed}, request {}", run.drawn))?;
-    println!("{} random requests: {:#?}", run.drawn, run.seen);
+    eprintln!("{} random requests: {:#?}", run.drawn, run.seen);
     Ok(run.seen)
 }
 

@@ -149,26 +149,46 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
         &format!("{} etcdctl get k", etcdctl("nobody")),
         "permission denied",
     )?;
+    check_monitoring(&group, &metrics)
+}
 
+/// Checks the plain ports of a group that has had one put.
+fn check_monitoring(group: &Group, metrics: &str) -> anyhow::Result<()> {
     let admin = format!("127.0.0.1:{}", group.admin_port(0));
     for (port, path, part) in [
-        (&metrics, "metrics", "\netcd_mvcc_put_total 1\n"),
+        (metrics, "metrics", "\netcd_mvcc_put_total 1\n"),
         (
-            &metrics,
+            metrics,
             "metrics",
             "\netcd_server_version{server_version=\"3.6.7\"} 1\n",
         ),
-        (&metrics, "metrics", "\nprocess_cpu_seconds_total "),
-        (&metrics, "metrics", "\nprocess_open_fds "),
-        (&admin, "metrics", "\netcd_server_id{"),
-        (&metrics, "health", r#"{"health":"true""#),
-        (&metrics, "readyz?verbose", "[+]data_corruption ok\nok\n"),
-        (&metrics, "v3/kv/range", "this port has only"),
-        (&metrics, "v1/kv/k", "this port has only"),
+        (metrics, "metrics", "\nprocess_cpu_seconds_total "),
+        (metrics, "metrics", "\nprocess_open_fds "),
+        (admin.as_str(), "metrics", "\netcd_server_id{"),
+        (metrics, "health", r#"{"health":"true""#),
+        (metrics, "readyz?verbose", "[+]data_corruption ok\nok\n"),
+        (metrics, "v3/kv/range", "this port has only"),
+        (metrics, "v1/kv/k", "this port has only"),
     ] {
-        prints(&format!("curl -s '{port}/{path}'"), part)?;
+        prints(group.scratch(), "", &format!("curl -s '{port}/{path}'"), part)?;
     }
     Ok(())
+}
+
+#[test]
+fn right_to_write_all_keys_is_not_enough_to_compact() -> anyhow::Result<()> {
+    let group = start(1, json!({}))?;
+    group.all_ready()?;
+    let url = format!("127.0.0.1:{}", group.kv_member_ports()[0]);
+    let prints = |script: &str, part: &str| prints(group.scratch(), &url, script, part);
+    let grant = "etcdctl role grant-permission app --prefix readwrite ''";
+    prints(
+        &format!("{USERS} && {grant} && etcdctl auth enable"),
+        "Authentication Enabled",
+    )?;
+    prints("etcdctl --user app:pw put k v", "OK")?;
+    prints("etcdctl --user app:pw compaction 2", "permission denied")?;
+    prints("etcdctl --user root:pw compaction 2", "compacted revision 2")
 }
 
 #[test]
