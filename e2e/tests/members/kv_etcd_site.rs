@@ -23,7 +23,7 @@ curve() { echo -newkey ec -pkeyopt ec_paramgen_curve:$1; }
 by() { echo -CA $1.crt -CAkey $1.key -addext basicConstraints=CA:FALSE; }
 issue ca $(curve P-256); issue ca384 $(curve P-384); issue ca521 $(curve P-521); issue self-signed $(curve P-256)
 cat ca.crt ca384.crt ca521.crt self-signed.crt > trusted.crt
-for name in store root nobody revoked; do issue $name $(curve P-256) $(by ca); done
+for name in store root stranger revoked; do issue $name $(curve P-256) $(by ca); done
 issue p521 $(curve P-521) $(by ca)
 issue ed25519 -newkey ed25519 $(by ca)
 issue sha512 $(curve P-256) $(by ca) -sha512
@@ -142,11 +142,11 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
         "Authentication Enabled",
     )?;
     prints(
-        &format!("{} etcdctl endpoint health", etcdctl("nobody")),
+        &format!("{} etcdctl endpoint health", etcdctl("stranger")),
         "is healthy",
     )?;
     prints(
-        &format!("{} etcdctl get k", etcdctl("nobody")),
+        &format!("{} etcdctl get k", etcdctl("stranger")),
         "permission denied",
     )?;
     check_monitoring(&group, &metrics)

@@ -56,7 +56,7 @@ const GUARDED: [(&str, &str, &str); 10] = [
 ];
 
 /// The other files that open a socket, each with the reason why it serves none of a group's data.
-const WITHOUT_DATA: [(&str, &str); 10] = [
+const WITHOUT_DATA: [(&str, &str); 11] = [
     ("config/src/machine/advertise.rs", "looks up a route"),
     ("services/tftp/server/src/mtu.rs", "looks up a route"),
     ("health/src/probe.rs", "sends probes"),
@@ -66,6 +66,7 @@ const WITHOUT_DATA: [(&str, &str); 10] = [
     ("local/src/trial.rs", "finds free ports"),
     ("admin/src/files_command_tests.rs", "is a test"),
     ("outbound/src/scripted.rs", "is a server for tests"),
+    ("services/kv/src/server/monitoring.rs", "serves metrics and probes"),
     ("operator/src/metrics.rs", "serves the operator's metrics"),
 ];
 
