@@ -2,8 +2,8 @@
 
 use hyper::{Method, header};
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, ProfileStored,
-    Selection,
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
+    DeviceEdits, ProfileProgress, ProfileStored, Selection,
 };
 
 use crate::{AdminClient, Body, ClientError, LIST_BYTES_MAX, MESSAGE_BYTES_MAX, encoded};
@@ -15,6 +15,7 @@ impl AdminClient {
             Selection::All => "all",
             Selection::Waiting => "waiting",
             Selection::Recent => "recent",
+            Selection::Declared => "declared",
         };
         let query = format!("?after={}&only={only}", encoded(&query.after));
         let request = self.request_with(Method::GET, &["v1", "boot", "devices"], &query)?;
@@ -54,16 +55,58 @@ impl AdminClient {
         name: &str,
         profile: &BootProfile,
     ) -> Result<ProfileStored, ClientError> {
-        let body = serde_json::to_vec(profile).map_err(|error| ClientError::Invalid(error.to_string()))?;
-        let request = self.request(Method::PUT, &["v1", "boot", "profiles", name])?;
-        let request = request.header(header::CONTENT_TYPE, "application/json");
-        self.json(self.send(request, Body::new(body)).await?, MESSAGE_BYTES_MAX)
-            .await
+        let response = self.put(&["v1", "boot", "profiles", name], profile).await?;
+        self.json(response, MESSAGE_BYTES_MAX).await
     }
 
     /// `DELETE /v1/boot/profiles/NAME`: removes a profile that no device will boot, with its files.
     pub async fn remove_boot_profile(&self, name: &str) -> Result<(), ClientError> {
         let request = self.request(Method::DELETE, &["v1", "boot", "profiles", name])?;
         self.send(request, Body::new("")).await.map(drop)
+    }
+
+    /// `PUT /v1/boot/declared/devices/NAME`: creates or changes a device, unless it was made by hand. Safe to retry.
+    pub async fn declare_device(&self, name: &str, device: &DeclaredDevice) -> Result<(), ClientError> {
+        self.put(&["v1", "boot", "declared", "devices", name], device)
+            .await
+            .map(drop)
+    }
+
+    /// `DELETE /v1/boot/declared/devices/NAME`: sends a declared device to its local disk, and keeps its history.
+    pub async fn release_device(&self, name: &str) -> Result<(), ClientError> {
+        let request = self.request(Method::DELETE, &["v1", "boot", "declared", "devices", name])?;
+        self.send(request, Body::new("")).await.map(drop)
+    }
+
+    /// `PUT /v1/boot/declared/profiles/NAME`: has the leader fetch and store a profile, unless it was made by hand.
+    pub async fn declare_profile(
+        &self,
+        name: &str,
+        profile: &DeclaredProfile,
+    ) -> Result<ProfileProgress, ClientError> {
+        let response = self
+            .put(&["v1", "boot", "declared", "profiles", name], profile)
+            .await?;
+        self.json(response, MESSAGE_BYTES_MAX).await
+    }
+
+    /// `DELETE /v1/boot/declared/profiles/NAME`: removes a declared profile that no device will boot.
+    pub async fn release_profile(&self, name: &str) -> Result<(), ClientError> {
+        let request = self.request(Method::DELETE, &["v1", "boot", "declared", "profiles", name])?;
+        self.send(request, Body::new("")).await.map(drop)
+    }
+
+    async fn put(
+        &self,
+        segments: &[&str],
+        body: &impl serde::Serialize,
+    ) -> Result<crate::Response, ClientError> {
+        let body = serde_json::to_vec(body).map_err(|error| ClientError::Invalid(error.to_string()))?;
+        let request = self.request(Method::PUT, segments)?;
+        self.send(
+            request.header(header::CONTENT_TYPE, "application/json"),
+            Body::new(body),
+        )
+        .await
     }
 }

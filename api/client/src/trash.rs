@@ -35,6 +35,12 @@ impl AdminClient {
             .await
     }
 
+    /// `GET /v1/sources/NAME/imported`: whether the leader has imported all files of a source.
+    pub async fn is_source_imported(&self, name: &str) -> Result<bool, ClientError> {
+        self.get(&["v1", "sources", name, "imported"], MESSAGE_BYTES_MAX)
+            .await
+    }
+
     /// `POST /v1/sources/NAME/accept`: lets a source remove and replace the files that it has not seen.
     pub async fn accept_source(&self, name: &str) -> Result<(), ClientError> {
         self.post(&["v1", "sources", name, "accept"], &()).await.map(drop)

@@ -30,6 +30,8 @@ pub enum Selection {
     Waiting,
     /// One page of those that have booted recently, the latest first. It includes machines without a record.
     Recent,
+    /// Those that have a [`Declaration`], by name.
+    Declared,
 }
 
 /// One device.
@@ -48,6 +50,9 @@ pub struct BootDevice {
     pub assignment: Option<BootAssignment>,
     /// How far its latest boot has come; `None` if the members remember none.
     pub stage: Option<BootStage>,
+    /// Set if a Kubernetes resource has created the device; `None` also for a reader without a token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declaration: Option<Declaration>,
     /// Why its profile cannot be rendered for it. Only `GET /v1/boot/devices/DEVICE` checks that.
     pub problem: Option<String>,
 }
@@ -174,6 +179,9 @@ pub struct ProfileSummary {
     pub name: String,
     /// The size of the files in its directory.
     pub bytes: u64,
+    /// The digest of the [`DeclaredProfile`] that stored it; `None` if it was made by hand.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<String>,
 }
 
 /// A profile: the body of `GET` and `PUT /v1/boot/profiles/NAME`. It names files in `quorate-boot/profiles/NAME/`, which
@@ -214,6 +222,86 @@ pub struct AttachedFile {
     /// Whether it is rendered for each device.
     #[serde(default)]
     pub template: bool,
+}
+
+/// What the group remembers of the resource that describes a device.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Declaration {
+    /// The digest of the last [`DeclaredDevice`]; `None` since the resource was deleted.
+    pub digest: Option<String>,
+    /// The highest number of an installation that the group was given; 0 if there was none.
+    pub installation: u32,
+}
+
+/// The body of `PUT /v1/boot/declared/devices/NAME`: a whole device. Repeating it never installs again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct DeclaredDevice {
+    /// Identifies this version for its sender, in at most [`DIGEST_BYTES_MAX`] bytes.
+    pub digest: String,
+    /// Its MAC addresses.
+    pub macs: Vec<String>,
+    /// Its SMBIOS UUID.
+    pub uuid: Option<String>,
+    /// Its SMBIOS serial number.
+    pub serial: Option<String>,
+    /// All of its variables.
+    pub variables: BTreeMap<String, String>,
+    /// A profile's name, `local` or `raspberry-pi`.
+    pub profile: String,
+    /// For a one-time boot: the number of the installation, from 1. Each number starts at most once.
+    pub installation: Option<u32>,
+    /// Whether some group has been given that installation before. If this one does not know it, it waits.
+    pub may_have_run: bool,
+}
+
+/// Maximum length of a declaration's digest.
+pub const DIGEST_BYTES_MAX: usize = 64;
+
+/// The body of `PUT /v1/boot/declared/profiles/NAME`: a whole profile. Repeat the request until it is stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct DeclaredProfile {
+    /// Identifies this version for its sender, in at most [`DIGEST_BYTES_MAX`] bytes.
+    pub digest: String,
+    /// The kernel.
+    pub kernel: Option<DeclaredFile>,
+    /// The initrds.
+    pub initrds: Vec<DeclaredFile>,
+    /// The kernel's command line.
+    pub cmdline: String,
+    /// The text of an iPXE script, instead of a kernel.
+    pub script: Option<String>,
+    /// The attached files. A name that ends with `.j2` is that of a template.
+    pub files: BTreeMap<String, DeclaredFile>,
+}
+
+/// The content of a declared profile's file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum DeclaredFile {
+    /// This text.
+    Text(String),
+    /// What the leader downloads.
+    Download {
+        /// An `http://` or `https://` URL.
+        url: String,
+        /// The expected SHA-256, in hex.
+        sha256: String,
+    },
+}
+
+/// The response to `PUT /v1/boot/declared/profiles/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ProfileProgress {
+    /// Machines get this version.
+    Stored,
+    /// The leader fetches its files.
+    Fetching,
+    /// The last attempt has failed for this reason. A later request makes another one.
+    Failed(String),
 }
 
 impl BootDevice {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::routing::get;
+use axum::routing::{get, put};
 use axum::{Json, Router};
 use futures::future::BoxFuture;
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, PAGE_DEVICES_MAX,
-    ProfileStored, REQUEST_BYTES_MAX,
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
+    DeviceEdits, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, REQUEST_BYTES_MAX,
 };
 
 use super::access::needs_token;
@@ -37,6 +37,12 @@ pub trait BootInventory: Send + Sync {
     fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored>;
     /// Removes a profile with its files.
     fn remove_profile(&self, name: String) -> Done<'_, ()>;
+    /// Creates or changes a device for its Kubernetes resource. `None` says that the resource is gone.
+    fn declare_device(&self, name: String, device: Option<DeclaredDevice>) -> Done<'_, ()>;
+    /// Starts or continues to store a profile for its Kubernetes resource.
+    fn declare_profile(&self, name: String, profile: DeclaredProfile) -> Done<'_, ProfileProgress>;
+    /// Removes a profile whose resource is gone.
+    fn release_profile(&self, name: String) -> Done<'_, ()>;
 }
 
 pub(super) fn routes() -> Router<Arc<Admin>> {
@@ -47,6 +53,14 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route(
             "/v1/boot/profiles/{name}",
             get(profile).put(put_profile).delete(remove_profile),
+        )
+        .route(
+            "/v1/boot/declared/devices/{name}",
+            put(declare_device).delete(release_device),
+        )
+        .route(
+            "/v1/boot/declared/profiles/{name}",
+            put(declare_profile).delete(release_profile),
         )
 }
 
@@ -78,6 +92,10 @@ impl Admin {
 fn shown(device: BootDevice, reader: Reader) -> BootDevice {
     BootDevice {
         variables: device.variables.filter(|_| matches!(reader, Reader::Authorized)),
+        // Its digest covers the variables.
+        declaration: device
+            .declaration
+            .filter(|_| matches!(reader, Reader::Authorized)),
         ..device
     }
 }
@@ -181,6 +199,56 @@ async fn remove_profile(
     Path(name): Path<String>,
 ) -> Result<StatusCode, ErrorResponse> {
     let done = admin.inventory(Reader::Authorized)?.remove_profile(name).await;
+    done.map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| admin.file_refusal(error))
+}
+
+async fn declare_device(
+    State(admin): Shared,
+    _: Authorized,
+    Path(name): Path<String>,
+    Body(device): Body<DeclaredDevice, REQUEST_BYTES_MAX>,
+) -> Result<StatusCode, ErrorResponse> {
+    let done = admin
+        .inventory(Reader::Authorized)?
+        .declare_device(name, Some(device))
+        .await;
+    done.map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| admin.file_refusal(error))
+}
+
+async fn release_device(
+    State(admin): Shared,
+    _: Authorized,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ErrorResponse> {
+    let done = admin
+        .inventory(Reader::Authorized)?
+        .declare_device(name, None)
+        .await;
+    done.map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| admin.file_refusal(error))
+}
+
+async fn declare_profile(
+    State(admin): Shared,
+    _: Authorized,
+    Path(name): Path<String>,
+    Body(profile): Body<DeclaredProfile, REQUEST_BYTES_MAX>,
+) -> Result<Json<ProfileProgress>, ErrorResponse> {
+    let done = admin
+        .inventory(Reader::Authorized)?
+        .declare_profile(name, profile)
+        .await;
+    done.map(Json).map_err(|error| admin.file_refusal(error))
+}
+
+async fn release_profile(
+    State(admin): Shared,
+    _: Authorized,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ErrorResponse> {
+    let done = admin.inventory(Reader::Authorized)?.release_profile(name).await;
     done.map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
 }

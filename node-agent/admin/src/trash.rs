@@ -32,6 +32,8 @@ pub trait Trash: Send + Sync {
     fn purge(&self, ids: Vec<u64>) -> BoxFuture<'_, Result<(), FileError>>;
     /// The directories in which a source has been seen.
     fn locations(&self, source: String) -> BoxFuture<'_, Result<Vec<String>, FileError>>;
+    /// Whether the group has all files of a source.
+    fn is_imported(&self, source: String) -> BoxFuture<'_, Result<bool, FileError>>;
     /// Settles the difference between a source and the group.
     fn decide(&self, source: String, decision: Decision) -> BoxFuture<'_, Result<(), FileError>>;
 }
@@ -53,6 +55,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/trash/undelete", post(undelete))
         .route("/v1/trash/purge", post(purge))
         .route("/v1/sources/{name}/locations", get(locations))
+        .route("/v1/sources/{name}/imported", get(is_imported))
         .route("/v1/sources/{name}/accept", deciding(Decision::Accept))
         .route("/v1/sources/{name}/keep", deciding(Decision::Keep))
 }
@@ -112,6 +115,15 @@ async fn locations(
 ) -> Result<Json<Vec<String>>, ErrorResponse> {
     let locations = trash(&admin)?.locations(source).await;
     locations.map(Json).map_err(|error| admin.file_refusal(error))
+}
+
+async fn is_imported(
+    State(admin): Shared,
+    _: Authorized,
+    Path(source): Path<String>,
+) -> Result<Json<bool>, ErrorResponse> {
+    let is_imported = trash(&admin)?.is_imported(source).await;
+    is_imported.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
 async fn decide(

@@ -1,7 +1,6 @@
 //! The part of `quorate-agent boot` that stores a boot profile in a group, and assigns it to devices.
 
 mod attached;
-mod content;
 mod input;
 mod loaders;
 mod program;

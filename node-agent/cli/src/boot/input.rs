@@ -9,9 +9,8 @@ use anyhow::{Context, ensure};
 use futures::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 use tempfile::{NamedTempFile, TempPath};
+use tftp::boot::content::{Content, HEAD_BYTES};
 use tftp::boot::inventory::is_name_character;
-
-use super::content::{Content, HEAD_BYTES};
 
 /// Size limit for a download. The largest initrds, which hold a whole live system, have about 2 GiB.
 const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;
@@ -19,6 +18,8 @@ const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;
 const NAME_CHARS_MAX: usize = 40;
 /// Hex digits of the SHA-256 in a stored name.
 const DIGEST_CHARS: usize = 12;
+/// The only writable directory of a member's pod.
+const POD_VOLUME: &str = "/var/lib/quorate";
 
 /// A file that has been read once.
 #[derive(Debug)]
@@ -65,7 +66,7 @@ impl Input {
         let name = name.unwrap_or_default();
         writeln!(output::stderr(), "downloading {name}")?;
         let mut chunks = Box::pin(tftp::sources::download(given, DOWNLOAD_BYTES_MAX).await?);
-        let mut file = NamedTempFile::new().context("creating a temporary file")?;
+        let mut file = temporary_file()?;
         while let Some(chunk) = chunks.try_next().await? {
             file.write_all(&chunk)
                 .context("writing a temporary file; TMPDIR names another directory")?;
@@ -82,7 +83,7 @@ impl Input {
             "{} is no iPXE script: its first line must be `#!ipxe`",
             self.name
         );
-        let mut file = NamedTempFile::new().context("creating a temporary file")?;
+        let mut file = temporary_file()?;
         file.write_all(&text).context("writing a temporary file")?;
         Self::hashed(&self.name, Place::Temporary(file.into_temp_path()))
     }
@@ -143,4 +144,9 @@ impl Place {
             Self::Temporary(path) => path,
         }
     }
+}
+
+fn temporary_file() -> anyhow::Result<NamedTempFile> {
+    let file = NamedTempFile::new().or_else(|error| NamedTempFile::new_in(POD_VOLUME).map_err(|_| error));
+    file.context("creating a temporary file")
 }

@@ -27,6 +27,7 @@ const PAGE_FILES_MAX: usize = 256;
 const RENDERED_BYTES_MAX: usize = 256 << 10;
 
 /// Exposes the group's files to the admin API.
+#[derive(Clone)]
 pub(super) struct Adapter {
     files: Files,
     replica: Replica<TftpState>,
@@ -35,6 +36,7 @@ pub(super) struct Adapter {
     sources: SourceControl,
     /// Whether this process is an edge cache, whose files are read-only.
     is_cache: bool,
+    fetches: boot::Fetches,
 }
 
 impl Adapter {
@@ -52,6 +54,7 @@ impl Adapter {
             metrics,
             sources,
             is_cache,
+            fetches: boot::Fetches::default(),
         }
     }
 

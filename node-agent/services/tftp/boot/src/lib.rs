@@ -17,6 +17,7 @@
 //! The server picks the assignment. If iPXE tried the names in turn, a request that fails during a failover would fall
 //! through to the default profile.
 
+pub mod content;
 pub mod grub;
 pub mod history;
 pub mod local_disk;

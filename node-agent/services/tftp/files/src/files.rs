@@ -230,6 +230,29 @@ impl<G: Group> FilesOf<G> {
         Ok(self.put_with_warnings(path, bytes, declared, false).await?.0)
     }
 
+    /// Like [`Self::put`], but stores nothing unless the content has this hash.
+    ///
+    /// # Errors
+    /// See [`PutError`].
+    pub async fn put_verified<S, E>(
+        &self,
+        path: FilePath,
+        bytes: S,
+        hash: ContentHash,
+    ) -> Result<(), PutError>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let expected = ExpectedContent {
+            size: None,
+            content: Some(hash),
+        };
+        self.put_with_mode(path, bytes, expected, PutMode::Replace)
+            .await
+            .map(drop)
+    }
+
     async fn put_with_mode<S, E>(
         &self,
         path: FilePath,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Device, DeviceName, DeviceRecord, Identity, Mac, Profile, ProfileName, Target};
+use crate::{Declared, Device, DeviceName, DeviceRecord, Identity, Mac, Profile, ProfileName, Target};
 
 /// A change of the inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +40,8 @@ pub enum Change {
         /// The group's log index up to which the copy is then complete.
         changed: u64,
     },
+    /// Changes what a Kubernetes resource owns. It needs log format 12.
+    Declare(Declared),
 }
 
 /// A change of one device. `None` leaves a field as it is.
@@ -191,6 +193,9 @@ pub enum Refusal {
     /// The ticket is not for the machine's pending assignment.
     #[error("this one-time boot was cancelled, replaced, or used by another boot")]
     Void,
+    /// A resource describes a device or profile that an administrator has made.
+    #[error("the {0} was made by hand, and no resource takes it over: remove or rename one of them")]
+    MadeByHand(String),
 }
 
 impl Edit {

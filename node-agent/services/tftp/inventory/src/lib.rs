@@ -8,9 +8,11 @@
 //!   never start it: only an identifier that an administrator has named does.
 //! - An assignment from before a restore waits for an administrator, because the lost log may have used it.
 //!
-//! `machine.rs` has the rules for a boot, and `edit.rs` those for an administrator's changes.
+//! `machine.rs` has the rules for a boot, `edit.rs` those for an administrator's changes, and `declared.rs` those for
+//! Kubernetes resources.
 
 mod change;
+mod declared;
 mod device;
 mod edit;
 mod machine;
@@ -26,6 +28,7 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 pub use change::{Action, Change, Confirmation, Edit, Edited, Meaning, Migrated, Refusal};
+pub use declared::{Declaration, Declarations, Declared, DeclaredDevice};
 pub use device::{Device, Identity, InvalidDevice, Mac};
 pub use machine::{Choice, Hold};
 pub use profile::{
@@ -90,6 +93,9 @@ pub struct Inventory {
     /// The sum of [`DeviceRecord::bytes`].
     #[serde(skip)]
     bytes: usize,
+    /// A snapshot of format 12 stores these after the rest.
+    #[serde(skip)]
+    declarations: Declarations,
 }
 
 impl Inventory {
@@ -167,7 +173,11 @@ impl Inventory {
                 edits,
                 request,
                 is_dry_run,
-            } => return self.edit(at.index, edits, (request, is_dry_run), files),
+            } => {
+                applied = self.edit(at.index, edits, (request, is_dry_run), files)?;
+                self.forget_released(&applied.edited);
+            }
+            Change::Declare(declared) => return self.declare(at, declared, files),
             Change::PutProfile(name, profile) => {
                 applied.obsolete = self.put_profile(at.index, name, profile, files)?
             }
@@ -219,6 +229,7 @@ impl Inventory {
         let mut former = self.profile(&name).map(paths).unwrap_or_default();
         former.insert(name.script_path());
         let obsolete = former.difference(&needed).cloned().collect();
+        self.declarations.profiles.remove(&name);
         self.profiles.insert(name, (profile, index));
         self.changed = index;
         Ok(obsolete)
@@ -241,6 +252,7 @@ impl Inventory {
             return Err(Refusal::Sourced(sourced.clone()));
         }
         self.profiles.remove(name);
+        self.declarations.profiles.remove(name);
         (self.changed, self.removed) = (index, index);
         Ok(obsolete)
     }

@@ -39,7 +39,7 @@ pub enum Hold {
     )]
     SameMachine,
     /// An old sheet would otherwise erase a machine that is in use.
-    #[error("a sheet has assigned it to a device that may be installed already")]
+    #[error("a sheet or resource has assigned it to a device that may be installed already")]
     Installed,
     /// The profile has since got a loader that cannot confirm.
     #[error("its profile has a loader of its own, which cannot confirm a one-time boot")]

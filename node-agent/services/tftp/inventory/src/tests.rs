@@ -1,3 +1,4 @@
+mod declared;
 mod model;
 
 use expect_test::expect;

@@ -45,7 +45,6 @@ use sync::SourceSync;
 pub struct Sources {
     configured: SourceUpdates,
     orphans: Orphans,
-    same: IntGaugeVec,
     pending: PendingSources,
 }
 
@@ -136,11 +135,11 @@ impl Sources {
                     files: files.clone(),
                     replica: replica.clone(),
                     configured: watch::Sender::default(),
+                    same,
                 },
                 external,
                 are_agreed: Arc::new(|| true),
             },
-            same,
             pending,
         })
     }
@@ -219,7 +218,7 @@ impl Sources {
         });
         for (name, source) in configured {
             running.entry(name).or_insert_with_key(|name| {
-                let sync = SourceSync::new(name, &source, &self.orphans, &self.same);
+                let sync = SourceSync::new(name, &source, &self.orphans);
                 (
                     source.settings.clone(),
                     tasks.spawn(follow(source, sync, self.pending.clone())),

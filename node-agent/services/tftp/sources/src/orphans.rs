@@ -45,6 +45,8 @@ pub struct SourceControl {
     pub(super) files: Files,
     pub(super) replica: Replica<TftpState>,
     pub(super) configured: watch::Sender<Configured>,
+    /// For each source that this member syncs, 1 while the group has all of its files.
+    pub(super) same: prometheus::IntGaugeVec,
 }
 
 /// Why a decision about a source was not recorded.
@@ -60,6 +62,14 @@ pub enum DecisionError {
 }
 
 impl SourceControl {
+    /// Whether this member syncs `source`, and the group has all of its files.
+    #[must_use]
+    pub fn is_imported(&self, source: &str) -> bool {
+        // Reading the gauge of any other name would create it.
+        self.configured.borrow().definitions.contains_key(source)
+            && self.same.with_label_values(&[source]).get() == 1
+    }
+
     /// Lets `source` remove and replace the files that it has not seen. If it is not configured, all of its files go to
     /// the trash. That happens in the background, within 5 minutes or not at all. Leader only.
     ///

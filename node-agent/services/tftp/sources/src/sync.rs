@@ -70,13 +70,13 @@ pub(super) enum SyncOutcome {
 }
 
 impl SourceSync {
-    pub(super) fn new(name: &str, source: &Source, orphans: &Orphans, same: &IntGaugeVec) -> Self {
+    pub(super) fn new(name: &str, source: &Source, orphans: &Orphans) -> Self {
         Self {
             name: name.to_owned(),
             files: orphans.control.files.clone(),
             replica: orphans.control.replica.clone(),
             records: Records::new(name, source, orphans),
-            same: same.clone(),
+            same: orphans.control.same.clone(),
             failures: BTreeMap::new(),
             settling: Settling::default(),
             conflict_warning: String::new(),

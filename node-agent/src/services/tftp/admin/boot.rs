@@ -1,5 +1,6 @@
 //! Connects the inventory of devices and profiles to the admin API (`/v1/boot`).
 
+mod declared;
 mod input;
 mod output;
 
@@ -11,16 +12,17 @@ use admin_server::boot::{BootInventory, Done};
 use admin_server::files::FileError;
 use bytes::Bytes;
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeviceEdited, DeviceEdits, PAGE_DEVICES_MAX,
-    ProfileStored, ProfileSummary, Selection,
+    BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
+    DeviceEdits, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection,
 };
-use tftp::boot::inventory::{Change, DeviceName, Edited, Refusal, Start};
+use tftp::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
 use tftp::boot::{DEVICES, Device, Identity, PROFILES, ProfileName};
 use tftp::files::BootError;
 use tftp::state::TftpState;
 use tftp::{BootFault, TemplateRequest};
 
 use super::{Adapter, checked, propose_error, put_error, read_error};
+pub(super) use declared::Fetches;
 use input::invalid;
 use output::Stages;
 
@@ -49,6 +51,32 @@ impl Adapter {
         let metrics = self.metrics.clone();
         let stages = base::blocking(move || Stages::of(&metrics.history())).await;
         stages.map_err(|error| FileError::Unavailable(error.to_string()))
+    }
+
+    /// Checks a profile's stored templates. Its command line is stored first, if that is one.
+    async fn check_templates(&self, name: &ProfileName, profile: &Profile) -> Result<(), FileError> {
+        let path_of = |file: &str| checked(&format!("{}{file}", name.directory()));
+        let attached = profile.files.iter().filter(|(_, file)| file.is_template);
+        let mut templates = Vec::from_iter(attached.map(|(name, file)| (name.as_str(), &file.stored)));
+        if let Start::Kernel {
+            cmdline,
+            cmdline_template: Some(file),
+            ..
+        } = &profile.start
+        {
+            let text = futures::stream::iter([Ok::<_, Infallible>(Bytes::from(cmdline.clone()))]);
+            self.files
+                .put(path_of(file)?, text, None)
+                .await
+                .map_err(put_error)?;
+            templates.push(("the command line", file));
+        }
+        let naming = self.controls.settings().naming.clone();
+        for (what, file) in templates {
+            let fault = naming.template_fault(&self.files, &path_of(file)?).await;
+            fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
+        }
+        Ok(())
     }
 
     /// Why the device cannot boot its profile. One that has no known MAC address is checked when it boots.
@@ -101,8 +129,11 @@ impl BootInventory for Adapter {
                     return stages.recent(inventory, PAGE_DEVICES_MAX);
                 }
                 let devices = inventory.devices_after(after.as_ref());
-                let devices =
-                    devices.filter(|(_, own)| query.only == Selection::All || inventory.hold(own).is_some());
+                let devices = devices.filter(|(name, own)| match query.only {
+                    Selection::All | Selection::Recent => true,
+                    Selection::Waiting => inventory.hold(own).is_some(),
+                    Selection::Declared => inventory.declarations().device(name).is_some(),
+                });
                 devices
                     .take(PAGE_DEVICES_MAX)
                     .map(|entry| stages.device(inventory, entry))
@@ -179,6 +210,7 @@ impl BootInventory for Adapter {
                     .files_with(&name.directory())
                     .map(|(_, file)| file.size)
                     .sum(),
+                declared: state.inventory().declarations().profile(&name).map(str::to_owned),
                 name: name.to_string(),
             });
             let scripts = state.files_with(DEVICES).filter_map(|(path, _)| {
@@ -211,27 +243,7 @@ impl BootInventory for Adapter {
         Box::pin(async move {
             self.check_own()?;
             let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(profile)?);
-            let path_of = |file: &str| checked(&format!("{}{file}", name.directory()));
-            let attached = profile.files.iter().filter(|(_, file)| file.is_template);
-            let mut templates = Vec::from_iter(attached.map(|(name, file)| (name.as_str(), &file.stored)));
-            if let Start::Kernel {
-                cmdline,
-                cmdline_template: Some(file),
-                ..
-            } = &profile.start
-            {
-                let text = futures::stream::iter([Ok::<_, Infallible>(Bytes::from(cmdline.clone()))]);
-                self.files
-                    .put(path_of(file)?, text, None)
-                    .await
-                    .map_err(put_error)?;
-                templates.push(("the command line", file));
-            }
-            let naming = self.controls.settings().naming.clone();
-            for (what, file) in templates {
-                let fault = naming.template_fault(&self.files, &path_of(file)?).await;
-                fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
-            }
+            self.check_templates(&name, &profile).await?;
             self.change(Change::PutProfile(name.clone(), profile)).await?;
             let devices: Vec<_> = self.replica.local(|state| {
                 let devices = state
@@ -258,6 +270,30 @@ impl BootInventory for Adapter {
     fn remove_profile(&self, name: String) -> Done<'_, ()> {
         Box::pin(async move {
             self.change(Change::RemoveProfile(input::parsed(&name)?))
+                .await
+                .map(drop)
+        })
+    }
+
+    fn declare_device(&self, name: String, device: Option<DeclaredDevice>) -> Done<'_, ()> {
+        Box::pin(async move {
+            let declared = match device {
+                Some(device) => Declared::Device(input::declared_device(name, device)?),
+                None => Declared::ReleaseDevice(input::parsed(&name)?),
+            };
+            self.change(Change::Declare(declared)).await.map(drop)
+        })
+    }
+
+    fn declare_profile(&self, name: String, profile: DeclaredProfile) -> Done<'_, ProfileProgress> {
+        Box::pin(async move { self.fetch_profile(input::parsed(&name)?, profile).await })
+    }
+
+    fn release_profile(&self, name: String) -> Done<'_, ()> {
+        Box::pin(async move {
+            let name = input::parsed(&name)?;
+            self.fetches.cancel(&name);
+            self.change(Change::Declare(Declared::ReleaseProfile(name)))
                 .await
                 .map(drop)
         })

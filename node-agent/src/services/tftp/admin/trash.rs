@@ -55,6 +55,16 @@ impl Trash for Adapter {
         })
     }
 
+    fn is_imported(&self, source: String) -> BoxFuture<'_, Result<bool, FileError>> {
+        Box::pin(async move {
+            self.replica
+                .read(|_| ())
+                .await
+                .map_err(|error| read_error(&error))?;
+            Ok(self.sources.is_imported(&source))
+        })
+    }
+
     fn decide(&self, source: String, decision: Decision) -> BoxFuture<'_, Result<(), FileError>> {
         Box::pin(async move {
             // A follower may have other sources, so it must not refuse the request on its own.

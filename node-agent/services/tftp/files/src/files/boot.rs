@@ -35,7 +35,7 @@ pub enum BootError {
     /// The change does not apply.
     #[error(transparent)]
     Refused(Refusal),
-    /// A member cannot read log format 11.
+    /// A member cannot read the change's log format.
     #[error(
         "devices, profiles and one-time boots wait until every member of the group is upgraded; until then, the former version's commands can assign and cancel"
     )]
@@ -80,8 +80,11 @@ impl<G: Group> FilesOf<G> {
         if let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() {
             return Err(BootError::Propose(ProposeError::NotLeader { leader }));
         }
+        let is_declared = matches!(change, Change::Declare(_));
         let upgraded = async {
-            while !self.supports_inventory() {
+            while !self.supports_inventory()
+                || is_declared && self.inner.group.format() < Feature::DeclaredRecords.format()
+            {
                 sleep(FORMAT_CHECK_INTERVAL).await;
             }
         };

@@ -66,6 +66,7 @@ const fn describe_boot(change: &Change) -> &'static str {
         Change::Observe(_) => "identifiers of a machine recorded",
         Change::Confirm(_) => "one-time boot reported",
         Change::Migrate(_) => "boot scripts migrated",
+        Change::Declare(_) => "boot device or profile of a resource changed",
         Change::Mirror { .. } => "boot devices and profiles copied",
     }
 }

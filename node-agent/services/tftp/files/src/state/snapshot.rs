@@ -18,6 +18,8 @@ pub(super) const SNAPSHOT_VERSION_SOURCED: u8 = 2;
 const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
 /// The version byte of a snapshot that also has the boot inventory; since log format 11.
 const SNAPSHOT_VERSION_INVENTORY: u8 = 4;
+/// The version byte of a snapshot that also has what Kubernetes resources own; since log format 12.
+const SNAPSHOT_VERSION_DECLARED: u8 = 5;
 
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
@@ -44,7 +46,12 @@ impl TftpState {
         };
         if self.is_extended {
             let parts = (snapshot, &self.origins.0, &self.source_records, &self.trash);
+            let declarations = self.inventory.declarations();
             let bytes = match self.has_inventory() {
+                true if !declarations.is_empty() => postcard::to_extend(
+                    &(parts, &self.inventory, declarations),
+                    vec![SNAPSHOT_VERSION_DECLARED],
+                ),
                 true => postcard::to_extend(&(parts, &self.inventory), vec![SNAPSHOT_VERSION_INVENTORY]),
                 false => postcard::to_extend(&parts, vec![SNAPSHOT_VERSION_EXTENDED]),
             };
@@ -64,10 +71,10 @@ impl TftpState {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
         let unreadable = |reason: String| RestoreError { reason };
         let (version, body) = match bytes.split_first() {
-            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_INVENTORY, body)) => (*version, body),
+            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_DECLARED, body)) => (*version, body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_INVENTORY}"
+                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_DECLARED}"
                 )));
             }
             None => return Err(unreadable("TFTP state is empty".to_owned())),
@@ -110,12 +117,19 @@ impl TftpState {
                 .map_err(|error| unreadable(format!("the sources or the trash do not decode: {error}")))?;
             (state.is_extended, state.origins, state.source_records) = (true, Origins(origins), records);
             state.restore_trash(trash);
-            if version == SNAPSHOT_VERSION_INVENTORY {
-                state.inventory = postcard::from_bytes(rest)
-                    .map(Inventory::indexed)
+            if version >= SNAPSHOT_VERSION_INVENTORY {
+                state.inventory = inventory(version, rest)
                     .map_err(|error| unreadable(format!("the boot inventory does not decode: {error}")))?;
             }
         }
         Ok(state)
     }
+}
+
+fn inventory(version: u8, bytes: &[u8]) -> postcard::Result<Inventory> {
+    let (inventory, rest) = postcard::take_from_bytes::<Inventory>(bytes)?;
+    Ok(match version {
+        SNAPSHOT_VERSION_DECLARED => inventory.indexed().with_declarations(postcard::from_bytes(rest)?),
+        _ => inventory.indexed(),
+    })
 }

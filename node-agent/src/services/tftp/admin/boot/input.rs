@@ -4,9 +4,10 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use admin_server::files::FileError;
-use operator_api::admin::boot::{BootProfile, DeviceAction, DeviceEdit};
+use operator_api::admin::boot::{self as api, BootProfile, DIGEST_BYTES_MAX, DeviceAction, DeviceEdit};
 use tftp::boot::inventory::{
-    Action, Attachment, DeviceName, Edit, Loader, PROFILE_SCRIPT, Profile, Start, Target, is_name_character,
+    Action, Attachment, DeclaredDevice, DeviceName, Edit, Loader, PROFILE_SCRIPT, Profile, Start, Target,
+    is_name_character,
 };
 use tftp::boot::script::{self, Cmdline, ONCE_SCRIPT};
 use tftp::boot::{Device, Mac, variables};
@@ -74,6 +75,45 @@ pub(super) fn edit(edit: DeviceEdit) -> Result<Edit, FileError> {
         action: action(&edit)?,
         variables: edit.variables,
         device,
+    })
+}
+
+pub(super) fn digest(digest: String) -> Result<String, FileError> {
+    match digest.len() <= DIGEST_BYTES_MAX {
+        true => Ok(digest),
+        false => Err(invalid(format!("a digest has at most {DIGEST_BYTES_MAX} bytes"))),
+    }
+}
+
+pub(super) fn declared_device(
+    name: String,
+    device: api::DeclaredDevice,
+) -> Result<DeclaredDevice, FileError> {
+    let is_default = name == Device::Default.to_string();
+    let checked = edit(DeviceEdit {
+        name: (!is_default).then(|| name.clone()),
+        device: name,
+        macs: Some(device.macs),
+        uuid: device.uuid,
+        serial: device.serial,
+        variables: device.variables.keys().map(|name| (name.clone(), None)).collect(),
+        action: DeviceAction::Assign,
+        profile: Some(device.profile),
+        once: device.installation.is_some(),
+    })?;
+    let Action::Assign(target) = checked.action else {
+        return Err(invalid("a declared device needs a profile"));
+    };
+    Ok(DeclaredDevice {
+        name: checked.device,
+        digest: digest(device.digest)?,
+        macs: checked.macs.unwrap_or_default(),
+        uuid: checked.uuid.flatten(),
+        serial: checked.serial.flatten(),
+        variables: device.variables,
+        target,
+        installation: device.installation.unwrap_or_default(),
+        may_have_run: device.may_have_run,
     })
 }
 

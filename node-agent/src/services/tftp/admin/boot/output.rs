@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use operator_api::admin::boot::{AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage};
+use operator_api::admin::boot::{
+    AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage, Declaration,
+};
 use tftp::boot::inventory::{
     Assignment, DeviceName, DeviceRecord, Hold, Inventory, Loader, Origin, Profile, Start, Target,
 };
@@ -57,6 +59,10 @@ impl Stages {
                 .as_ref()
                 .map(|own| assignment(own, inventory.hold(record))),
             stage: stages.max_by_key(|stage| stage.unix_ms).cloned(),
+            declaration: inventory.declarations().device(name).map(|known| Declaration {
+                digest: known.digest.clone(),
+                installation: known.installation,
+            }),
             problem: None,
         }
     }

@@ -1,11 +1,11 @@
 //! Recognises the files that are given for a kernel or an initrd by mistake. Pure.
 
 /// The bytes at the start of a file that [`Content::of`] needs: an ISO's signature is at 32 KiB.
-pub(super) const HEAD_BYTES: usize = 0x8006;
+pub const HEAD_BYTES: usize = 0x8006;
 
 /// What a file's first bytes say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Content {
+pub enum Content {
     /// A bzImage, an EFI program or an arm64 image.
     Kernel,
     /// A cpio archive, which only an initrd is.
@@ -18,11 +18,14 @@ pub(super) enum Content {
     WebPage,
     /// An iPXE script.
     Script,
+    /// Anything else.
     Other,
 }
 
 impl Content {
-    pub(super) fn of(head: &[u8]) -> Self {
+    /// Recognises a file by its first [`HEAD_BYTES`] bytes.
+    #[must_use]
+    pub fn of(head: &[u8]) -> Self {
         let has =
             |offset: usize, magic: &[u8]| head.get(offset..).is_some_and(|rest| rest.starts_with(magic));
         let text = head
@@ -50,7 +53,8 @@ impl Content {
     }
 
     /// Why no machine can start this as a kernel with these initrds, with the remedy.
-    pub(super) fn kernel_fault(self, initrds: &[Self]) -> Option<&'static str> {
+    #[must_use]
+    pub fn kernel_fault(self, initrds: &[Self]) -> Option<&'static str> {
         match self {
             Self::Iso => Some(
                 "is an ISO image, not a kernel: name the kernel and the initrd inside it, or the distribution's netboot files",
@@ -64,7 +68,8 @@ impl Content {
     }
 
     /// Why this cannot be an initrd. An ISO can, for memdisk, and an EFI program can, for wimboot.
-    pub(super) fn initrd_fault(self) -> Option<&'static str> {
+    #[must_use]
+    pub fn initrd_fault(self) -> Option<&'static str> {
         (self == Self::WebPage).then_some(WEB_PAGE)
     }
 }
