@@ -1,4 +1,4 @@
-//! Byte sizes with unit suffixes: `64Mi`, `10G`, `512`.
+//! Byte sizes with unit suffixes: `64Mi`, `1.5Gi`, `10G`, `512`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -52,15 +52,26 @@ const SUFFIXES: [(&str, u64); 10] = [
     ("P", 1_000_000_000_000_000),
 ];
 
-/// Parses an integer with an optional unit suffix into bytes. Returns `None` for any other text.
+/// Parses an integer, or a number with a unit suffix, into bytes. A fraction of a byte is rounded up, as in Kubernetes.
+/// Returns `None` for any other text.
 pub(crate) fn parse(text: &str) -> Option<u128> {
-    let digits_end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (digits, suffix) = text.split_at(digits_end);
+    let number_end = text
+        .find(|c: char| !c.is_ascii_digit() && c != '.')
+        .unwrap_or(text.len());
+    let (number, suffix) = text.split_at(number_end);
     let factor = match suffix {
         "" => 1,
         suffix => SUFFIXES.iter().find(|(known, _)| *known == suffix)?.1,
     };
-    digits.parse::<u128>().ok()?.checked_mul(factor.into())
+    let (whole, fraction) = match number.split_once('.') {
+        Some((whole, fraction)) if suffix.is_empty() || whole.is_empty() || fraction.is_empty() => {
+            return None;
+        }
+        parts => parts.unwrap_or((number, "")),
+    };
+    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?;
+    Some(scaled.checked_mul(factor.into())?.div_ceil(scale))
 }
 
 impl FromStr for Bytes {
@@ -132,9 +143,9 @@ impl schemars::JsonSchema for Bytes {
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
         schemars::json_schema!({
             "x-kubernetes-int-or-string": true,
-            "maxLength": 12,
+            "maxLength": 15,
             "minimum": 0,
-            "pattern": "^[0-9]{1,9}([KMGT]i|[kMGT])?$",
+            "pattern": "^[0-9]{1,9}((\\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$",
         })
     }
 }
@@ -150,6 +161,8 @@ mod tests {
             ("\"67108864\"", 64 << 20),
             ("\"64Mi\"", 64 << 20),
             ("\"5k\"", 5_000),
+            ("\"1.5Gi\"", 1536 << 20),
+            ("\"0.001Ki\"", 2),
             ("\"999999999Ti\"", u64::MAX),
         ] {
             let read: Bytes = serde_json::from_str(json).unwrap();
@@ -163,7 +176,8 @@ mod tests {
             "\"\"",
             "\"Mi\"",
             "\"64MB\"",
-            "\"1.5Gi\"",
+            "\"1.5\"",
+            "\"1.2.3Gi\"",
             "\"-1\"",
         ] {
             assert!(serde_json::from_str::<Bytes>(json).is_err(), "{json}");

@@ -12,7 +12,7 @@ pub(crate) mod certificate {
 }
 
 /// Defines a released struct by its successor, a value that supplies the successor's newer fields, and its own fields.
-/// `[map]` marks an `Option` of another released struct.
+/// `[map]` marks an `Option` of another released struct, and `[each]` a `Vec` of one.
 macro_rules! released {
     ($old:ident => $new:ident, $rest:expr; $($field:ident: $type:ty $([$map:ident])?,)+) => {
         #[doc = concat!("[`", stringify!($new), "`] as of commit 693aa96. It lacks newer options.")]
@@ -49,6 +49,7 @@ macro_rules! released {
         }
     };
     (@convert $value:expr) => { $value.into() };
+    (@convert $value:expr, each) => { $value.into_iter().map(Into::into).collect() };
     (@convert $value:expr, $map:ident) => { $value.$map(Into::into) };
 }
 use released;

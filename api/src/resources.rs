@@ -8,12 +8,15 @@
 //! a resource has the same name as the corresponding field of the [agent's configuration](crate::config).
 
 mod backup;
+mod boot;
 mod caches;
 mod group;
 mod kind;
+mod kv_user;
 mod network_policy;
 mod pods;
 mod quantity;
+mod record;
 mod restore;
 mod scheduling;
 mod service;
@@ -23,41 +26,48 @@ mod tls;
 mod upgrade;
 
 pub use crate::compat::resources::{
-    AdcHub, AdcHubSpec, Affinity, KvCluster, KvClusterSpec, TftpCluster, TftpClusterSpec, TftpHttp,
+    AdcHub, AdcHubSpec, AdcRegisteredUsers, Affinity, BackupArchive, BackupSpec, GroupSpec, KvCache,
+    KvCluster, KvClusterSpec, KvTokens, PodSecurityContext, PodSpec, Scheduling, TftpCache, TftpCluster,
+    TftpClusterSpec, TftpHttp, TopologySpreadConstraint, VolumeMount,
 };
 pub use crate::config::{Durability, LogFormat, Timing};
 pub use crate::services::KINDS;
-pub use crate::services::adc::resource::{AdcRegisteredUsers, AdcResource, AdcSpec};
-pub use crate::services::kv::resource::{KvCache, KvResource, KvSpec, KvTokens};
+pub use crate::services::adc::resource::{AdcResource, AdcSpec, AdcUsersSpec};
+pub use crate::services::kv::resource::{KvCacheSpec, KvResource, KvSpec, KvTlsSpec, KvTokensSpec};
 pub use crate::services::tftp::resource::{
-    ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCache, TftpHttpSpec, TftpResource,
+    ConfigMapFiles, ConfigMapKey, DirectoryFiles, HttpFile, TftpCacheSpec, TftpHttpSpec, TftpResource,
     TftpSource, TftpSourceType, TftpSpec, VolumeFiles,
 };
 pub(crate) use backup::archive_is_named;
 pub use backup::{
-    ArchiveType, BackupArchive, BackupKeep, BackupOf, BackupSpec, BackupState, BackupStatus, BackupTrial,
+    ArchiveSpec, ArchiveType, BackupKeep, BackupOf, BackupOptions, BackupState, BackupStatus, BackupTrial,
     GroupKind, QuorateBackup, QuorateBackupSpec, S3Archive, VolumeArchive, WebIdentity,
 };
+pub use boot::{
+    BootDevice, BootDeviceSpec, BootDeviceStatus, BootDownload, BootFile, BootProfile, BootProfileSpec,
+};
 pub(crate) use caches::{budget_fits, cache_names, caches_have_certificates, one};
-pub use group::{GroupSpec, ImagePullPolicy, LocalName, Resources};
+pub use group::{CommonSpec, ImagePullPolicy, LocalName, Resources, SecretKeyRef};
 pub use kind::Kind;
 pub(crate) use kind::resource;
+pub use kv_user::{KvAccess, KvGrant, KvUser, KvUserSpec};
 pub use network_policy::NetworkPolicySpec;
 pub use pods::{
-    EnvVar, InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodPart, PodSecurityContext, PodSpec,
-    SeccompProfile, SeccompProfileType, Volume, VolumeMount,
+    EnvVar, InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodOptions, PodPart,
+    PodSecurityOptions, SeccompProfile, SeccompProfileType, Volume, VolumeMountSpec,
 };
 pub use quantity::Quantity;
+pub use record::RecordStatus;
 pub(crate) use restore::restore_from_stays;
 pub use restore::{BackupSecret, BackupVolume, FromArchive, RestoreFrom, RestoreType};
 pub use scheduling::{
-    Scheduling, Spread, Toleration, TolerationEffect, TolerationOperator, TopologySpreadConstraint,
+    SchedulingSpec, Spread, SpreadConstraint, Toleration, TolerationEffect, TolerationOperator,
     WhenUnsatisfiable,
 };
 pub use service::{ExternalTrafficPolicy, IpFamily, ServiceSpec, ServiceType};
 pub use status::{
-    CacheReport, GroupStatus, InitializationState, InitializationStatus, LeaderRef, MemberReport, MemberRole,
-    UpgradeStep,
+    CacheReport, ClientEndpoint, GroupStatus, InitializationState, InitializationStatus, LeaderRef,
+    MemberReport, MemberRole, ResourceStatus, UpgradeStep,
 };
 pub use storage::{StorageSpec, StorageType, WhenDeleted};
 pub use tls::{ClientTls, TlsMode, TlsSpec};

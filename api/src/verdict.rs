@@ -5,6 +5,7 @@
 //! repeat its verdict. A member that knows no leader judges by itself.
 
 mod judge;
+mod placement;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{MemberStatus, Role};
 use crate::membership::recovery::{Quorum, quorum};
+pub use placement::Placement;
 pub use report::{BackupRecord, MemberReport, SeenMember};
 
 const READS_FAILING: &str = "ReadsFailing";

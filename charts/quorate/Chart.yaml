@@ -33,3 +33,18 @@ annotations:
       name: quoratebackups.quorate.dev
       displayName: Backup
       description: One backup of a group
+    - kind: BootProfile
+      version: v1alpha1
+      name: bootprofiles.quorate.dev
+      displayName: Boot profile
+      description: What machines boot from a TFTP server
+    - kind: BootDevice
+      version: v1alpha1
+      name: bootdevices.quorate.dev
+      displayName: Boot device
+      description: A machine that boots from a TFTP server
+    - kind: KvUser
+      version: v1alpha1
+      name: kvusers.quorate.dev
+      displayName: Key-value user
+      description: An application's access to a key-value store

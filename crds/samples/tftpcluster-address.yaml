@@ -10,3 +10,5 @@ spec:
   service:
     hostNetwork: true
     addresses: [192.0.2.10/24]
+  # Tells each machine that has a BootDevice where to boot from, so your DHCP server needs no change.
+  proxyDhcp: {}

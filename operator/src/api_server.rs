@@ -15,6 +15,28 @@ use tower::{BoxError, ServiceBuilder};
 
 use crate::metrics::Metrics;
 
+/// Page size for list requests. It is small because a whole page is held in memory at once, and a pod takes about ten
+/// kilobytes.
+const PAGE_OBJECTS: u32 = 100;
+
+/// Configuration shared by all watches.
+pub(crate) fn watch_config() -> kube::runtime::watcher::Config {
+    kube::runtime::watcher::Config::default()
+        .page_size(PAGE_OBJECTS)
+        .timeout(WATCH_SECONDS)
+}
+
+/// The API of a kind in one namespace, or in all.
+pub(crate) fn api_in<K>(client: &Client, namespace: Option<&str>) -> kube::Api<K>
+where
+    K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
+{
+    match namespace {
+        Some(namespace) => kube::Api::namespaced(client.clone(), namespace),
+        None => kube::Api::all(client.clone()),
+    }
+}
+
 /// Creates an API client with its own connections. The request metrics label its requests with `purpose`.
 pub(crate) async fn connect(metrics: &Metrics, purpose: &'static str) -> anyhow::Result<Client> {
     let client = ClientBuilder::try_from(with_timeouts(infer().await?, READ_TIMEOUT))

@@ -5,6 +5,7 @@ mod adoption;
 pub(crate) mod caches;
 pub(crate) mod certificates;
 pub(crate) mod claims;
+pub(crate) mod kv_user;
 mod password_key;
 mod volumes;
 
@@ -26,10 +27,9 @@ use sha2::{Digest, Sha256};
 use crate::build::{self, Child, LeaderEndpoint};
 use crate::certificates::token;
 use crate::ip_family::IpFamily;
-use crate::kinds::Group;
 use crate::members::{Members, StepError};
-use crate::memory::{Applied, ResourceState, version};
-use crate::names::{DATA_CLAIM, INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER};
+use crate::memory::{Applied, Refusal, ResourceState, version};
+use crate::names::{DATA_CLAIM, INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER, accepted_config_map};
 use crate::observe::{self, GroupSecret, UnusableSecret};
 use crate::ownership::{NotOurs, is_of_group, is_orphan_of};
 use crate::plan::failures::Failure;
@@ -68,6 +68,9 @@ pub(crate) enum Apply {
         "the {object} or its key `{key}` is missing: running members keep its last content, and new pods cannot start"
     )]
     MissingFile { object: String, key: String },
+    /// The Secret with a store's tokens holds something else.
+    #[error("the tokens file is not of the form {{\"tokens\": [...]}}: the members keep its last content")]
+    InvalidTokens,
     /// The storage class does not let volumes grow.
     #[error(
         "the volume claim {claim} cannot grow to {size}: {why}; its storage class must have `allowVolumeExpansion`, or set \
@@ -125,10 +128,35 @@ pub(crate) async fn children(
         {
             continue;
         }
-        let version = apply_child(client, group, child).await?;
+        let applied = apply_child(client, group, child).await;
+        if let Err(
+            error @ Apply::Api {
+                source: kube::Error::Api(status),
+                ..
+            },
+        ) = &applied
+            && matches!(status.code, 400 | 422)
+        {
+            memory.refusal.get_or_insert_with(|| Refusal {
+                generation: group.generation,
+                child: child.clone(),
+                why: format!("{error}: {}", status.message),
+                at: tokio::time::Instant::now(),
+            });
+        }
+        let version = applied?;
         memory.applied.insert(key, Applied { hash, version });
     }
     Ok(())
+}
+
+/// Whether the API server would now accept an object. It stores nothing.
+pub(crate) async fn would_accept(client: &Client, namespace: &str, child: &Child) -> bool {
+    let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &child.api);
+    let params = PatchParams::apply(MANAGER).force().dry_run();
+    api.patch(&child.name, &params, &Patch::Apply(&child.body))
+        .await
+        .is_ok()
 }
 
 async fn apply_child(client: &Client, group: &Validated, child: &Child) -> Result<String, Apply> {
@@ -247,7 +275,8 @@ pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> 
         source,
     };
     let ours = ListParams::default().labels(&format!("{MANAGED_BY},{}", group.names.selector_text()));
-    let current = group.config_maps();
+    let mut current = group.config_maps();
+    current.push(accepted_config_map(&group.names.resource));
     for found in api.list_metadata(&ours).await.map_err(failed)? {
         let name = found.name_any();
         if !current.contains(&name) && is_of_group(&found, group) {
@@ -535,12 +564,14 @@ fn is_gone<T>(outcome: Result<T, kube::Error>, what: impl Fn() -> String) -> Res
 }
 
 /// Writes the status of the resource with this namespace and name.
-pub(crate) async fn status<K: Group>(
+pub(crate) async fn status<K: Resource<DynamicType = ()>>(
     client: &Client,
     (namespace, name): (&str, &str),
-    status: &GroupStatus,
+    status: &(impl serde::Serialize + Sync),
 ) -> Result<(), Apply> {
-    let api: Api<K> = Api::namespaced(client.clone(), namespace);
+    // The response has the spec too, which `K` may be unable to hold.
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<K>(&()));
     let body = json!({
         "apiVersion": K::api_version(&()),
         "kind": K::kind(&()),

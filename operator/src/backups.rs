@@ -20,10 +20,11 @@ use operator_api::resources::{
     AdcResource, BackupOf, GroupKind, GroupStatus, KvResource, QuorateBackup, QuorateBackupSpec, TftpResource,
 };
 
-use crate::api_server::WATCH_SECONDS;
+use crate::api_server::{WATCH_SECONDS, api_in};
 use crate::apply::{Apply, post};
 use crate::build::scheduled_backup;
 use crate::controller::Shared;
+use crate::decoded::Decoded;
 use crate::names::MANAGED_BY;
 use crate::plan::Observed;
 use crate::plan::backups::{self as plan, BackupSummary};
@@ -109,14 +110,17 @@ struct Context {
 /// Runs the backup controller, in one namespace or in all, until the process exits.
 pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
     let client = shared.watching.clone();
-    let api = api_in::<QuorateBackup>(&client, namespace.as_deref());
+    let api = api_in::<Decoded<QuorateBackup>>(&client, namespace.as_deref());
     wait_for_crd(&api).await;
     let (store, writer) = reflector::store();
     let by_group = index::ByGroup::new(store.clone());
     let index = by_group.clone();
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
+    let metrics = shared.metrics.clone();
     let backups = watcher(api, config.clone())
         .default_backoff()
+        .inspect_err(move |_| metrics.watch_failed(&QuorateBackup::kind(&())))
+        .try_filter_map(|event| std::future::ready(Ok(whole(event))))
         .modify(|backup| backup.managed_fields_mut().clear())
         .reflect(writer)
         .inspect_ok(move |event| index.follow(event))
@@ -162,18 +166,20 @@ pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
     }
 }
 
-fn api_in<K>(client: &Client, namespace: Option<&str>) -> Api<K>
-where
-    K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
-{
-    match namespace {
-        Some(namespace) => Api::namespaced(client.clone(), namespace),
-        None => Api::all(client.clone()),
-    }
+/// Leaves out a backup that cannot be decoded, so that it stops no other.
+fn whole(event: watcher::Event<Decoded<QuorateBackup>>) -> Option<watcher::Event<QuorateBackup>> {
+    use watcher::Event::{Apply, Delete, Init, InitApply, InitDone};
+    Some(match event {
+        Apply(backup) => Apply(backup.whole()?.clone()),
+        InitApply(backup) => InitApply(backup.whole()?.clone()),
+        Delete(backup) => Delete(backup.whole()?.clone()),
+        Init => Init,
+        InitDone => InitDone,
+    })
 }
 
 /// Waits until the `QuorateBackup` CRD is installed. Groups are reconciled in the meantime.
-async fn wait_for_crd(api: &Api<QuorateBackup>) {
+async fn wait_for_crd(api: &Api<Decoded<QuorateBackup>>) {
     let mut said = false;
     while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
         if !said {

@@ -5,6 +5,7 @@
 mod backup_job;
 mod config_map;
 mod endpoint_slice;
+pub(crate) mod kv_user;
 mod network_policy;
 mod pod_disruption_budget;
 mod pod_monitor;
@@ -25,10 +26,12 @@ use crate::plan::fleet::Mark;
 use crate::validate::{ClaimMetadata, Validated};
 
 pub(crate) use backup_job::{backup_job, scheduled_backup};
+pub(crate) use config_map::{GENERATION_KEY, SPEC_KEY};
 pub(crate) use endpoint_slice::{LeaderEndpoint, leader_slice, routed_pod, slice_state};
 pub(crate) use pod_monitor::resource as pod_monitor_resource;
 pub(crate) use secrets::{
-    Ca, PREVIOUS_KEY, PeerCertificates, ca_secret, password_key_secret, peer_tls_secret, token_secret,
+    Ca, PREVIOUS_KEY, PeerCertificates, ca_secret, password_key_secret, peer_tls_secret, server_secrets,
+    token_secret,
 };
 pub(crate) use stateful_set::{restart_hash, templates_hash};
 
@@ -73,6 +76,8 @@ pub(crate) struct BuildInputs {
     pub pods: i32,
     /// Whether the `PodMonitor` CRD is installed.
     pub has_pod_monitors: bool,
+    /// Members that Kubernetes counts as ready, although the quorum cannot rely on them.
+    pub unsound_members: i32,
     /// Size in the StatefulSet's volume claim template, which is immutable: see `plan/volumes.rs`. `None` uses the
     /// resource's size.
     pub volume_size: Option<Quantity>,
@@ -99,9 +104,15 @@ pub(crate) fn children(group: &Validated, inputs: &BuildInputs) -> Vec<Child> {
         Child::of(&services::pods(group)),
         Child::of(&services::clients(group)),
         Child::of(&services::every_member(group)),
-        Child::of(&pod_disruption_budget::pod_disruption_budget(group)),
+        Child::of(&pod_disruption_budget::pod_disruption_budget(
+            group,
+            inputs.unsound_members,
+        )),
     ];
     children.extend(network_policy::network_policy(group).as_ref().map(Child::of));
+    if group.admits_only_users {
+        children.push(Child::of(&config_map::no_tokens(group)));
+    }
     if group.serves_everywhere {
         children.push(Child::of(&services::leader(group)));
     }
@@ -116,6 +127,13 @@ pub(crate) fn children(group: &Validated, inputs: &BuildInputs) -> Vec<Child> {
     }
     inherit(group, &mut children);
     children
+}
+
+/// Builds the record of a spec whose objects the API server has accepted.
+pub(crate) fn accepted(group: &Validated, spec: &serde_json::Value) -> [Child; 1] {
+    let mut record = [Child::of(&config_map::accepted(group, spec))];
+    inherit(group, &mut record);
+    record
 }
 
 /// Builds the objects for the edge caches at one site. Caches have no leader and no quorum, so they need fewer objects

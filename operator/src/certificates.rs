@@ -1,6 +1,7 @@
 //! Generates secrets: admin tokens, and the keys and certificates for mTLS between members.
 
 pub(crate) mod rotation;
+pub(crate) mod server;
 
 use std::time::Duration;
 
@@ -17,11 +18,10 @@ pub(crate) fn token() -> String {
     hex::encode(bytes)
 }
 
-/// Certificate parameters shared by all CAs of a group.
-fn ca_params(group: &str) -> CertificateParams {
+/// Certificate parameters shared by all CAs of this name.
+fn ca_params(name: &str) -> CertificateParams {
     let mut ca = CertificateParams::default();
-    ca.distinguished_name
-        .push(DnType::CommonName, rotation::ca_name(group));
+    ca.distinguished_name.push(DnType::CommonName, name);
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     ca
@@ -29,7 +29,11 @@ fn ca_params(group: &str) -> CertificateParams {
 
 /// Generates a new CA for a group. `now` is a Unix time in seconds. The CAs in `previous` (PEM) stay trusted.
 pub(crate) fn ca(group: &str, previous: String, now: i64) -> Result<Ca, rcgen::Error> {
-    let mut ca = ca_params(group);
+    named_ca(&rotation::ca_name(group), previous, now)
+}
+
+fn named_ca(name: &str, previous: String, now: i64) -> Result<Ca, rcgen::Error> {
+    let mut ca = ca_params(name);
     valid(&mut ca, now, now.saturating_add(CA_SECONDS));
     let key = KeyPair::generate()?;
     Ok(Ca {
@@ -45,14 +49,30 @@ pub(crate) fn members(
     (group, server_name): (&str, &str),
     now: i64,
 ) -> Result<PeerCertificates, rcgen::Error> {
-    let issuer = Issuer::new(ca_params(group), KeyPair::from_pem(&ca.key)?);
-    let mut member = CertificateParams::new(vec![server_name.to_owned()])?;
-    member.distinguished_name.push(DnType::CommonName, server_name);
-    member.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    member.extended_key_usages = vec![
+    let uses = vec![
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
+    issue(
+        (ca, &rotation::ca_name(group)),
+        (server_name, &[server_name.to_owned()]),
+        uses,
+        now,
+    )
+}
+
+/// Issues a certificate with this common name, for these DNS names and IP addresses.
+fn issue(
+    (ca, ca_name): (&Ca, &str),
+    (name, hosts): (&str, &[String]),
+    uses: Vec<ExtendedKeyUsagePurpose>,
+    now: i64,
+) -> Result<PeerCertificates, rcgen::Error> {
+    let issuer = Issuer::new(ca_params(ca_name), KeyPair::from_pem(&ca.key)?);
+    let mut member = CertificateParams::new(hosts)?;
+    member.distinguished_name.push(DnType::CommonName, name);
+    member.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    member.extended_key_usages = uses;
     let end = rotation::end(&ca.certificate).unwrap_or(now);
     valid(&mut member, now, end.min(now.saturating_add(MEMBERS_SECONDS)));
     let key = KeyPair::generate()?;

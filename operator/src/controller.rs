@@ -1,6 +1,7 @@
 //! Runs one controller per kind of resource and scope (one namespace, or all). `controller/reconciler.rs` orders the
 //! steps of a reconcile.
 
+mod cluster;
 mod fleet;
 mod reconciler;
 mod recorders;
@@ -12,12 +13,17 @@ use std::time::Duration;
 use base::error_chain;
 use futures::StreamExt;
 use kube::runtime::controller::{Action, Config, Controller};
-use kube::{Api, Client, ResourceExt};
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{Client, Resource as _, ResourceExt};
+use operator_api::ServiceKind;
+use operator_api::resources::KvUser;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::api_server::api_in;
 use crate::apply::Apply;
 use crate::backups::Backups;
+use crate::decoded::Decoded;
 use crate::kinds::Group;
 use crate::members::Members;
 use crate::memory::ResourceStates;
@@ -25,11 +31,13 @@ use crate::metrics::Metrics;
 use crate::observe::Stores;
 use crate::plan::failures::Failure;
 use crate::plan::requeue;
+use crate::records::boot::BootRecords;
+use crate::records::{GroupKey, Index, report_unobserved};
 use crate::status::events;
 use crate::validate::Settings;
 
+pub(crate) use cluster::Cluster;
 pub(crate) use fleet::Fleet;
-pub(crate) use reconciler::now;
 pub(crate) use recorders::Recorders;
 
 /// Clients and settings shared by all controllers.
@@ -50,8 +58,7 @@ pub(crate) struct Shared {
     pub fleet: Arc<Fleet>,
     /// Settings from the operator's command line.
     pub settings: Settings,
-    /// Whether the `PodMonitor` CRD is installed.
-    pub has_pod_monitors: bool,
+    pub cluster: Cluster,
     /// Whether the operator may list and watch the metadata of Secrets.
     pub watches_secrets: bool,
 }
@@ -61,6 +68,10 @@ struct Context {
     shared: Shared,
     stores: Stores,
     memories: Arc<ResourceStates>,
+    /// Watched only by the controller of stores.
+    users: Index<KvUser>,
+    /// Watched only by the controller of boot servers.
+    boot: Arc<BootRecords>,
     /// Whether the watches have listed every existing object once. Before that, an object that exists may
     /// look missing.
     is_filled: watch::Receiver<bool>,
@@ -68,20 +79,23 @@ struct Context {
 
 /// Reconciles all resources of a kind, in one namespace or in all, until the future is dropped.
 pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
-    let api: Api<K> = match &namespace {
-        Some(namespace) => Api::namespaced(shared.watching.clone(), namespace),
-        None => Api::all(shared.watching.clone()),
-    };
     let memories = Arc::new(ResourceStates::default());
-    let metrics = shared.metrics.clone();
-    let (resources, trigger) = watches::resources(api);
+    let (watching, metrics) = (shared.watching.clone(), shared.metrics.clone());
+    let (resources, trigger) =
+        watches::resources::<K>(api_in(&watching, namespace.as_deref()), metrics.clone());
     metrics.show(resources.clone());
-    let scope = watches::Scope::of::<K>(shared.watching.clone(), namespace, Arc::clone(&memories));
+    let scope = watches::Scope::of::<K>(watching.clone(), namespace.clone(), Arc::clone(&memories));
     let (stores, controller) = scope.attach(
         Controller::for_stream(trigger, resources.clone())
             .with_config(Config::default().concurrency(CONCURRENT_RECONCILES_MAX)),
     );
-    let controller = scope.attach_files(controller, shared.watches_secrets);
+    let mut controller = scope.attach_files(controller, shared.watches_secrets);
+    let users = Index::default();
+    if K::SERVICE == ServiceKind::Kv {
+        let changes = users.follow(api_in(&watching, namespace.as_deref()), metrics.clone());
+        controller =
+            controller.reconcile_on(changes.map(|key| ObjectRef::new(&key.name).within(&key.namespace)));
+    }
     let (filled, is_filled) = watch::channel(false);
     let first_look = {
         let (stores, fleet) = (stores.clone(), Arc::clone(&shared.fleet));
@@ -95,13 +109,15 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         }
     };
     let context = Arc::new(Context {
+        boot: BootRecords::new(shared.client.clone()),
         shared,
         stores,
         is_filled,
-        memories: Arc::clone(&memories),
+        memories,
+        users,
     });
     let reconciles = controller
-        .run(reconcile::<K>, on_error::<K>, context)
+        .run(reconcile::<K>, on_error::<K>, Arc::clone(&context))
         .for_each(|ended| {
             // `reconcile` logs its own errors. Only errors of the queue are logged here.
             if let Err(error @ kube::runtime::controller::Error::QueueError(_)) = &ended {
@@ -109,21 +125,37 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
             }
             std::future::ready(())
         });
-    let tidy = async {
-        let mut tick = tokio::time::interval(TIDY_INTERVAL);
-        loop {
-            tick.tick().await;
-            let there = resources.state();
-            metrics.set_resources(&K::kind(&()), there.len());
-            let uids: std::collections::BTreeSet<_> =
-                there.iter().filter_map(|resource| resource.uid()).collect();
-            memories.keep(|uid| uids.contains(uid));
+    let records = async {
+        match K::SERVICE {
+            ServiceKind::Tftp => context.boot.run(&watching, namespace.as_deref(), &metrics).await,
+            ServiceKind::Kv => report_unobserved(&context.shared.client, &context.users).await,
+            ServiceKind::Adc => std::future::pending().await,
         }
     };
     tokio::select! {
         () = reconciles => {}
-        () = tidy => {}
+        () = records => {}
+        () = tidy(&context, &resources) => {}
         () = first_look => {}
+    }
+}
+
+/// Counts the resources, and forgets the deleted ones. Never returns.
+async fn tidy<K: Group>(context: &Context, resources: &Store<Decoded<K>>) {
+    let mut tick = tokio::time::interval(TIDY_INTERVAL);
+    loop {
+        tick.tick().await;
+        let there = resources.state();
+        context.shared.metrics.set_resources(&K::kind(&()), there.len());
+        let uids: std::collections::BTreeSet<_> =
+            there.iter().filter_map(|resource| resource.uid()).collect();
+        context.memories.keep(|uid| uids.contains(uid));
+        let is_there = |key: &GroupKey| {
+            resources
+                .get(&ObjectRef::new(&key.name).within(&key.namespace))
+                .is_some()
+        };
+        context.boot.keep(is_there);
     }
 }
 
@@ -137,7 +169,10 @@ struct ReconcileFailed {
     backoff_max: Duration,
 }
 
-async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<Action, ReconcileFailed> {
+async fn reconcile<K: Group>(
+    resource: Arc<Decoded<K>>,
+    context: Arc<Context>,
+) -> Result<Action, ReconcileFailed> {
     // This cannot fail: the sender lives as long as the controller.
     context
         .is_filled
@@ -164,14 +199,14 @@ async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<
         Ok(again_after) => {
             memory.failures = 0;
             memory.last_error.clear();
-            Ok(again_after.map_or_else(Action::await_change, Action::requeue))
+            Ok(Action::requeue(again_after))
         }
         Err(error) => Err(complain(&*resource, &context, &mut memory, error).await),
     }
 }
 
 async fn complain<K: Group>(
-    resource: &K,
+    resource: &Decoded<K>,
     context: &Context,
     memory: &mut crate::memory::ResourceState,
     error: Apply,
@@ -205,7 +240,7 @@ async fn complain<K: Group>(
     }
 }
 
-fn on_error<K: Group>(_: Arc<K>, error: &ReconcileFailed, _: Arc<Context>) -> Action {
+fn on_error<K: Group>(_: Arc<Decoded<K>>, error: &ReconcileFailed, _: Arc<Context>) -> Action {
     if error.is_conflict {
         return Action::requeue(CONFLICT_RETRY);
     }

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::Context;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;
-use operator_api::resources::QuorateBackup;
+use operator_api::resources::{BootDevice, BootProfile, KvUser, QuorateBackup};
 use serde_json::Value;
 
 use crate::kinds::{self, Group};
@@ -34,7 +34,12 @@ fn crds() -> Vec<CustomResourceDefinition> {
     }
     let mut crds = CrdCollector(Vec::new());
     kinds::each(&mut crds);
-    crds.0.push(QuorateBackup::crd());
+    crds.0.extend([
+        QuorateBackup::crd(),
+        BootProfile::crd(),
+        BootDevice::crd(),
+        KvUser::crd(),
+    ]);
     crds.0
 }
 

@@ -18,9 +18,10 @@ use kube::{CustomResourceExt, Resource};
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, Protocol, ServerTls, ServiceSettings};
 use operator_api::resources::{
-    AdcResource, GroupSpec, GroupStatus, KvResource, LocalName, RestoreFrom, Scheduling, ServiceSpec,
-    StorageSpec, TftpResource,
+    AdcResource, CommonSpec, GroupStatus, KvResource, LocalName, ResourceStatus, RestoreFrom, SchedulingSpec,
+    SecretKeyRef, ServiceSpec, StorageSpec, TftpResource,
 };
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::names::{ADMIN_PORT, PEER_PORT, SECRET_MODE};
@@ -34,6 +35,7 @@ pub(crate) trait Group:
     + CustomResourceExt
     + Clone
     + Debug
+    + Serialize
     + DeserializeOwned
     + Send
     + Sync
@@ -43,10 +45,30 @@ pub(crate) trait Group:
     const SERVICE: ServiceKind;
 
     /// The part of the spec that all kinds share.
-    fn group(&self) -> &GroupSpec;
+    fn group(&self) -> &CommonSpec;
 
     /// The status that the operator wrote last.
-    fn status(&self) -> Option<&GroupStatus>;
+    fn reported(&self) -> Option<&ResourceStatus>;
+
+    /// The conditions and members in that status.
+    fn status(&self) -> Option<&GroupStatus> {
+        self.reported().map(|status| &status.group)
+    }
+
+    /// A mistake that refuses a new spec, although a group can run with it.
+    fn flaw(&self) -> Option<String> {
+        None
+    }
+
+    /// The certificate of a store's client ports, if they use TLS.
+    fn server_certificate(&self) -> Option<ServerCertificate> {
+        None
+    }
+
+    /// Whether the pods mount a tokens file without entries, so that only `KvUser`s have access.
+    fn admits_only_users(&self) -> bool {
+        false
+    }
 
     /// The service's part of the members' configuration.
     fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid>;
@@ -109,12 +131,21 @@ pub(crate) struct StoredFile<'a> {
     pub key: &'a str,
 }
 
+/// Where the certificate of the client ports comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ServerCertificate {
+    /// The name of its Secret.
+    pub secret: String,
+    /// Set if the operator issues it: its names besides those of the group's Services and pods.
+    pub issued_for: Option<Vec<String>>,
+}
+
 /// The spec of the edge caches at one site.
 #[derive(Debug, Clone)]
 pub(crate) struct Caches<'a> {
     pub name: &'a str,
     pub replicas: i32,
-    pub scheduling: &'a Scheduling,
+    pub scheduling: &'a SchedulingSpec,
     /// The limits, with `budget` always set.
     pub limits: CacheLimits,
     pub storage: &'a StorageSpec,
@@ -248,8 +279,8 @@ pub(crate) struct Mount {
 
 /// Mounts the Secret with the server certificate for client TLS.
 fn client_tls_mount(secret: Option<&LocalName>) -> Option<Mount> {
-    let keys = [CERTIFICATE, CERTIFICATE_KEY];
-    secret.map(|secret| secret_mount("client-tls", secret, CLIENT_TLS_DIR, &keys))
+    let keys = [CERTIFICATE, CERTIFICATE_KEY].map(|key| (key, key));
+    secret.map(|secret| keys_mount("client-tls", &secret.name, CLIENT_TLS_DIR, &keys))
 }
 
 /// Paths of the server certificate and key that [`client_tls_mount`] mounts.
@@ -260,18 +291,23 @@ fn server_tls(secret: Option<&LocalName>) -> Option<ServerTls> {
     })
 }
 
-/// Mounts some keys of a Secret, as files that only members may read.
-fn secret_mount(volume: &str, secret: &LocalName, path: &str, keys: &[&str]) -> Mount {
-    let items = keys.iter().map(|key| KeyToPath {
+/// Mounts one entry of a Secret as `file`, which is also the entry's usual key.
+fn secret_mount(volume: &str, secret: &SecretKeyRef, path: &str, file: &str) -> Mount {
+    keys_mount(volume, &secret.name, path, &[(secret.key_or(file), file)])
+}
+
+/// Mounts keys of a Secret under these names, as files that only members may read.
+fn keys_mount(volume: &str, secret: &str, path: &str, keys: &[(&str, &str)]) -> Mount {
+    let items = keys.iter().map(|(key, file)| KeyToPath {
         key: (*key).to_owned(),
-        path: (*key).to_owned(),
+        path: (*file).to_owned(),
         ..KeyToPath::default()
     });
     Mount {
         volume: Volume {
             name: volume.to_owned(),
             secret: Some(SecretVolumeSource {
-                secret_name: Some(secret.name.clone()),
+                secret_name: Some(secret.to_owned()),
                 items: Some(items.collect()),
                 default_mode: Some(SECRET_MODE),
                 ..SecretVolumeSource::default()

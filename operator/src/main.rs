@@ -1,5 +1,6 @@
 //! `quorate-operator`: turns custom resources into replicated services.
 
+mod accepted;
 mod api_server;
 mod apply;
 mod backups;
@@ -7,6 +8,7 @@ mod build;
 mod certificates;
 mod controller;
 mod crds;
+mod decoded;
 mod election;
 mod ip_family;
 mod kinds;
@@ -17,6 +19,7 @@ mod names;
 mod observe;
 mod ownership;
 mod plan;
+mod records;
 mod run;
 mod status;
 mod validate;

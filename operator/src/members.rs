@@ -50,7 +50,7 @@ pub(crate) enum StepError {
 }
 
 impl StepError {
-    fn new(member: &str, error: ClientError) -> Self {
+    pub(crate) fn new(member: &str, error: ClientError) -> Self {
         let member = member.to_owned();
         match error {
             ClientError::Unreachable { source, .. } => Self::Unreachable { member, source },
@@ -137,7 +137,8 @@ impl Members {
         applied.map_err(|error| StepError::new(&leader.name, error))
     }
 
-    fn client(&self, endpoint: &AdminEndpoint, token: Option<String>) -> AdminClient {
+    /// A client of one member's admin port.
+    pub(crate) fn client(&self, endpoint: &AdminEndpoint, token: Option<String>) -> AdminClient {
         AdminClient::with_transport(Arc::clone(&self.transport), TIMEOUTS, &endpoint.address, token)
     }
 }

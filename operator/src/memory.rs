@@ -1,19 +1,21 @@
 //! Per-resource state that the operator keeps in memory between reconciles. It may be lost at any time: a restarted
 //! operator rebuilds it by observation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kube::runtime::watcher;
 use kube::{Resource, ResourceExt};
 use operator_api::membership::{Initialization, Offer};
-use operator_api::resources::GroupStatus;
+use operator_api::resources::ResourceStatus;
 use tokio::time::Instant;
 
+use crate::build::Child;
 use crate::ip_family::IpFamily;
 use crate::plan::Progress;
 use crate::plan::claims::ClaimInputs;
+use crate::plan::kv_users::Credentials;
 use crate::plan::slices::SliceState;
 
 /// An object's kind and name.
@@ -42,6 +44,22 @@ pub(crate) struct ResourceState {
     pub offer: Option<Offer>,
     /// The admin token and the bootstrap marker; `None` before they are read.
     pub secret: Option<(String, Initialization)>,
+    /// When they were last read.
+    pub secret_read: Option<Instant>,
+    /// The object of the spec that the API server refuses.
+    pub refusal: Option<Refusal>,
+    /// The CA bundle for a store's clients, if there is one, and when its Secret was last read.
+    pub server_ca: Option<(Option<String>, Instant)>,
+    /// The generation for which it was read.
+    pub server_ca_generation: Option<i64>,
+    /// What is in the Secret of each `KvUser`, by that resource's UID.
+    pub users: BTreeMap<String, UserSecret>,
+    /// The addresses of the load balancer, with the version of the Service that had them.
+    pub balancer: Option<(String, Vec<String>)>,
+    /// When the operator last looked for a better node or leader.
+    pub placed: Option<Instant>,
+    /// The nodes for which it has deleted a pod, since members began to share a node.
+    pub tried_nodes: BTreeSet<String>,
     /// What the rotation of the peer certificates is waiting for, if anything, and when it was last checked.
     pub renewal: Option<(Option<String>, Instant)>,
     /// Whether the NetworkPolicies have been deleted because the resource disables them.
@@ -55,8 +73,10 @@ pub(crate) struct ResourceState {
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
     /// A hash of the configuration that was last sent to the leader, with the group and version that it led to.
     pub sent_config: Option<String>,
+    /// The version that this reconcile has committed, which the observed members do not show yet.
+    pub committed_version: Option<u64>,
     /// The status that was last written, and when.
-    pub status: Option<(GroupStatus, Instant)>,
+    pub status: Option<(ResourceStatus, Instant)>,
     pub progress: Since<Progress>,
     /// Whether any of the group's pods are missing, and since when.
     pub are_pods_missing: Since<bool>,
@@ -65,6 +85,29 @@ pub(crate) struct ResourceState {
     /// The last error that was logged, so that it is not logged again at each retry.
     pub last_error: String,
 }
+
+/// An object that the API server refuses as invalid.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    /// The generation of the spec that it was built from.
+    pub generation: Option<i64>,
+    pub child: Child,
+    pub why: String,
+    /// When the API server last refused it.
+    pub at: Instant,
+}
+
+/// The Secret of a `KvUser`, as it was last read or written.
+#[derive(Debug)]
+pub(crate) struct UserSecret {
+    pub credentials: Credentials,
+    /// A hash of the whole Secret.
+    pub hash: String,
+    pub at: Instant,
+}
+
+/// How long what was read from a Secret is used, because the operator need not be allowed to watch Secrets.
+pub(crate) const SECRET_FRESH_FOR: Duration = Duration::from_secs(60);
 
 /// Fingerprint of the last apply of a child object.
 #[derive(Debug, Clone, PartialEq, Eq)]

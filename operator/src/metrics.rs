@@ -20,6 +20,7 @@ use prometheus::{
 };
 use tokio::net::TcpListener;
 
+use crate::decoded::Decoded;
 use crate::kinds::Group;
 use conditions::Conditions;
 
@@ -30,6 +31,7 @@ pub(crate) struct Metrics {
     reconciles: IntCounterVec,
     durations: HistogramVec,
     requests: IntCounterVec,
+    watch_errors: IntCounterVec,
     leader: IntGauge,
     resources: IntGaugeVec,
     conditions: Conditions,
@@ -84,6 +86,8 @@ impl Metrics {
         registry.register(Box::new(reconciles.clone()))?;
         registry.register(Box::new(durations.clone()))?;
         registry.register(Box::new(requests.clone()))?;
+        let watch_errors = watch_errors()?;
+        registry.register(Box::new(watch_errors.clone()))?;
         registry.register(Box::new(leader.clone()))?;
         registry.register(Box::new(resources.clone()))?;
         Ok(Self {
@@ -91,6 +95,7 @@ impl Metrics {
             reconciles,
             durations,
             requests,
+            watch_errors,
             leader,
             resources,
             conditions: Conditions::default(),
@@ -100,7 +105,8 @@ impl Metrics {
 
     /// Exports the conditions of a kind's resources, read at each scrape, and initializes the kind's reconcile counters
     /// to 0.
-    pub(crate) fn show<K: Group>(&self, resources: Store<K>) {
+    pub(crate) fn show<K: Group>(&self, resources: Store<Decoded<K>>) {
+        self.watch_errors.with_label_values(&[&*K::kind(&())]);
         for result in ["ok", "error"] {
             self.reconciles.with_label_values(&[&*K::kind(&()), result]);
         }
@@ -114,6 +120,11 @@ impl Metrics {
         self.durations
             .with_label_values(&[kind])
             .observe(took.as_secs_f64());
+    }
+
+    /// Counts a failed attempt to list or watch a kind. Until one succeeds, the operator misses its changes.
+    pub(crate) fn watch_failed(&self, kind: &str) {
+        self.watch_errors.with_label_values(&[kind]).inc();
     }
 
     /// Counts one request to the API server.
@@ -177,6 +188,11 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
         }
         other => other,
     }
+}
+
+fn watch_errors() -> Result<IntCounterVec, prometheus::Error> {
+    let help = "Failed attempts to list or watch custom resources, by kind.";
+    IntCounterVec::new(Opts::new("quorate_operator_watch_errors_total", help), &["kind"])
 }
 
 fn build_info() -> Result<IntGauge, prometheus::Error> {

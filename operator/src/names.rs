@@ -115,6 +115,30 @@ pub(crate) const BACKUP_CONTAINER: &str = "backup";
 /// Name of the container that test-restores a backup.
 pub(crate) const TRIAL_CONTAINER: &str = "trial";
 
+/// Key of a store's tokens file in its Secret or ConfigMap.
+pub(crate) const TOKENS_KEY: &str = "tokens.json";
+
+/// The option that names a store's tokens file.
+pub(crate) const TOKENS_OPTION: &str = "service.tokensFile";
+
+/// A tokens file that admits no client.
+pub(crate) const NO_TOKENS: &str = r#"{"tokens":[]}"#;
+
+/// The ConfigMap with [`NO_TOKENS`], for the store of this name.
+pub(crate) fn no_tokens_config_map(resource: &str) -> String {
+    format!("{resource}-config-no-tokens")
+}
+
+/// The ConfigMap with the last valid spec of the resource of this name.
+pub(crate) fn accepted_config_map(resource: &str) -> String {
+    format!("{resource}-config-accepted")
+}
+
+/// The Secret with the certificate that the operator issues for the client ports of the store of this name.
+pub(crate) fn server_tls_secret(resource: &str) -> String {
+    format!("{resource}-server-tls")
+}
+
 /// Identifies a group and one set of its pods: the members, or the edge caches at one site. All object names and
 /// addresses are derived from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -272,6 +296,36 @@ impl Names {
     /// The Secret with the peer CA's certificate and key. Members do not mount it.
     pub(crate) fn ca_secret(&self) -> String {
         format!("{}-peer-ca", self.resource)
+    }
+
+    /// The Secret with the CA of the client ports' certificate, and its key. No pod mounts it.
+    pub(crate) fn server_ca_secret(&self) -> String {
+        format!("{}-server-ca", self.resource)
+    }
+
+    /// The DNS names by which clients reach these pods: those of their Services, and of each pod.
+    pub(crate) fn client_hosts(&self) -> Vec<String> {
+        let Self {
+            namespace,
+            cluster_domain,
+            ..
+        } = self;
+        let services = [
+            Some(self.stateful_set()),
+            self.cache.is_none().then(|| self.every_member_service()),
+        ];
+        let pods = format!("*.{}.{namespace}.svc", self.pods_service());
+        let mut hosts = vec![format!("{pods}.{cluster_domain}"), pods];
+        for service in services.into_iter().flatten() {
+            let qualified = format!("{service}.{namespace}");
+            hosts.extend([
+                format!("{qualified}.svc.{cluster_domain}"),
+                format!("{qualified}.svc"),
+                qualified,
+                service,
+            ]);
+        }
+        hosts
     }
 
     /// Secret with the certificates between peers.

@@ -210,6 +210,7 @@ pub(crate) async fn observe(
     }
     Observed {
         has_old_volumes: false,
+        zones: 0,
         pods,
         stateful_set,
         caches: caches(group, stores),
@@ -217,6 +218,15 @@ pub(crate) async fn observe(
         answers,
         offer,
     }
+}
+
+/// The pods of the edge caches at one site. No watch has them, so this asks the API server.
+pub(crate) async fn cache_pods(client: Client, caches: &Validated) -> Result<Vec<Pod>, kube::Error> {
+    let api: Api<core::Pod> = Api::namespaced(client, &caches.names.namespace);
+    let found = api
+        .list(&ListParams::default().labels(&caches.names.selector_text()))
+        .await?;
+    Ok(found.iter().map(|found| pod(found, Timestamp::now())).collect())
 }
 
 /// Addresses of the admin ports of all members whose pods have an IP address.
@@ -383,6 +393,7 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
             .cloned()
             .unwrap_or_default(),
         node: found.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+        zone: None,
         addresses: addresses.collect(),
         ready_seconds: ready.map(|ready| seconds_since(ready.last_transition_time.as_ref(), now)),
         unready_seconds: match ready {
@@ -430,6 +441,13 @@ fn container_trouble(pod: &str, status: &core::PodStatus) -> Option<String> {
             ),
         })
     })
+}
+
+/// The time in whole seconds, as the API server stores it. With fractions, the status read back would differ
+/// from the written one.
+pub(crate) fn now() -> Time {
+    let now = Timestamp::now();
+    Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
 }
 
 fn shortened(text: &str) -> String {
@@ -480,6 +498,13 @@ mod tests {
             "lastTimestamp": format!("2026-01-01T00:00:{second:02}Z"),
         }))
         .unwrap()
+    }
+
+    #[test]
+    fn a_time_comes_back_from_the_api_server_as_it_was_written() {
+        let written = now();
+        let stored = serde_json::to_string(&written).unwrap();
+        assert_eq!(serde_json::from_str::<Time>(&stored).unwrap(), written);
     }
 
     #[test]

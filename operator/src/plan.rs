@@ -4,14 +4,18 @@
 //! once, and never costs a group its quorum. Every action is safe to retry, and is decided from a fresh observation.
 
 pub(crate) mod backups;
+pub(crate) mod boot;
 pub(crate) mod caches;
 pub(crate) mod certificates;
 pub(crate) mod claims;
 pub(crate) mod failures;
 pub(crate) mod fleet;
 mod hibernation;
+pub(crate) mod kv_users;
 pub(crate) mod live_config;
+pub(crate) mod nodes;
 pub(crate) mod old_volumes;
+pub(crate) mod placement;
 pub(crate) mod recovery;
 pub(crate) mod requeue;
 pub(crate) mod slices;
@@ -36,6 +40,8 @@ pub(crate) struct Pod {
     pub revision: String,
     /// Name of its node; `None` until it is scheduled.
     pub node: Option<String>,
+    /// The zone of its node; `None` if it has none, or the operator may not read nodes.
+    pub zone: Option<String>,
     pub addresses: Vec<String>,
     /// Seconds for which the pod has been ready; `None` if it is not ready.
     pub ready_seconds: Option<i64>,
@@ -119,6 +125,8 @@ pub(crate) struct Observed {
     pub offer: Option<Offer>,
     /// Whether volumes of a deleted resource may hold a group that the bootstrap marker does not know.
     pub has_old_volumes: bool,
+    /// The number of zones with a node that could run a member; 0 if that is unknown.
+    pub zones: usize,
 }
 
 impl Observed {

@@ -20,8 +20,7 @@ use tracing_subscriber::{fmt, registry};
 
 use crate::api_server::{connect, connect_for_watches};
 use crate::backups::{self, Backups};
-use crate::build::pod_monitor_resource;
-use crate::controller::{self, Fleet, Recorders, Shared};
+use crate::controller::{self, Cluster, Fleet, Recorders, Shared};
 use crate::election::Candidate;
 use crate::ip_family::IpFamily;
 use crate::kinds::{self, Group};
@@ -210,7 +209,9 @@ impl Operator {
 impl Setup {
     /// Starts all controllers in `running`, and waits until one exits.
     async fn run_controllers(&self, running: &mut JoinSet<()>) {
-        let (shared, scopes) = (self.shared().await, scopes(&self.args.namespaces));
+        let (cluster, following) = Cluster::watch(self.client.clone(), self.watching.clone()).await;
+        running.spawn(following);
+        let (shared, scopes) = (self.shared(cluster), scopes(&self.args.namespaces));
         for scope in &scopes {
             running.spawn(backups::run(shared.clone(), scope.clone()));
         }
@@ -222,7 +223,7 @@ impl Setup {
         running.join_next().await;
     }
 
-    async fn shared(&self) -> Shared {
+    fn shared(&self, cluster: Cluster) -> Shared {
         let Self { args, client, .. } = self;
         let reporter = Reporter {
             controller: "quorate.dev/operator".to_owned(),
@@ -238,7 +239,7 @@ impl Setup {
             )),
             members: Members::new(),
             watches_secrets: args.watch_secrets,
-            has_pod_monitors: has_pod_monitors(client).await,
+            cluster,
             settings: Settings {
                 agent_image: args.agent_image.clone(),
                 namespace: self.namespace.clone(),
@@ -333,23 +334,6 @@ async fn reach(client: &Client, namespaces: &[String], kind: &Kind) {
                  operator read them?"
             );
             said = error;
-        }
-        tokio::time::sleep(REACH_INTERVAL).await;
-    }
-}
-
-/// Whether the Prometheus operator's CRDs are installed. Retries until the API server says so. Checked only when the
-/// operator becomes active: if they are installed later, it needs a restart.
-async fn has_pod_monitors(client: &Client) -> bool {
-    let resource = pod_monitor_resource();
-    loop {
-        match client.list_api_group_resources(&resource.api_version).await {
-            Ok(list) => return list.resources.iter().any(|found| found.name == resource.plural),
-            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
-            Err(error) => tracing::warn!(
-                error = error_chain(&error),
-                "cannot look up the PodMonitor CRD; retrying"
-            ),
         }
         tokio::time::sleep(REACH_INTERVAL).await;
     }

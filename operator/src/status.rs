@@ -2,9 +2,13 @@
 //!
 //! The status has no values that drift over time, so an idle group causes no status writes.
 
+pub(crate) mod boot;
 mod caches;
+pub(crate) mod endpoints;
 pub(crate) mod events;
+mod health;
 pub(crate) mod kstatus;
+pub(crate) mod records;
 
 use std::time::Duration;
 
@@ -14,7 +18,7 @@ use operator_api::membership::Initialization;
 use operator_api::resources::{
     GroupStatus, InitializationStatus, LeaderRef, MemberReport, MemberRole, UpgradeStep,
 };
-use operator_api::verdict::{Finding, GroupHealth, Verdict};
+use operator_api::verdict::{GroupHealth, Verdict};
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
 use crate::plan::backups::{BackupHealth, BackupSummary};
@@ -41,6 +45,8 @@ pub(crate) struct Report<'a> {
     pub failures: u32,
     /// For how many seconds the group's progress has been the same.
     pub unchanged_seconds: u64,
+    /// Whether the client Service is a `LoadBalancer` without an address.
+    pub lacks_balancer: bool,
 }
 
 /// The status of a group. Conditions that did not change keep their transition time.
@@ -99,9 +105,37 @@ pub(crate) struct Obstacle<'a> {
     pub is_permanent: bool,
 }
 
-/// The status of a resource that the operator cannot reconcile. Information about a running group is carried over from
-/// the previous status, `former`.
+/// The status of a resource whose group the operator cannot even observe. Of `former`, it keeps only the records.
 pub(crate) fn blocked(
+    former: Option<&GroupStatus>,
+    generation: Option<i64>,
+    obstacle: Obstacle<'_>,
+    now: &Time,
+) -> GroupStatus {
+    let before = former.map_or(&[][..], |former| &former.conditions);
+    let had_backups = before.iter().any(|condition| condition.type_ == "BackedUp");
+    let unobserved = ["Available", "LeaderElected", "Healthy"]
+        .into_iter()
+        .chain(had_backups.then_some("BackedUp"));
+    let unknown = |type_| {
+        let message = format!("the operator does not observe the group: {}", obstacle.why);
+        ConditionValue::unknown(type_, obstacle.reason, message).condition(before, generation, now)
+    };
+    let kept = former.cloned().unwrap_or_default();
+    let status = GroupStatus {
+        conditions: unobserved.map(unknown).collect(),
+        reconciled_generation: kept.reconciled_generation,
+        selector: kept.selector,
+        initialization: kept.initialization,
+        last_backup_trial: kept.last_backup_trial,
+        ..GroupStatus::default()
+    };
+    held_back(status, former, generation, obstacle, now)
+}
+
+/// Adds to a status that the spec of this `generation` is not applied. The other conditions stay as they were observed.
+pub(crate) fn held_back(
+    mut status: GroupStatus,
     former: Option<&GroupStatus>,
     generation: Option<i64>,
     Obstacle {
@@ -111,38 +145,33 @@ pub(crate) fn blocked(
     }: Obstacle<'_>,
     now: &Time,
 ) -> GroupStatus {
-    let mut status = former.cloned().unwrap_or_default();
-    status.observed_generation = generation;
-    let mut verdicts = vec![
-        ConditionValue::new("Ready", false, reason, why.to_owned()),
-        ConditionValue::new("Progressing", false, reason, why.to_owned()),
-        ConditionValue::new("Degraded", true, reason, why.to_owned()),
-    ];
-    verdicts.extend(kstatus::unfinished(reason, why, is_permanent));
-    if status.conditions.is_empty() {
-        verdicts.push(ConditionValue::new("Available", false, reason, why.to_owned()));
-    }
-    let others = status
-        .conditions
-        .iter()
-        .filter(|condition| verdicts.iter().all(|verdict| verdict.type_ != condition.type_))
-        .cloned()
-        .collect::<Vec<_>>();
-    let mut conditions: Vec<_> = verdicts
+    let before = former.map_or(&[][..], |former| &former.conditions);
+    let values = [("Ready", false), ("Progressing", false), ("Degraded", true)]
+        .map(|(type_, is_true)| ConditionValue::new(type_, is_true, reason, why.to_owned()));
+    let values = values
         .into_iter()
-        .map(|verdict| verdict.condition(&status.conditions, generation, now))
-        .collect();
-    conditions.extend(others);
-    status.conditions = conditions;
+        .chain(kstatus::unfinished(reason, why, is_permanent));
+    let mut conditions = Vec::from_iter(values.map(|value| value.condition(before, generation, now)));
     status
+        .conditions
+        .retain(|other| conditions.iter().all(|own| own.type_ != other.type_));
+    conditions.append(&mut status.conditions);
+    for condition in &mut conditions {
+        condition.observed_generation = generation;
+    }
+    GroupStatus {
+        observed_generation: generation,
+        conditions,
+        ..status
+    }
 }
 
 /// Whether a status must be written. `written` is the operator's last write and its age. `stored` is the status from
 /// the watch cache, which may lag behind.
-pub(crate) fn must_be_written(
-    status: &GroupStatus,
-    written: Option<(&GroupStatus, Duration)>,
-    stored: Option<&GroupStatus>,
+pub(crate) fn must_be_written<S: PartialEq>(
+    status: &S,
+    written: Option<(&S, Duration)>,
+    stored: Option<&S>,
 ) -> bool {
     let is_stored = stored == Some(status);
     match written {
@@ -154,30 +183,42 @@ pub(crate) fn must_be_written(
 
 struct ConditionValue {
     type_: &'static str,
-    is_true: bool,
-    reason: &'static str,
+    /// `None` if it was not observed.
+    is_true: Option<bool>,
+    reason: String,
     message: String,
 }
 
 impl ConditionValue {
-    const fn new(type_: &'static str, is_true: bool, reason: &'static str, message: String) -> Self {
+    fn new(type_: &'static str, is_true: bool, reason: &str, message: String) -> Self {
+        Self {
+            is_true: Some(is_true),
+            ..Self::unknown(type_, reason, message)
+        }
+    }
+
+    fn unknown(type_: &'static str, reason: &str, message: String) -> Self {
         Self {
             type_,
-            is_true,
-            reason,
+            is_true: None,
+            reason: reason.to_owned(),
             message,
         }
     }
 
     fn condition(self, former: &[Condition], generation: Option<i64>, now: &Time) -> Condition {
-        let status = if self.is_true { "True" } else { "False" };
+        let status = match self.is_true {
+            Some(true) => "True",
+            Some(false) => "False",
+            None => "Unknown",
+        };
         let same = former
             .iter()
             .find(|condition| condition.type_ == self.type_ && condition.status == status);
         Condition {
             type_: self.type_.to_owned(),
             status: status.to_owned(),
-            reason: self.reason.to_owned(),
+            reason: self.reason,
             message: bounded(&self.message),
             last_transition_time: same.map_or_else(|| now.clone(), |same| same.last_transition_time.clone()),
             observed_generation: generation,
@@ -186,17 +227,18 @@ impl ConditionValue {
 }
 
 fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, now: &Time) -> Vec<Condition> {
-    let degraded = degraded(report);
+    let verdict = health::verdict(report);
+    let degraded = degraded(report, &verdict);
     let [reconciling, stalled] = kstatus::of_group(report, &degraded);
     // kstatus reads a false `Ready` as "in progress", so a group that has finished hibernating has no such condition.
     let is_hibernated = report.plan.is_hibernation() && report.plan.progress == Progress::Complete;
     let verdicts = [
         (!is_hibernated).then(|| ready_verdict(report, ready)),
-        Some(available(report)),
+        Some(available(report, &verdict)),
         Some(leader_elected(report)),
         Some(progressing(report)),
         Some(degraded),
-        (!report.plan.is_hibernation()).then(|| healthy(report)),
+        (!report.plan.is_hibernation()).then(|| health::healthy(&verdict)),
         clients_must_repeat(report),
         hibernated(report),
         report
@@ -262,7 +304,7 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
     )
 }
 
-fn available(report: &Report<'_>) -> ConditionValue {
+fn available(report: &Report<'_>, verdict: &Verdict) -> ConditionValue {
     let detail = |leader: &MemberStatus| leader.detail.clone();
     match report.observed.leader() {
         // There is a leader, but it serves no clients, for example because it cannot open its client port.
@@ -271,6 +313,9 @@ fn available(report: &Report<'_>) -> ConditionValue {
             let why = why.unwrap_or_else(|| "it reports no cause".to_owned());
             let message = format!("{} leads and cannot serve: {why}", leader.name);
             ConditionValue::new("Available", false, "NotServing", message)
+        }
+        Some(_) if verdict.health == GroupHealth::Down => {
+            ConditionValue::new("Available", false, "NotServing", health::healthy(verdict).message)
         }
         Some(leader) => ConditionValue::new(
             "Available",
@@ -365,8 +410,8 @@ fn progressing(report: &Report<'_>) -> ConditionValue {
 }
 
 /// The `Degraded` condition: the group needs an administrator, or runs with reduced redundancy.
-fn degraded(report: &Report<'_>) -> ConditionValue {
-    let verdict = |reason, message| ConditionValue::new("Degraded", true, reason, message);
+fn degraded(report: &Report<'_>, of_group: &Verdict) -> ConditionValue {
+    let verdict = |reason: &str, message| ConditionValue::new("Degraded", true, reason, message);
     if let Progress::Halted(reason, why) = &report.plan.progress {
         return verdict(reason, why.clone());
     }
@@ -407,6 +452,9 @@ fn degraded(report: &Report<'_>) -> ConditionValue {
     }
     if let Some((reason, why)) = overdue(report) {
         return verdict(reason, why);
+    }
+    if let Some(finding) = health::lasting(report, of_group) {
+        return verdict(&finding.reason, finding.to_string());
     }
     ConditionValue::new("Degraded", false, "AsWanted", "no known problems".to_owned())
 }
@@ -467,40 +515,6 @@ fn clients_must_repeat(report: &Report<'_>) -> Option<ConditionValue> {
                 .to_owned(),
         )
     })
-}
-
-/// The `Healthy` condition: the members' verdict, which `quorate-agent status` and the metrics also show.
-fn healthy(report: &Report<'_>) -> ConditionValue {
-    let recover = recovery::command(report.group, "recover");
-    let mut verdict = Verdict::of_statuses(report.observed.answers.values().flatten(), &recover);
-    if let Some(BackupHealth::Missed(_, why)) = report.backups.and_then(|backups| backups.standing.as_ref()) {
-        verdict.add(Finding::new("BackupStale", why, ""));
-    }
-    for site in caches::reports(report.group, report.observed) {
-        if site.ready_replicas < site.replicas {
-            let problem = format!(
-                "{} of {} edge caches of the site {} are ready",
-                site.ready_replicas, site.replicas, site.name
-            );
-            verdict.add(Finding::new(
-                "CacheUnreachable",
-                problem,
-                "check their pods and nodes",
-            ));
-        }
-    }
-    let reason = match verdict.health {
-        GroupHealth::Healthy => "Healthy",
-        GroupHealth::Degraded => "Degraded",
-        GroupHealth::Down => "Down",
-    };
-    let sentences = std::iter::once(verdict.summary()).chain(verdict.findings.iter().map(Finding::to_string));
-    ConditionValue::new(
-        "Healthy",
-        verdict.health == GroupHealth::Healthy,
-        reason,
-        Vec::from_iter(sentences).join(". "),
-    )
 }
 
 /// The `BackedUp` condition. It is present after a schedule's first backup, and while any backup has a problem.

@@ -22,14 +22,15 @@ use operator_api::MemberConfig;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::{Endpoint, KubernetesConfig, PeerTls};
 use operator_api::resources::{
-    self as api, GroupSpec, InheritedMetadata, PodMonitorSpec, RestoreType, TlsMode,
+    self as api, CommonSpec, InheritedMetadata, PodMonitorSpec, RestoreType, TlsMode,
 };
 use sha2::{Digest, Sha256};
 
 use crate::ip_family::IpFamily;
-use crate::kinds::{ClientPort, Group, Invalid, Mount, archive, restore_file};
+use crate::kinds::{ClientPort, Group, Invalid, Mount, ServerCertificate, archive, restore_file};
 use crate::names::{
     DATA_DIR, Names, PAUSE_ANNOTATION, PEER_TLS_DIR, SERVICE_ACCOUNT_DIR, TOKEN_DIR, TOKEN_KEY,
+    no_tokens_config_map,
 };
 
 pub(crate) use claim_metadata::ClaimMetadata;
@@ -97,12 +98,17 @@ pub(crate) struct Validated {
     pub tls_secret: Option<String>,
     /// Whether the operator issues the peer certificates.
     pub issues_certificates: bool,
+    /// The certificate of a store's client ports; `None` without TLS.
+    pub server_certificate: Option<ServerCertificate>,
+    /// Whether the pods mount a tokens file without entries.
+    pub admits_only_users: bool,
+    pub preferred_leader_zone: Option<String>,
     /// Settings for rolling updates.
     pub upgrade: UpgradeSpec,
     /// What the NetworkPolicy admits; `None` if it is disabled.
     pub ingress: Option<Ingress>,
     /// Where backups are kept and how they are taken; `None` without an archive.
-    pub backup: Option<api::BackupSpec>,
+    pub backup: Option<api::BackupOptions>,
     /// The backup schedule, if any.
     pub backup_schedule: Option<Schedule>,
     /// The group's edge caches, one entry per site. Empty if this value itself describes edge caches.
@@ -146,7 +152,9 @@ impl Validated {
     /// Names of the ConfigMaps of the current revision.
     pub(crate) fn config_maps(&self) -> Vec<String> {
         let sets = self.sets();
+        let resource = &self.names.resource;
         sets.map(|pods| pods.names.config_map(&pods.config_hash))
+            .chain(self.admits_only_users.then(|| no_tokens_config_map(resource)))
             .collect()
     }
 }
@@ -191,16 +199,25 @@ pub(crate) struct ServiceShape {
     pub slices: Vec<IpFamily>,
 }
 
+/// Like [`validate`], and also refuses a flaw in a spec that no operator has accepted. The group of an accepted one
+/// runs, and a stricter operator must keep repairing and upgrading it.
+pub(crate) fn admit<K: Group>(resource: &K, settings: &Settings) -> Result<Validated, Invalid> {
+    let was_accepted = resource.status().is_some_and(|status| {
+        let mut conditions = status.conditions.iter();
+        status.observed_generation == resource.meta().generation
+            && conditions.all(|condition| condition.reason != Invalid::REASON)
+    });
+    let group = validate(resource, settings)?;
+    match (!was_accepted).then(|| resource.flaw()).flatten() {
+        Some(flaw) => Err(Invalid::Service(flaw)),
+        None => Ok(group),
+    }
+}
+
 /// Validates a resource and fills in the operator's defaults.
 pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Validated, Invalid> {
     let spec = resource.group();
-    if !(1..=REPLICAS_MAX).contains(&spec.replicas) {
-        return Err(Invalid::OutOfRange {
-            field: "replicas",
-            value: spec.replicas.into(),
-            expected: "1, 3, 5 or 7",
-        });
-    }
+    check_replicas(spec.replicas)?;
     let names = Names {
         resource: resource.name_any(),
         namespace: resource.namespace().unwrap_or_default(),
@@ -252,6 +269,9 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         config_text,
         tls_secret,
         issues_certificates: spec.tls.mode == TlsMode::SelfIssued,
+        server_certificate: resource.server_certificate(),
+        admits_only_users: resource.admits_only_users(),
+        preferred_leader_zone: spec.preferred_leader_zone.clone(),
         upgrade: spec.upgrade.clone(),
         ingress: network_policy::ingress(spec, settings)?,
         backup: spec.backup.clone(),
@@ -263,7 +283,18 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
     Ok(group)
 }
 
-fn backup_schedule(spec: &GroupSpec) -> Result<Option<Schedule>, Invalid> {
+fn check_replicas(replicas: i32) -> Result<(), Invalid> {
+    match (1..=REPLICAS_MAX).contains(&replicas) {
+        true => Ok(()),
+        false => Err(Invalid::OutOfRange {
+            field: "replicas",
+            value: replicas.into(),
+            expected: "1, 3, 5 or 7",
+        }),
+    }
+}
+
+fn backup_schedule(spec: &CommonSpec) -> Result<Option<Schedule>, Invalid> {
     let schedule = spec.backup.as_ref().and_then(|backup| backup.schedule.as_deref());
     let read = schedule.map(|text| {
         let wrong = |why| Invalid::Service(format!("`backup.schedule` is `{text}`: {why}"));
@@ -282,7 +313,7 @@ fn mounts<K: Group>(resource: &K) -> Vec<Mount> {
 }
 
 /// The archive to restore from, and the selection of the backup in it.
-fn archived<K: Group>(resource: &K) -> Option<(&api::BackupArchive, &api::RestoreFrom)> {
+fn archived<K: Group>(resource: &K) -> Option<(&api::ArchiveSpec, &api::RestoreFrom)> {
     let from = resource
         .restore_from()
         .filter(|from| from.type_ == RestoreType::Archive)?;
@@ -386,7 +417,7 @@ fn pod_monitor(given: &PodMonitorSpec, usual: &PodMonitorSpec) -> PodMonitorSpec
     }
 }
 
-fn storage(spec: &GroupSpec) -> Result<Storage, Invalid> {
+fn storage(spec: &CommonSpec) -> Result<Storage, Invalid> {
     let size = Quantity(spec.storage.size.0.clone());
     let bytes = spec.storage.size.bytes().ok_or_else(|| Invalid::NotBytes {
         field: "storage.size",
@@ -403,7 +434,7 @@ fn storage(spec: &GroupSpec) -> Result<Storage, Invalid> {
     })
 }
 
-fn service_shape(spec: &GroupSpec, usual: IpFamily) -> ServiceShape {
+fn service_shape(spec: &CommonSpec, usual: IpFamily) -> ServiceShape {
     let given = &spec.service;
     let ip_families: Vec<_> = given
         .ip_families

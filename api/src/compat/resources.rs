@@ -1,6 +1,7 @@
 //! The custom resources as of commit 693aa96.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::core::object::{HasSpec, HasStatus};
@@ -11,21 +12,160 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::released;
+use crate::Bytes;
 use crate::config::*;
 pub use crate::resources::PodPart as Affinity;
 use crate::resources::*;
-use crate::services::kv::resource::KvClientTls;
 
 fn empty<T: DeserializeOwned>() -> T {
-    serde_json::from_str("{}").expect("every field of a spec has a default")
+    with_defaults("{}")
 }
+
+/// `required` has a placeholder for each field without a default.
+fn with_defaults<T: DeserializeOwned>(required: &str) -> T {
+    serde_json::from_str(required).expect("every other field has a default")
+}
+
+released! {
+    GroupSpec => CommonSpec, empty();
+    replicas: i32,
+    hibernate: bool,
+    image: Option<String>,
+    image_pull_policy: Option<ImagePullPolicy>,
+    image_pull_secrets: Vec<LocalName>,
+    resources: Resources,
+    storage: StorageSpec,
+    service: ServiceSpec,
+    timing: Timing,
+    durability: Durability,
+    scheduling: Scheduling,
+    pod: PodSpec,
+    inherited_metadata: Option<InheritedMetadata>,
+    pod_disruption_budget: PodDisruptionBudgetSpec,
+    pod_monitor: PodMonitorSpec,
+    network_policy: Option<NetworkPolicySpec>,
+    tls: TlsSpec,
+    log_level: String,
+    log_format: LogFormat,
+    drain_seconds: i32,
+    upgrade: UpgradeSpec,
+    backup: Option<BackupSpec> [map],
+}
+
+released! {
+    Scheduling => SchedulingSpec, empty();
+    node_selector: BTreeMap<String, String>,
+    tolerations: Vec<Toleration>,
+    spread: Spread,
+    priority_class_name: Option<String>,
+    scheduler_name: Option<String>,
+    affinity: Option<PodPart>,
+    topology_spread_constraints: Vec<TopologySpreadConstraint> [each],
+}
+
+released! {
+    TopologySpreadConstraint => SpreadConstraint, with_defaults(r#"{"topologyKey": ""}"#);
+    topology_key: String,
+    max_skew: i32,
+    when_unsatisfiable: WhenUnsatisfiable,
+}
+
+released! {
+    PodSpec => PodOptions, empty();
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
+    security_context: Option<PodSecurityContext> [map],
+    env: Vec<EnvVar>,
+    volumes: Vec<Volume>,
+    volume_mounts: Vec<VolumeMount> [each],
+}
+
+released! {
+    PodSecurityContext => PodSecurityOptions, empty();
+    run_as_user: Option<i32>,
+    run_as_group: Option<i32>,
+    supplemental_groups: Vec<i32>,
+    seccomp_profile: Option<SeccompProfile>,
+}
+
+released! {
+    VolumeMount => VolumeMountSpec, with_defaults(r#"{"name": "", "mountPath": ""}"#);
+    name: String,
+    mount_path: String,
+}
+
+released! {
+    BackupSpec => BackupOptions, with_defaults(r#"{"archive": {"type": "S3"}}"#);
+    schedule: Option<String>,
+    keep: BackupKeep,
+    archive: BackupArchive,
+    trial_interval_days: i32,
+    adopt_archive: bool,
+    resources: Option<Resources>,
+}
+
+released! {
+    BackupArchive => ArchiveSpec, with_defaults(r#"{"type": "S3"}"#);
+    type_: ArchiveType,
+    s3: Option<S3Archive>,
+    persistent_volume_claim: Option<VolumeArchive>,
+    encryption_secret_ref: Option<LocalName> [map],
+}
+
+released! {
+    TftpCache => TftpCacheSpec, with_defaults(r#"{"name": ""}"#);
+    name: String,
+    replicas: i32,
+    scheduling: Scheduling,
+    limits: CacheLimits,
+    storage: StorageSpec,
+}
+
+released! {
+    KvCache => KvCacheSpec, with_defaults(r#"{"name": ""}"#);
+    name: String,
+    replicas: i32,
+    scheduling: Scheduling,
+    prefixes: Vec<String>,
+    budget: Option<Bytes>,
+    rate: Option<Bytes>,
+    storage: StorageSpec,
+}
+
+released! {
+    KvTokens => KvTokensSpec, empty();
+    secret_ref: LocalName,
+}
+
+released! {
+    KvClientTls => KvTlsSpec, empty();
+    secret_ref: LocalName,
+    client_ca_secret_ref: Option<LocalName> [map],
+}
+
+released! {
+    AdcRegisteredUsers => AdcUsersSpec, with_defaults(r#"{"secretRef": {"name": ""}}"#);
+    secret_ref: LocalName,
+}
+
+macro_rules! defaults {
+    ($($old:ident),+) => {$(
+        impl Default for $old {
+            fn default() -> Self {
+                empty()
+            }
+        }
+    )+};
+}
+
+defaults!(Scheduling, PodSpec, PodSecurityContext);
 
 released! {
     TftpHttp => TftpHttpSpec, empty();
     port: Option<i32>,
     limits: HttpLimits,
     tls: Option<ClientTls>,
-    users_secret_ref: Option<LocalName>,
+    users_secret_ref: Option<LocalName> [map],
 }
 
 released! {
@@ -39,7 +179,7 @@ released! {
     ignore_case: bool,
     http: Option<TftpHttp> [map],
     proxy_dhcp: Option<ProxyDhcp>,
-    caches: Vec<TftpCache>,
+    caches: Vec<TftpCache> [each],
     restore_from: Option<RestoreFrom>,
 }
 
@@ -48,10 +188,10 @@ released! {
     group: GroupSpec,
     limits: KvLimits,
     conflicts: Vec<KvConflicts>,
-    tokens: Option<KvTokens>,
-    client_tls: Option<KvClientTls>,
+    tokens: Option<KvTokens> [map],
+    client_tls: Option<KvClientTls> [map],
     restore_from: Option<RestoreFrom>,
-    caches: Vec<KvCache>,
+    caches: Vec<KvCache> [each],
 }
 
 released! {
@@ -59,7 +199,7 @@ released! {
     group: GroupSpec,
     hub: AdcHubOptions,
     admission: AdcAdmission,
-    registered_users: Option<AdcRegisteredUsers>,
+    registered_users: Option<AdcRegisteredUsers> [map],
     client_tls: Option<ClientTls>,
     frontends: AdcFrontends,
     limits: AdcLimits,
@@ -82,6 +222,19 @@ macro_rules! schemas {
 }
 
 schemas! {
+    GroupSpec => CommonSpec,
+    PodSpec => PodOptions,
+    PodSecurityContext => PodSecurityOptions,
+    VolumeMount => VolumeMountSpec,
+    Scheduling => SchedulingSpec,
+    TopologySpreadConstraint => SpreadConstraint,
+    TftpCache => TftpCacheSpec,
+    KvCache => KvCacheSpec,
+    KvTokens => KvTokensSpec,
+    KvClientTls => KvTlsSpec,
+    AdcRegisteredUsers => AdcUsersSpec,
+    BackupSpec => BackupOptions,
+    BackupArchive => ArchiveSpec,
     TftpLimits => TftpOptions,
     HttpLimits => HttpPortOptions,
     KvLimits => KvOptions,
@@ -136,7 +289,7 @@ macro_rules! released_resource {
                 $new {
                     metadata,
                     spec: spec.into(),
-                    status,
+                    status: status.map(Into::into),
                 }
                 .serialize(serializer)
             }

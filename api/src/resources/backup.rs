@@ -6,22 +6,28 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{LocalName, Resources};
+use super::{LocalName, Resources, SecretKeyRef};
 
 /// The group's backup archive and schedule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct BackupSpec {
-    /// Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup
-    /// is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// Backup schedule in UTC: `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, or cron's minute, hour, day of the
+    /// month, month and day of the week. The first backup is taken when the group is bootstrapped. Default: only on
+    /// demand, by a `QuorateBackup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 9, max = 100), regex(pattern = r"^\s*(\S+\s+){4}\S+\s*$"))]
+    #[schemars(
+        length(min = 6, max = 100),
+        regex(pattern = r"^\s*((\S+\s+){4}\S+|@(hourly|daily|midnight|weekly|monthly|yearly|annually))\s*$")
+    )]
+    #[x_kube(validation = schedule_is_in_range())]
     pub schedule: Option<String>,
     /// Retention of scheduled backups. Backups from a `QuorateBackup` that you created are never removed.
     #[serde(default)]
     pub keep: BackupKeep,
     /// Where backups are stored. Groups may share a bucket or volume: each gets its own folder.
-    pub archive: BackupArchive,
+    pub archive: ArchiveSpec,
     /// Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.
     #[serde(default = "trial_interval_days")]
     #[schemars(range(min = 0, max = 365))]
@@ -58,7 +64,8 @@ pub struct BackupKeep {
     validation = Rule::new("(self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)")
         .message("`persistentVolumeClaim` must be set with type 'PersistentVolumeClaim', and may not be set otherwise")
 )]
-pub struct BackupArchive {
+#[non_exhaustive]
+pub struct ArchiveSpec {
     /// `S3`: a bucket of Amazon S3 or an S3-compatible server. `PersistentVolumeClaim`: a volume.
     #[serde(rename = "type")]
     pub type_: ArchiveType,
@@ -71,7 +78,7 @@ pub struct BackupArchive {
     /// A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from
     /// `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encryption_secret_ref: Option<LocalName>,
+    pub encryption_secret_ref: Option<SecretKeyRef>,
 }
 
 /// The type of storage for backups.
@@ -311,4 +318,20 @@ const fn trial_interval_days() -> i32 {
 pub(crate) fn archive_is_named() -> Rule {
     Rule::new("!has(self.restoreFrom) || self.restoreFrom.type != 'Archive' || has(self.backup)")
         .message("`backup.archive` must be set if `restoreFrom.type` is 'Archive'")
+}
+
+/// Validation rule for a schedule: no number is too large for its field. The operator checks the rest of the syntax.
+fn schedule_is_in_range() -> Rule {
+    let too_large = [
+        "[6-9][0-9]",
+        "2[4-9]|[3-9][0-9]",
+        "3[2-9]|[4-9][0-9]",
+        "1[3-9]|[2-9][0-9]",
+        "[89]|[1-9][0-9]",
+    ];
+    let fields = too_large.iter().enumerate().map(|(before, number)| {
+        format!("!self.matches('^ *([^ ]+ +){{{before}}}([^ ]*[,-])?({number}|[1-9][0-9][0-9])')")
+    });
+    Rule::new(Vec::from_iter(fields).join(" && "))
+        .message("`backup.schedule` has a number that is too large: the fields are minute, hour, day, month and weekday")
 }

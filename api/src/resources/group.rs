@@ -6,11 +6,11 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::backup::BackupSpec;
+use super::backup::BackupOptions;
 use super::network_policy::NetworkPolicySpec;
-use super::pods::{InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodSpec};
+use super::pods::{InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodOptions};
 use super::quantity::Quantity;
-use super::scheduling::Scheduling;
+use super::scheduling::SchedulingSpec;
 use super::service::ServiceSpec;
 use super::storage::StorageSpec;
 use super::tls::TlsSpec;
@@ -20,7 +20,8 @@ use crate::config::{self, Durability, LogFormat, Timing};
 /// The fields that all kinds share. They are flattened into `spec`, next to the service's own fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct GroupSpec {
+#[non_exhaustive]
+pub struct CommonSpec {
     /// Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of
     /// two. Default: 3.
     #[serde(default = "default_replicas")]
@@ -65,10 +66,15 @@ pub struct GroupSpec {
     pub durability: Durability,
     /// On which nodes pods may run, and how they are spread.
     #[serde(default)]
-    pub scheduling: Scheduling,
+    pub scheduling: SchedulingSpec,
+    /// The zone in which the leader should run: a value of the node label `topology.kubernetes.io/zone`. While the group
+    /// is healthy, the operator transfers leadership to a member there. Default: any zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub preferred_leader_zone: Option<String>,
     /// Additional settings for the members' pods. A change triggers a rolling update.
     #[serde(default)]
-    pub pod: PodSpec,
+    pub pod: PodOptions,
     /// Labels and annotations for all objects that the operator creates for the resource, except the members' pods,
     /// volumes, Secrets and EndpointSlices. Use `pod` and `service` to set metadata on the pods and the client Service.
     /// Changing this field restarts no pod.
@@ -110,7 +116,7 @@ pub struct GroupSpec {
     pub upgrade: UpgradeSpec,
     /// Scheduled backups, and the archive for all backups of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<BackupSpec>,
+    pub backup: Option<BackupOptions>,
 }
 
 /// When nodes pull the image.
@@ -138,6 +144,46 @@ impl LocalName {
     #[must_use]
     pub const fn is_unset(&self) -> bool {
         self.name.is_empty()
+    }
+}
+
+/// An entry of a Secret in the same namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SecretKeyRef {
+    /// The Secret's name.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    /// The entry's key, if it is not the usual one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[-._a-zA-Z0-9]+$"))]
+    pub key: Option<String>,
+}
+
+impl SecretKeyRef {
+    /// Whether the name is empty, which stands for an omitted reference.
+    #[must_use]
+    pub const fn is_unset(&self) -> bool {
+        self.name.is_empty()
+    }
+
+    /// The entry's key, or `usual` if the reference names none.
+    #[must_use]
+    pub fn key_or<'a>(&'a self, usual: &'a str) -> &'a str {
+        self.key.as_deref().unwrap_or(usual)
+    }
+}
+
+impl From<LocalName> for SecretKeyRef {
+    fn from(LocalName { name }: LocalName) -> Self {
+        Self { name, key: None }
+    }
+}
+
+impl From<SecretKeyRef> for LocalName {
+    fn from(SecretKeyRef { name, .. }: SecretKeyRef) -> Self {
+        Self { name }
     }
 }
 

@@ -28,7 +28,7 @@ impl Kind {
 }
 
 /// Defines a kind of custom resource, and its names as `KIND`. Its spec has the given fields and those of
-/// [`GroupSpec`](super::GroupSpec).
+/// [`CommonSpec`](super::CommonSpec).
 ///
 /// ```ignore
 /// resource! {
@@ -66,7 +66,7 @@ macro_rules! resource {
             shortname = $short,
             category = "quorate",
             namespaced,
-            status = "crate::resources::GroupStatus",
+            status = "crate::resources::ResourceStatus",
             derive = "PartialEq",
             doc = $about,
             scale(
@@ -84,6 +84,7 @@ macro_rules! resource {
             printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
             printcolumn(name = "Route", type_ = "string", json_path = ".status.route", priority = 1),
             printcolumn(name = "Address", type_ = "string", json_path = ".status.addresses[0]", priority = 1),
+            printcolumn(name = "Endpoint", type_ = "string", json_path = ".status.endpoints[0].url", priority = 1),
             printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
             validation = Rule::new("self.metadata.name.size() <= 40")
                 .message("the name may have at most 40 characters: it is the prefix of pod and Service names"),
@@ -112,7 +113,7 @@ macro_rules! resource {
         pub struct $spec {
             /// The fields that all kinds share.
             #[serde(flatten)]
-            pub group: $crate::resources::GroupSpec,
+            pub group: $crate::resources::CommonSpec,
             $($fields)*
         }
     };

@@ -16,7 +16,8 @@ use serde_json::{Map, Value};
             has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name))")
         .message("each of `pod.volumeMounts` must have the name of one of `pod.volumes`")
 )]
-pub struct PodSpec {
+#[non_exhaustive]
+pub struct PodOptions {
     /// Labels of the pods, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
@@ -32,7 +33,7 @@ pub struct PodSpec {
     pub annotations: BTreeMap<String, String>,
     /// The user and the groups that pods run as, and their seccomp profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub security_context: Option<PodSecurityContext>,
+    pub security_context: Option<PodSecurityOptions>,
     /// Environment variables of the members, at most 32. Names that the operator sets, such as `POD_NAME`, are
     /// reserved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,7 +49,7 @@ pub struct PodSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["mountPath".into()]))]
-    pub volume_mounts: Vec<VolumeMount>,
+    pub volume_mounts: Vec<VolumeMountSpec>,
 }
 
 /// A fragment of a Kubernetes pod spec. Its schema would be larger than the rest of the CRD, so the operator validates
@@ -103,13 +104,22 @@ impl JsonSchema for Volume {
 /// A read-only mount of a volume in the members' container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct VolumeMount {
+#[non_exhaustive]
+pub struct VolumeMountSpec {
     /// Name of one of `volumes`.
     #[schemars(length(min = 1, max = 59))]
     pub name: String,
     /// The directory below `/mnt` at which the volume is mounted.
     #[schemars(length(max = 253), regex(pattern = r"^/mnt(/[A-Za-z0-9_][-A-Za-z0-9_.]*)+$"))]
     pub mount_path: String,
+    /// The file or directory of the volume to mount, without a leading slash. Kubernetes does not update such a mount
+    /// when a ConfigMap or Secret changes. Default: the whole volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = r"^\.?[^/.][^/]*(/\.?[^/.][^/]*)*/?$")
+    )]
+    pub sub_path: Option<String>,
 }
 
 /// An environment variable.
@@ -135,8 +145,9 @@ pub struct EnvVar {
 /// The user and the groups that pods run as, and their seccomp profile: fields of a pod's own `securityContext`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PodSecurityContext {
-    /// The UID, which is also the `fsGroup` of the members' volumes, 1 to 2147483647. Default: 65532.
+#[non_exhaustive]
+pub struct PodSecurityOptions {
+    /// The UID, 1 to 2147483647. Default: 65532.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 2_147_483_647))]
     pub run_as_user: Option<i32>,
@@ -144,6 +155,10 @@ pub struct PodSecurityContext {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub run_as_group: Option<i32>,
+    /// The GID that owns the members' volumes, 0 to 2147483647. Default: the value of `runAsUser`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
+    pub fs_group: Option<i32>,
     /// Supplemental GIDs, at most 16, for example to read the files of a shared volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(range(min = 0, max = 2_147_483_647)))]
@@ -206,7 +221,7 @@ pub struct InheritedMetadata {
 #[serde(rename_all = "camelCase")]
 pub struct PodDisruptionBudgetSpec {
     /// How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a
-    /// node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.
+    /// node, delete its pod by hand. The operator lowers the value as far as the quorum needs. Default: 1.
     #[serde(default = "default_max_unavailable")]
     #[schemars(range(min = 0, max = 7))]
     pub max_unavailable: i32,

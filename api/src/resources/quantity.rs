@@ -14,8 +14,8 @@ use crate::bytes::parse;
 pub struct Quantity(pub String);
 
 impl Quantity {
-    /// The quantity in bytes, if it has the syntax of [`Bytes`](crate::Bytes). `None` for anything else (fractions,
-    /// `m`, exponents) and on overflow of a `u64`.
+    /// The quantity in bytes, if it has the syntax of [`Bytes`](crate::Bytes). `None` for anything else (`m`,
+    /// exponents) and on overflow of a `u64`.
     #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         u64::try_from(parse(&self.0)?).ok()
@@ -90,7 +90,7 @@ mod tests {
             ("5k", Some(5_000)),
             ("2G", Some(2_000_000_000)),
             ("999999999Ti", None),
-            ("1.5Gi", None),
+            ("1.5Gi", Some(1536 << 20)),
             ("500m", None),
             ("1e3", None),
             ("", None),

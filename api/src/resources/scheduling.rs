@@ -12,7 +12,8 @@ use super::pods::PodPart;
 /// `topologySpreadConstraints` can override that.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Scheduling {
+#[non_exhaustive]
+pub struct SchedulingSpec {
     /// Labels that a node must have to run the pods, at most 32.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
@@ -43,13 +44,16 @@ pub struct Scheduling {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["topologyKey".into()]))]
-    pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
+    pub topology_spread_constraints: Vec<SpreadConstraint>,
 }
 
 /// How pods are spread over the values of one node label.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TopologySpreadConstraint {
+#[x_kube(validation = Rule::new("!has(self.minDomains) || self.whenUnsatisfiable == 'DoNotSchedule'")
+    .message("`minDomains` may only be set with 'DoNotSchedule'"))]
+#[non_exhaustive]
+pub struct SpreadConstraint {
     /// The node label whose values name the racks, rooms or zones.
     #[schemars(length(min = 1, max = 317))]
     pub topology_key: String,
@@ -61,6 +65,11 @@ pub struct TopologySpreadConstraint {
     /// it runs elsewhere. Default: `DoNotSchedule`.
     #[serde(default)]
     pub when_unsatisfiable: WhenUnsatisfiable,
+    /// With `DoNotSchedule`: while the label has fewer values than this, each takes at most `maxSkew` pods. 1 to 7.
+    /// Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 7))]
+    pub min_domains: Option<i32>,
 }
 
 /// What happens to a pod that cannot satisfy a constraint.

@@ -80,6 +80,45 @@ pub struct GroupStatus {
     pub last_backup_trial: Option<BackupTrial>,
 }
 
+/// The group's state as the operator last observed it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ResourceStatus {
+    /// The conditions and the members.
+    #[serde(flatten)]
+    pub group: GroupStatus,
+    /// The URLs at which clients reach the group, the most widely reachable first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub endpoints: Vec<ClientEndpoint>,
+    /// The newest version of the group's configuration whose sources were imported, and that every edge cache has run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reconciled_config_version: Option<i64>,
+}
+
+impl From<GroupStatus> for ResourceStatus {
+    fn from(group: GroupStatus) -> Self {
+        Self {
+            group,
+            ..Self::default()
+        }
+    }
+}
+
+/// A URL at which clients reach a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientEndpoint {
+    /// How the URL leads to the group: `VirtualIP`, `LoadBalancer` or `Service`. Later versions may add others.
+    #[schemars(length(max = 32))]
+    pub via: String,
+    /// The URL. That of a hub has the keyprint of its certificate.
+    #[schemars(length(max = 512))]
+    pub url: String,
+}
+
 /// The leader of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -19,7 +19,7 @@ use crate::Bytes;
         .message("`storage.storageClassName` may not be changed"),
     validation = Rule::new("self.type != 'Ephemeral' || !has(self.storageClassName)")
         .message("`storage.storageClassName` may not be set with type 'Ephemeral'"),
-    validation = Rule::new("self.type != 'Ephemeral' || self.whenDeleted == 'Delete'")
+    validation = Rule::new("self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'")
         .message("`storage.whenDeleted` must be 'Delete' with type 'Ephemeral'")
 )]
 pub struct StorageSpec {
@@ -40,9 +40,11 @@ pub struct StorageSpec {
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
     /// What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted
-    /// too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted,
+    /// too, as `Ephemeral` disks always are. The volume of a member that is removed by scaling down is always deleted,
     /// because it must not vote again. Default: `Retain`.
+    // The CRD has no default, so that its rule can tell an omitted value from a stated `Retain`.
     #[serde(default)]
+    #[schemars(skip_serializing_if = "retains")]
     pub when_deleted: WhenDeleted,
     /// Labels of the volume claims, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved. A
     /// change also applies to existing claims, and restarts no pod.
@@ -96,4 +98,8 @@ pub enum WhenDeleted {
 
 fn default_size() -> Quantity {
     Quantity("2Gi".to_owned())
+}
+
+fn retains(when_deleted: &WhenDeleted) -> bool {
+    *when_deleted == WhenDeleted::Retain
 }

@@ -39,6 +39,13 @@ metadata:
     {{- include "quorate.labels" . | nindent 4 }}
 rules:
   {{- include "quorate.operatorRules" . | nindent 2 }}
+  # The zones of members, and whether a member could move to another node.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get, list, watch]
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

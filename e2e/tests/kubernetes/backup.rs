@@ -16,7 +16,7 @@ use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
 
 /// One of the sample manifests that ship with the product.
-const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
+const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster-open.yaml");
 
 /// Number of responses to wait for between two steps.
 const SOME: u64 = 30;

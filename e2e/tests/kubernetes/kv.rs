@@ -12,7 +12,7 @@ use e2e::{eventually, program::stock};
 use serde_json::json;
 
 /// One of the sample manifests that ship with the product.
-const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
+const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster-open.yaml");
 
 /// Number of responses to wait for between two steps.
 const SOME: u64 = 60;

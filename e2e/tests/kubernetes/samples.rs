@@ -12,9 +12,11 @@ const LAB: &str = include_str!("../../../crds/samples/tftpcluster-lab.yaml");
 const PXE: &str = include_str!("../../../crds/samples/tftpcluster-pxe.yaml");
 
 /// Where each sample is applied.
-const SAMPLES: [(&str, &str); 12] = [
+const SAMPLES: [(&str, &str); 14] = [
     ("adchub.yaml", "lab_adc"),
-    ("kvcluster.yaml", "backup"),
+    ("bootdevice.yaml", "boot_resources"),
+    ("kvcluster.yaml", "kv_users"),
+    ("kvcluster-open.yaml", "backup"),
     ("kvcluster-apiserver.yaml", "kv_access"),
     ("tftpcluster.yaml", "tftp"),
     ("tftpcluster-address.yaml", "lab_firmware"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use operator_api::membership::recovery::{self, Quorum};
-use operator_api::resources::{GroupSpec, GroupStatus};
+use operator_api::resources::{CommonSpec, GroupStatus};
 pub(crate) use operator_api::resources::{KINDS, Kind};
 use operator_api::{LeaderEpoch, MemberStatus, Role};
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub(crate) struct Group {
     /// Whether the client Service routes to every member instead of only to the leader.
     pub serves_everywhere: bool,
     /// The part of the spec that all kinds share; `None` if it cannot be parsed.
-    pub spec: Option<GroupSpec>,
+    pub spec: Option<CommonSpec>,
     /// The status that the operator wrote.
     pub status: GroupStatus,
     /// The members' pods, by name.

@@ -1,4 +1,4 @@
-//! Reads and writes the Secrets of the peer certificates. They are read together and written one at a time, with
+//! Reads and writes the Secrets of the certificates that the operator issues. They are read together and written one at a time, with
 //! compare-and-swap.
 
 use k8s_openapi::ByteString;
@@ -12,7 +12,8 @@ use super::{Apply, create};
 use crate::build::{self, Ca, PREVIOUS_KEY, PeerCertificates};
 use crate::certificates;
 use crate::certificates::rotation::{self, RotationStep};
-use crate::names::MANAGER;
+use crate::certificates::server;
+use crate::names::{MANAGER, server_tls_secret};
 use crate::validate::Validated;
 
 /// The contents of both Secrets, as read.
@@ -26,10 +27,54 @@ pub(crate) struct StoredCertificates {
     members_version: Option<String>,
 }
 
-/// Reads both Secrets. A missing entry reads as an empty string.
+/// Reads both Secrets of the peer certificates.
 pub(crate) async fn read(client: &Client, group: &Validated) -> Result<StoredCertificates, Apply> {
-    let ca = own_secret(client, group, &group.names.ca_secret()).await?;
-    let members = own_secret(client, group, &group.names.peer_tls_secret()).await?;
+    read_named(
+        client,
+        group,
+        [group.names.ca_secret(), group.names.peer_tls_secret()],
+    )
+    .await
+}
+
+/// Issues or renews the certificate of a store's client ports, if that is due. Returns the CA bundle for clients.
+pub(crate) async fn renew_server(
+    client: &Client,
+    group: &Validated,
+    further: &[String],
+    now: i64,
+) -> Result<String, Apply> {
+    let names = [
+        group.names.server_ca_secret(),
+        server_tls_secret(&group.names.resource),
+    ];
+    let kept = read_named(client, group, names).await?;
+    let hosts = server::hosts(group, further);
+    let next = server::next(
+        &group.names.resource,
+        (kept.ca.as_ref(), kept.members.as_ref()),
+        &hosts,
+        now,
+    );
+    let (ca, certificate) = next.map_err(Apply::Certificates)?;
+    let [ca_secret, tls_secret] = build::server_secrets(group, &ca, &certificate);
+    if kept.ca.as_ref() != Some(&ca) {
+        write(client, group, &ca_secret, kept.ca_version.as_deref()).await?;
+    }
+    if kept.members.as_ref() != Some(&certificate) {
+        write(client, group, &tls_secret, kept.members_version.as_deref()).await?;
+    }
+    Ok(certificate.ca_bundle)
+}
+
+/// Reads the Secrets of a CA and of its certificate. A missing entry reads as an empty string.
+async fn read_named(
+    client: &Client,
+    group: &Validated,
+    [ca, members]: [String; 2],
+) -> Result<StoredCertificates, Apply> {
+    let ca = own_secret(client, group, &ca).await?;
+    let members = own_secret(client, group, &members).await?;
     let version = |secret: &Option<Secret>| secret.as_ref().and_then(ResourceExt::resource_version);
     let text = |secret: &Secret, key: &str| {
         let value = secret.data.as_ref().and_then(|data| data.get(key));

@@ -15,17 +15,17 @@ use operator_api::admin::BackupDone;
 use operator_api::resources::{BackupState, BackupStatus, InitializationState, QuorateBackup};
 
 use super::{Context, RETRY_AFTER};
+use crate::accepted::{InForce, in_force};
 use crate::apply::post;
 use crate::build::backup_job;
-use crate::controller::now;
+use crate::decoded::Decoded;
 use crate::kinds::Group;
 use crate::names::{CONFIG_ANNOTATION, MANAGER};
-use crate::observe;
+use crate::observe::{self, now};
 use crate::ownership::is_owned;
 use crate::plan::backups::job::{self, Activity};
 use crate::plan::backups::{self as plan, Reason};
 use crate::status::{events, kstatus};
-use crate::validate::validate;
 
 /// Advances a backup of a group of kind `K` by one step.
 pub(super) async fn reconcile<K: Group>(watched: &QuorateBackup, context: &Context) -> kube::Result<Action> {
@@ -177,13 +177,15 @@ impl BackupReconciler<'_> {
     /// Builds the Job from the group's current spec, or returns why no backup is possible now.
     async fn wanted_job<K: Group>(&self) -> kube::Result<Result<Job, String>> {
         let (kind, name) = (K::kind(&()), &self.backup.spec.of.name);
-        let Some(resource) = self.api::<K>().get_opt(name).await? else {
+        let Some(watched) = self.api::<Decoded<K>>().get_opt(name).await? else {
             return Ok(Err(format!("there is no {kind} {name}")));
         };
-        let group = match validate(&resource, &self.context.shared.settings) {
-            Ok(group) => group,
-            Err(why) => return Ok(Err(format!("the {kind} {name}: {why}"))),
-        };
+        let shared = &self.context.shared;
+        let InForce { resource, group, .. } =
+            match in_force(&shared.client, &shared.settings, &watched, None).await? {
+                Ok(spec) => spec,
+                Err(why) => return Ok(Err(format!("the {kind} {name}: {why}"))),
+            };
         let mark = resource
             .status()
             .and_then(|status| status.initialization.as_ref());

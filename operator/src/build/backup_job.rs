@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
 use operator_api::config::ArchiveConfig;
-use operator_api::resources::{BackupSpec, QuorateBackup, QuorateBackupSpec};
+use operator_api::resources::{BackupOptions, QuorateBackup, QuorateBackupSpec};
 
 use super::add;
 use super::stateful_set::environment;
@@ -46,7 +46,12 @@ pub(crate) fn scheduled_backup(group: &Validated, spec: QuorateBackupSpec, now: 
 }
 
 /// The Job for a `QuorateBackup`, with the same name. It applies retention only if `prunes` is set.
-pub(crate) fn backup_job(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: bool) -> Job {
+pub(crate) fn backup_job(
+    group: &Validated,
+    spec: &BackupOptions,
+    backup: &QuorateBackup,
+    prunes: bool,
+) -> Job {
     let mut pod_metadata = ObjectMeta {
         labels: Some(group.names.backup_labels()),
         annotations: Some(group.pod.annotations.clone()),
@@ -116,7 +121,7 @@ fn trial_is_not_retried() -> PodFailurePolicy {
     }
 }
 
-fn pod(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: bool) -> PodSpec {
+fn pod(group: &Validated, spec: &BackupOptions, backup: &QuorateBackup, prunes: bool) -> PodSpec {
     let shape = &group.pod;
     let place = archive::config(&spec.archive, &group.names);
     let mut arguments = backup_arguments(group, spec, backup, &place);
@@ -172,7 +177,7 @@ fn configuration(group: &Validated) -> impl Iterator<Item = &Volume> {
 /// Command-line arguments for taking the backup.
 fn backup_arguments(
     group: &Validated,
-    spec: &BackupSpec,
+    spec: &BackupOptions,
     backup: &QuorateBackup,
     place: &ArchiveConfig,
 ) -> Vec<String> {
@@ -217,7 +222,7 @@ fn archive_options(place: &ArchiveConfig) -> impl Iterator<Item = String> {
     options.into_iter().flatten()
 }
 
-fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<String>) -> Container {
+fn container(group: &Validated, spec: &BackupOptions, name: &str, arguments: Vec<String>) -> Container {
     let mount = |volume: &str, path: &str, is_read_only: bool| VolumeMount {
         name: volume.to_owned(),
         mount_path: path.to_owned(),
@@ -257,7 +262,7 @@ fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<St
     }
 }
 
-fn volumes(group: &Validated, spec: &BackupSpec) -> Vec<Volume> {
+fn volumes(group: &Validated, spec: &BackupOptions) -> Vec<Volume> {
     let token = Volume {
         name: "token".to_owned(),
         secret: Some(SecretVolumeSource {

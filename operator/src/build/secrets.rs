@@ -6,7 +6,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::metadata;
-use crate::names::{PASSWORD_KEY, TOKEN_KEY};
+use crate::names::{PASSWORD_KEY, TOKEN_KEY, server_tls_secret};
 use crate::validate::Validated;
 
 /// The Secret with the token. For services with passwords it also holds the key that encrypts them.
@@ -77,6 +77,15 @@ pub(crate) fn peer_tls_secret(group: &Validated, certificates: &PeerCertificates
     );
     secret.type_ = Some("kubernetes.io/tls".to_owned());
     secret
+}
+
+/// The Secrets with the CA and the certificate of a store's client ports. They have the same entries as those of the
+/// peers.
+pub(crate) fn server_secrets(group: &Validated, ca: &Ca, certificate: &PeerCertificates) -> [Secret; 2] {
+    let mut secrets = [ca_secret(group, ca), peer_tls_secret(group, certificate)];
+    secrets[0].metadata.name = Some(group.names.server_ca_secret());
+    secrets[1].metadata.name = Some(server_tls_secret(&group.names.resource));
+    secrets
 }
 
 fn secret<const N: usize>(group: &Validated, name: String, entries: [(&str, &str); N]) -> Secret {

@@ -222,7 +222,10 @@ fn spread(group: &Validated) -> Vec<TopologySpreadConstraint> {
         .map(|(key, is_required)| over(key, 1, is_required))
         .chain(given.iter().map(|given| {
             let is_required = given.when_unsatisfiable == WhenUnsatisfiable::DoNotSchedule;
-            over(&given.topology_key, given.max_skew, is_required)
+            TopologySpreadConstraint {
+                min_domains: given.min_domains,
+                ..over(&given.topology_key, given.max_skew, is_required)
+            }
         }))
         .collect()
 }

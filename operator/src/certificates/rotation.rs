@@ -119,7 +119,7 @@ pub(crate) fn next(
         &ca.previous,
         members.map_or("", |members| &members.ca_bundle),
     ];
-    let validity = match ca_validity(ca, group, now) {
+    let validity = match ca_validity(ca, &ca_name(group), now) {
         Ok(validity) => validity,
         Err(why) => return succeed(&known, RenewalReason::Unusable(why), now),
     };
@@ -215,13 +215,13 @@ fn parse(pem: &str) -> Result<(CertificateDer<'static>, Validity), String> {
 }
 
 /// Checks that a CA can issue certificates now. Returns its validity, or why it cannot.
-fn ca_validity(ca: &Ca, group: &str, now: i64) -> Result<Validity, String> {
+pub(super) fn ca_validity(ca: &Ca, name: &str, now: i64) -> Result<Validity, String> {
     let (der, validity) = parse(&ca.certificate)?;
     if !validity.holds(now) {
         return Err("has expired, or is not valid yet".to_owned());
     }
     let has = |part: &[u8]| der.windows(part.len()).any(|bytes| bytes == part);
-    if !has(CA_EXTENSION) || !has(ca_name(group).as_bytes()) {
+    if !has(CA_EXTENSION) || !has(name.as_bytes()) {
         return Err("does not belong to this group's CA".to_owned());
     }
     has_key(der, &ca.key)?;
@@ -229,7 +229,7 @@ fn ca_validity(ca: &Ca, group: &str, now: i64) -> Result<Validity, String> {
 }
 
 /// Checks that members with this trust bundle accept the certificate now. Returns its validity, or why they do not.
-fn members_validity(
+pub(super) fn members_validity(
     members: &PeerCertificates,
     trusted: &str,
     server_name: &str,
@@ -291,7 +291,7 @@ const CA_EXTENSION: &[u8] = &[
 ];
 
 /// Fraction of the validity period after which a certificate or CA is renewed.
-const RENEW_AFTER: (i64, i64) = (2, 3);
+pub(super) const RENEW_AFTER: (i64, i64) = (2, 3);
 
 /// Fraction of the validity period after which the members' certificate is renewed without waiting for any member.
 const URGENT_AFTER: (i64, i64) = (5, 6);

@@ -1,113 +1,119 @@
-//! One reconcile of a resource: validate it, read or create the group's Secret, observe, plan, apply, and write the
-//! status.
+//! One reconcile of a resource: find its valid spec, read or create the group's Secret, observe, plan, apply, and write
+//! the status.
 
 use std::time::Duration;
 
 use base::error_chain;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt;
+use kube::Resource;
 use kube::runtime::events::Event;
-use operator_api::resources::GroupStatus;
+use operator_api::ServiceKind;
+use operator_api::membership::Initialization;
+use operator_api::resources::{GroupStatus, ResourceStatus};
+use serde_json::json;
 use tokio::time::Instant;
 
 mod certificates;
+mod kv_users;
 mod live_config;
+mod placement;
 mod preflight;
+mod report;
+mod rollout;
 
 use super::Context;
 use super::fleet::Turn;
+use crate::accepted::{InForce, in_force};
 use crate::apply::{self, ActionExecutor, Apply};
 use crate::build::{self, BuildInputs};
+use crate::decoded::Decoded;
 use crate::kinds::{Group, Invalid};
+use crate::members::AdminEndpoint;
 use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret};
 use crate::plan::claims::ClaimInputs;
 use crate::plan::fleet::Mark;
 use crate::plan::slices::Repair;
 use crate::plan::{self, Observed, Plan, Progress, StatefulSet, requeue};
-use crate::status::{self, Report, events, kstatus};
-use crate::validate::{Validated, validate};
+use crate::records::GroupKey;
+use crate::records::boot::Link;
+use crate::status::{events, kstatus};
+use crate::validate::Validated;
 use preflight::Preflight;
 
-/// Reconciles a resource once. Returns the requeue delay; `None` waits for a watch event.
+/// Reconciles a resource once. Returns the requeue delay.
 pub(super) async fn reconcile<K: Group>(
-    resource: &K,
+    watched: &Decoded<K>,
     context: &Context,
     memory: &mut ResourceState,
-) -> Result<Option<Duration>, Apply> {
-    let group = match validate(resource, &context.shared.settings) {
-        Ok(group) => group,
+) -> Result<Duration, Apply> {
+    let shared = &context.shared;
+    let refusal = preflight::refusal(watched, context, memory).await;
+    let spec = in_force(&shared.client, &shared.settings, watched, refusal).await;
+    let spec = spec.map_err(|source| Apply::Api {
+        what: "reading the last valid spec".to_owned(),
+        source,
+    })?;
+    let InForce {
+        resource,
+        group,
+        held_back,
+    } = match spec {
+        Ok(spec) => spec,
         Err(why) => {
-            let why = why.to_string();
-            preflight::block(resource, context, memory, (Invalid::REASON, &why), true).await?;
-            return Ok(None);
+            preflight::block(watched, context, memory, (Invalid::REASON, &why), true).await?;
+            return Ok(requeue::COMPLETE);
         }
     };
-    let (mut secret, has_old_volumes) = match preflight::run(resource, context, memory, &group).await? {
+    let (mut secret, has_old_volumes) = match preflight::run(watched, context, memory, &group).await? {
         Preflight::Passed(secret, has_old_volumes) => (secret, has_old_volumes),
-        Preflight::Blocked(again_after) => return Ok(Some(again_after)),
+        Preflight::Blocked(again_after) => return Ok(again_after),
     };
-    let former = former(resource, memory);
-    if former.as_ref().and_then(|former| former.observed_generation) != group.generation {
+    let former = report::former(watched, memory);
+    if former
+        .as_ref()
+        .and_then(|former| former.group.observed_generation)
+        != watched.meta().generation
+    {
         memory.restart_deadlines();
     }
-    let (members, initialization) = (&context.shared.members, secret.initialization.clone());
-    let offer = memory.offer.clone();
-    let mut observed = observe::observe(&group, &context.stores, members, initialization, offer).await;
+    let (initialization, offer) = (secret.initialization.clone(), memory.offer.clone());
+    let mut observed =
+        observe::observe(&group, &context.stores, &shared.members, initialization, offer).await;
     observed.has_old_volumes = has_old_volumes;
+    shared.cluster.add_zones(&group, &mut observed);
     preflight::notice_refusal(context, memory, &group, &mut observed).await;
-    let (group, mut plan, turn) = decide(context, group, &observed, former.as_ref());
+    preflight::notice_missing_volumes(context, &group, &mut observed).await;
+    let (group, plan, turn) = decide(
+        context,
+        group,
+        &observed,
+        former.as_ref().map(|former| &former.group),
+    );
+    let mut work = GroupReconciler {
+        resource: &resource,
+        context,
+        group: &group,
+        observed: &observed,
+        plan,
+        turn,
+        held_back,
+        former,
+    };
+    work.attend_to_boot_records(&secret.token);
+    memory.committed_version = None;
     let outcome = if group.is_paused {
         // Forget the cached state of the volume claims, because users may change them by hand while the resource is
         // paused.
         memory.claims.clear();
         Ok(Duration::MAX)
     } else {
-        let mut work = GroupReconciler {
-            resource,
-            context,
-            group: &group,
-            observed: &observed,
-            plan: &plan,
-            turn,
-        };
+        work.place(memory).await;
         work.apply(memory, &mut secret).await
     };
-    plan.wait_for_certificates(certificates::waits_for(&group, memory));
-    // A member may have refused the token because it was rotated, so the Secret is read again after any error.
-    memory.secret = outcome
-        .is_ok()
-        .then(|| (secret.token, secret.initialization.clone()));
-    let stands = lasting(&mut memory.progress, plan.progress.clone(), Instant::now());
-    if requeue::is_stalled(&plan.progress, stands) {
-        // A Secret may have been deleted, so the next reconcile rereads the token and the certificates.
-        (memory.secret, memory.renewal) = (None, None);
-    }
-    // A write conflict is not reported as a problem; the reconcile is simply retried.
-    let problem = outcome.as_ref().err().filter(|error| !error.is_conflict());
-    let problem = problem.map(|error| error_chain(error));
-    let (shared, recorded) = (&context.shared, former.as_ref());
-    let backups = shared
-        .backups
-        .schedule_and_summarize(&shared.client, &group, &observed, recorded)
-        .await;
-    let facts = Report {
-        group: &group,
-        observed: &observed,
-        plan: &plan,
-        initialization: &secret.initialization,
-        route: route(&group, context),
-        backups: backups.as_ref().ok().and_then(Option::as_ref),
-        problem: problem.as_deref(),
-        failures: memory.failures,
-        unchanged_seconds: stands.as_secs(),
-    };
-    let status = status::status(&facts, recorded, &now());
-    report(resource, context, memory, status).await?;
-    let outcome = backups.and(outcome);
-    outcome.map(|soonest| Some(soonest.min(requeue::delay(&plan.progress, stands))))
+    work.plan
+        .wait_for_certificates(certificates::waits_for(&group, memory));
+    work.conclude(watched, memory, secret, outcome).await
 }
 
 /// Plans the reconcile. Returns the group as it is to be applied now, the plan, and whether the StatefulSets must wait.
@@ -137,37 +143,31 @@ struct GroupReconciler<'a, K> {
     context: &'a Context,
     group: &'a Validated,
     observed: &'a Observed,
-    plan: &'a Plan,
+    plan: Plan,
     turn: Turn,
+    /// Why `resource` has an earlier spec than the one in the cluster.
+    held_back: Option<String>,
+    /// The status before this reconcile.
+    former: Option<ResourceStatus>,
 }
 
 impl<K: Group> GroupReconciler<'_, K> {
     /// Applies the plan, and returns the maximum delay until the next reconcile.
-    async fn apply(
-        &mut self,
-        memory: &mut ResourceState,
-        secret: &mut GroupSecret,
-    ) -> Result<Duration, Apply> {
+    async fn apply(&self, memory: &mut ResourceState, secret: &mut GroupSecret) -> Result<Duration, Apply> {
         let client = &self.context.shared.client;
-        if self.group.issues_certificates {
-            self.renew_certificates(memory).await?;
+        let was_refused = memory.refusal.is_some();
+        let objects = self.objects(memory).await;
+        let is_newly_refused = !was_refused && memory.refusal.is_some() && self.held_back.is_none();
+        if objects.is_err() && (is_newly_refused || self.observed.leader().is_none()) {
+            return objects.map(|()| Duration::MAX);
         }
-        let mut inputs = self.inputs(self.plan.pods, self.observed.stateful_set.as_ref());
-        if let Turn::Apply(mark) = &self.turn {
-            inputs.fleet = mark.clone();
-        }
-        let children = build::children(self.group, &inputs);
-        apply::children(client, self.group, &children, memory).await?;
-        apply::prune_network_policies(client, self.group, memory).await?;
-        let slices_again = self.slices(memory).await?;
-        // A configuration that the leader refuses must not hold up repairs, so its error is returned last.
+        // No error may hold up revocations or repairs, so the first one is returned last.
+        let slices_again = self.slices(memory).await;
         let configured = self.send_config(memory, &secret.token).await;
-        if matches!(
-            (&configured, &self.plan.action),
-            (Err(Apply::MissingFile { .. }), plan::Action::Replace { .. })
-        ) {
-            // The new pod could not start.
-            return configured.map(|()| slices_again);
+        let would_start = objects.is_ok() && !matches!(configured, Err(Apply::MissingFile { .. }));
+        let outcome = objects.and(configured).and(slices_again);
+        if !would_start && matches!(self.plan.action, plan::Action::Replace { .. }) {
+            return outcome;
         }
         let mut executor = ActionExecutor {
             client,
@@ -181,18 +181,70 @@ impl<K: Group> GroupReconciler<'_, K> {
             self.publish(&event).await;
         }
         // Claims and caches come last, so that their errors cannot block work on the members.
-        if let Some(wanted) = ClaimInputs::of_members(self.group, self.observed, self.plan) {
+        if let Some(wanted) = ClaimInputs::of_members(self.group, self.observed, &self.plan) {
             apply::claims::reconcile(client, self.group, wanted, memory).await?;
         }
         self.caches(memory).await?;
         let has_settled =
             self.plan.progress == Progress::Complete && plan::caches::are_current(self.group, self.observed);
         let current = self.group.config_maps();
-        if has_settled && memory.pruned_for != current {
+        if has_settled && outcome.is_ok() && memory.pruned_for != current {
             apply::prune_configurations(client, self.group).await?;
             memory.pruned_for = current;
         }
-        configured.map(|()| slices_again)
+        outcome
+    }
+
+    /// Applies the members' objects, and then records the spec as the last valid one.
+    async fn objects(&self, memory: &mut ResourceState) -> Result<(), Apply> {
+        let client = &self.context.shared.client;
+        if self.group.issues_certificates {
+            self.renew_certificates(memory).await?;
+        }
+        self.renew_server_certificate(memory).await?;
+        let mut inputs = self.inputs(self.plan.pods, self.observed.stateful_set.as_ref());
+        if let Turn::Apply(mark) = &self.turn {
+            inputs.fleet = mark.clone();
+        }
+        if matches!(self.observed.initialization, Initialization::Done { .. }) {
+            inputs.unsound_members = plan::placement::unsound_members(self.group, self.observed);
+        }
+        apply::children(client, self.group, &build::children(self.group, &inputs), memory).await?;
+        let accepted = build::accepted(self.group, &json!(self.resource)["spec"]);
+        apply::children(client, self.group, &accepted, memory).await?;
+        apply::prune_network_policies(client, self.group, memory).await
+    }
+
+    fn key(&self) -> GroupKey {
+        GroupKey {
+            namespace: self.group.names.namespace.clone(),
+            name: self.group.names.resource.clone(),
+        }
+    }
+
+    /// The admin port of the leader.
+    fn leader(&self) -> Option<AdminEndpoint> {
+        let pod = self.observed.pods.get(&self.observed.leader()?.name);
+        observe::admin_endpoints(self.group, pod.into_iter()).pop()
+    }
+
+    fn attend_to_boot_records(&self, token: &str) {
+        if K::SERVICE != ServiceKind::Tftp {
+            return;
+        }
+        let link = || {
+            Some(Link {
+                leader: self
+                    .context
+                    .shared
+                    .members
+                    .client(&self.leader()?, Some(token.to_owned())),
+                group_id: self.observed.leader()?.detail.as_ref()?.group_id.clone()?,
+            })
+        };
+        self.context
+            .boot
+            .attend(self.key(), link().filter(|_| !self.group.is_paused));
     }
 
     /// Applies the objects of the edge caches, and deletes those of sites that were removed from the resource.
@@ -227,7 +279,8 @@ impl<K: Group> GroupReconciler<'_, K> {
     fn inputs(&self, pods: i32, standing: Option<&StatefulSet>) -> BuildInputs {
         BuildInputs {
             pods,
-            has_pod_monitors: self.context.shared.has_pod_monitors,
+            has_pod_monitors: self.context.shared.cluster.has_pod_monitors(),
+            unsound_members: 0,
             volume_size: standing
                 .and_then(|standing| standing.volume_size.as_ref())
                 .map(|size| Quantity(size.0.clone())),
@@ -289,7 +342,7 @@ impl<K: Group> GroupReconciler<'_, K> {
 }
 
 /// Publishes a Kubernetes event. A failure is logged and does not fail the reconcile.
-pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &Event) {
+pub(super) async fn publish(context: &Context, resource: &impl Resource<DynamicType = ()>, event: &Event) {
     let about = resource.object_ref(&());
     if let Err(error) = context.shared.recorders.publish(event, &about).await {
         tracing::debug!(
@@ -297,65 +350,5 @@ pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &E
             reason = event.reason,
             "publishing a Kubernetes event failed"
         );
-    }
-}
-
-/// The pod that the Service routes to.
-fn route(group: &Validated, context: &Context) -> Option<String> {
-    let family = *group.service.slices.first()?;
-    let slice = observe::slice(group, &context.stores, family)?;
-    build::routed_pod(&slice)
-}
-
-/// The status as it was last written. `resource` may still have an older one until the watch catches up.
-fn former<K: Group>(resource: &K, memory: &ResourceState) -> Option<GroupStatus> {
-    match &memory.status {
-        Some((written, _)) => Some(written.clone()),
-        // A status without conditions is the CRD's default, which the operator has not written.
-        None => resource
-            .status()
-            .filter(|status| !status.conditions.is_empty())
-            .cloned(),
-    }
-}
-
-/// Writes the status if it changed or was lost, and publishes events for the changes.
-async fn report<K: Group>(
-    resource: &K,
-    context: &Context,
-    memory: &mut ResourceState,
-    status: GroupStatus,
-) -> Result<(), Apply> {
-    for event in events::of_status(former(resource, memory).as_ref(), &status) {
-        publish(context, resource, &event).await;
-    }
-    let written = memory.status.as_ref();
-    let written = written.map(|(written, at)| (written, at.elapsed()));
-    if status::must_be_written(&status, written, resource.status()) {
-        let (namespace, name) = (resource.namespace().unwrap_or_default(), resource.name_any());
-        apply::status::<K>(&context.shared.client, (&namespace, &name), &status).await?;
-    } else if written.is_some() {
-        return Ok(());
-    }
-    memory.status = Some((status, Instant::now()));
-    Ok(())
-}
-
-/// The time in whole seconds, as the API server stores it. With fractions, the status read back would differ
-/// from the written one.
-pub(crate) fn now() -> Time {
-    let now = Timestamp::now();
-    Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_comes_back_from_the_api_server_as_it_was_written() {
-        let written = now();
-        let stored = serde_json::to_string(&written).unwrap();
-        assert_eq!(serde_json::from_str::<Time>(&stored).unwrap(), written);
     }
 }

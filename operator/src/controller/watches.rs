@@ -18,9 +18,11 @@ use kube::runtime::{Predicate, WatchStreamExt, predicates, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
-use crate::api_server::WATCH_SECONDS;
+use crate::api_server::{api_in, watch_config};
+use crate::decoded::Decoded;
 use crate::kinds::Group;
 use crate::memory::ResourceStates;
+use crate::metrics::Metrics;
 use crate::names::{MANAGED_BY, PEER_TLS_VOLUME};
 use crate::observe::Stores;
 use k8s_openapi::api::core::v1::Secret;
@@ -30,11 +32,16 @@ use operator_api::ServiceKind;
 /// Watches the custom resources of kind `K`. Status changes trigger no reconcile, because the operator itself writes
 /// them.
 pub(super) fn resources<K: Group>(
-    api: Api<K>,
-) -> (Store<K>, impl Stream<Item = Result<K, watcher::Error>> + Send) {
+    api: Api<Decoded<K>>,
+    metrics: Metrics,
+) -> (
+    Store<Decoded<K>>,
+    impl Stream<Item = Result<Decoded<K>, watcher::Error>> + Send,
+) {
     let (reader, writer) = store();
     let stream = watcher(api, watch_config())
         .default_backoff()
+        .inspect_err(move |_| metrics.watch_failed(&K::kind(&())))
         .modify(|resource| {
             resource.managed_fields_mut().clear();
             // Drop this annotation to save memory: it holds a copy of the whole spec.
@@ -74,7 +81,10 @@ impl Scope {
     }
 
     /// Triggers a reconcile of a resource whenever one of its objects changes.
-    pub(super) fn attach<K: Group>(&self, controller: Controller<K>) -> (Stores, Controller<K>) {
+    pub(super) fn attach<K: Group>(
+        &self,
+        controller: Controller<Decoded<K>>,
+    ) -> (Stores, Controller<Decoded<K>>) {
         let (pods, pod_writer) = store();
         let (stateful_sets, stateful_set_writer) = store();
         let (slices, slice_writer) = store();
@@ -118,17 +128,20 @@ impl Scope {
     /// watched only if `watches_secrets` is set, because that needs the right to list them.
     pub(super) fn attach_files<K: Group>(
         &self,
-        mut controller: Controller<K>,
+        mut controller: Controller<Decoded<K>>,
         watches_secrets: bool,
-    ) -> Controller<K> {
+    ) -> Controller<Decoded<K>> {
         let resources = controller.store();
         let users = move |object: &ObjectMeta| {
-            let uses = |resource: &&Arc<K>| {
-                resource.meta().namespace == object.namespace
-                    && resource
+            // The files of an invalid spec's predecessor are read again by the next periodic reconcile.
+            let uses = |resource: &&Arc<Decoded<K>>| {
+                let names = |whole: &K| {
+                    whole
                         .stored_files()
                         .iter()
                         .any(|file| Some(file.object) == object.name.as_deref())
+                };
+                resource.meta().namespace == object.namespace && resource.whole().is_some_and(names)
             };
             Vec::from_iter(
                 resources
@@ -176,23 +189,13 @@ impl Scope {
     where
         C: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
     {
-        match &self.namespace {
-            Some(namespace) => Api::namespaced(self.client.clone(), namespace),
-            None => Api::all(self.client.clone()),
-        }
+        api_in(&self.client, self.namespace.as_deref())
     }
-}
-
-/// Configuration shared by all watches.
-fn watch_config() -> watcher::Config {
-    watcher::Config::default()
-        .page_size(PAGE_OBJECTS)
-        .timeout(WATCH_SECONDS)
 }
 
 /// Finds the custom resource that a pod belongs to by the pod's label, because the owner reference points to the
 /// StatefulSet.
-fn owner_of_pod<K: Group>(pod: &Pod) -> Option<ObjectRef<K>> {
+fn owner_of_pod<K: Group>(pod: &Pod) -> Option<ObjectRef<Decoded<K>>> {
     let instance = pod.labels().get("app.kubernetes.io/instance")?;
     Some(ObjectRef::new(instance).within(&pod.namespace()?))
 }
@@ -274,10 +277,6 @@ const POD_LABELS: [&str; 4] = [
     "controller-revision-hash",
 ];
 
-/// Page size for list requests. It is small because a whole page is held in memory at once, and a pod takes about ten
-/// kilobytes.
-const PAGE_OBJECTS: u32 = 100;
-
 #[cfg(test)]
 mod tests {
     use axum::extract::RawQuery;
@@ -290,6 +289,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
+    use crate::api_server::WATCH_SECONDS;
 
     #[tokio::test]
     async fn watch_of_resources_ends_in_time_to_notice_a_dead_connection() {
@@ -305,7 +305,7 @@ mod tests {
             axum::serve(port, Router::new().fallback(nothing)).await.ok();
         });
         let client = Client::try_from(Config::new(url.parse().unwrap())).unwrap();
-        let (_store, changes) = resources::<KvResource>(Api::all(client));
+        let (_store, changes) = resources::<KvResource>(Api::all(client), Metrics::new().unwrap());
         tasks.spawn(changes.for_each(async |_| {}));
         let is_watch = |query: &String| query.contains("watch=true");
         let watch = loop {

@@ -187,7 +187,9 @@ fn each_rule_accepts_and_rejects() {
         let kind = crd["spec"]["names"]["kind"].as_str().unwrap().to_owned();
         // Where the API server gives rules an empty optional as the old object, kube's validator gives null.
         let text = schema(&mut crd).unwrap().to_string();
-        let text = text.replace("oldSelf.hasValue()", "oldSelf != null");
+        let text = text
+            .replace("oldSelf.hasValue()", "oldSelf != null")
+            .replace("oldSelf.value()", "oldSelf");
         let schema: &Value = &serde_json::from_str(&text).unwrap();
         let object = |spec: &Value, name: Option<&str>| {
             let mut object = json!({"metadata": {"name": name.unwrap_or("boot")}, "spec": spec});
@@ -251,9 +253,13 @@ fn check_sample(crds: &mut [Value], mut sample: Value, path: &Path) {
         sample,
         read_by: None,
     };
-    if reader.sample["kind"] == "QuorateBackup" {
-        serde_json::from_value::<QuorateBackup>(reader.sample.clone()).unwrap();
-        return;
+    let sample = &reader.sample;
+    match sample["kind"].as_str().unwrap() {
+        "QuorateBackup" => return drop(QuorateBackup::deserialize(sample).unwrap()),
+        "BootProfile" => return drop(BootProfile::deserialize(sample).unwrap()),
+        "BootDevice" => return drop(BootDevice::deserialize(sample).unwrap()),
+        "KvUser" => return drop(KvUser::deserialize(sample).unwrap()),
+        _ => {}
     }
     kinds::each(&mut reader);
     assert!(reader.read_by.is_some(), "{}: nothing reads it", path.display());

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use operator_api::ServiceKind;
 use operator_api::config::{AdcFrontends, AdcSettings, ServiceSettings};
-use operator_api::resources::{AdcResource, GroupSpec, GroupStatus, RestoreFrom};
+use operator_api::resources::{AdcResource, CommonSpec, ResourceStatus, RestoreFrom};
 
 use super::{
     ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount, server_tls,
@@ -15,11 +15,11 @@ use crate::names::{PASSWORD_KEY, TOKEN_DIR};
 impl Group for AdcResource {
     const SERVICE: ServiceKind = ServiceKind::Adc;
 
-    fn group(&self) -> &GroupSpec {
+    fn group(&self) -> &CommonSpec {
         &self.spec.group
     }
 
-    fn status(&self) -> Option<&GroupStatus> {
+    fn reported(&self) -> Option<&ResourceStatus> {
         self.status.as_ref()
     }
 
@@ -48,7 +48,7 @@ impl Group for AdcResource {
 
     fn mounts(&self) -> Vec<Mount> {
         let users = self.spec.registered_users.as_ref();
-        let users = users.map(|users| secret_mount("users", &users.secret_ref, USERS_DIR, &[USERS_KEY]));
+        let users = users.map(|users| secret_mount("users", &users.secret_ref, USERS_DIR, USERS_KEY));
         users
             .into_iter()
             .chain(client_tls_mount(
@@ -63,7 +63,7 @@ impl Group for AdcResource {
             option: "service.usersFile",
             is_secret: true,
             object: &users.secret_ref.name,
-            key: USERS_KEY,
+            key: users.secret_ref.key_or(USERS_KEY),
         }))
     }
 

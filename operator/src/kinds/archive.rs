@@ -3,17 +3,17 @@
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
-    EnvVar, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource, SecretVolumeSource,
+    EnvVar, KeyToPath, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource, SecretVolumeSource,
     ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
 use operator_api::config::{ArchiveConfig, ArchivedBackup};
-use operator_api::resources::{BackupArchive, KINDS, LocalName, RestoreFrom, WebIdentity};
+use operator_api::resources::{ArchiveSpec, KINDS, RestoreFrom, WebIdentity};
 
 use super::Mount;
 use crate::names::{Names, SECRET_MODE};
 
 /// The archive configuration for a pod. `of` names the group whose folder in the archive is used.
-pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
+pub(crate) fn config(archive: &ArchiveSpec, of: &Names) -> ArchiveConfig {
     let kind = KINDS.iter().find(|kind| kind.service == of.kind);
     let plural = kind.map_or(of.kind.name(), |kind| kind.plural);
     let folder = format!("{plural}/{}/{}", of.namespace, of.resource);
@@ -45,7 +45,7 @@ pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
 }
 
 /// Selects the archived backup to restore from. `own` names the group that is being restored.
-pub(crate) fn backup(archive: &BackupArchive, restore: &RestoreFrom, own: &Names) -> ArchivedBackup {
+pub(crate) fn backup(archive: &ArchiveSpec, restore: &RestoreFrom, own: &Names) -> ArchivedBackup {
     let from = restore.archive.clone().unwrap_or_default();
     let of = Names {
         resource: from.name.clone().unwrap_or_else(|| own.resource.clone()),
@@ -61,25 +61,37 @@ pub(crate) fn backup(archive: &BackupArchive, restore: &RestoreFrom, own: &Names
 }
 
 /// The mounts that [`config`] refers to. Only the backup pod mounts the volume writable.
-pub(crate) fn mounts(archive: &BackupArchive, is_written: bool) -> Vec<Mount> {
-    let secret = |volume: &str, secret: &LocalName, path: &str| Mount {
+pub(crate) fn mounts(archive: &ArchiveSpec, is_written: bool) -> Vec<Mount> {
+    let secret = |volume: &str, secret: &str, path: &str, items| Mount {
         volume: Volume {
             name: volume.to_owned(),
             secret: Some(SecretVolumeSource {
-                secret_name: Some(secret.name.clone()),
+                secret_name: Some(secret.to_owned()),
+                items,
                 default_mode: Some(SECRET_MODE),
                 // Members need the archive only at bootstrap, and must still start if it is deleted later.
                 optional: (!is_written).then_some(true),
-                ..SecretVolumeSource::default()
             }),
             ..Volume::default()
         },
         path: path.to_owned(),
     };
     let s3 = archive.s3.as_ref().filter(|s3| !s3.secret_ref.is_unset());
-    let s3 = s3.map(|s3| secret("archive-credentials", &s3.secret_ref, CREDENTIALS_DIR));
+    let s3 = s3.map(|s3| secret("archive-credentials", &s3.secret_ref.name, CREDENTIALS_DIR, None));
     let key = archive.encryption_secret_ref.as_ref();
-    let key = key.map(|key| secret("archive-key", key, KEY_DIR));
+    let key = key.map(|reference| {
+        let item = reference.key.clone().map(|key| KeyToPath {
+            key,
+            path: KEY.to_owned(),
+            ..KeyToPath::default()
+        });
+        secret(
+            "archive-key",
+            &reference.name,
+            KEY_DIR,
+            item.map(|item| vec![item]),
+        )
+    });
     let volume = archive.persistent_volume_claim.as_ref();
     let volume = volume.map(|volume| Mount {
         volume: Volume {
@@ -97,7 +109,7 @@ pub(crate) fn mounts(archive: &BackupArchive, is_written: bool) -> Vec<Mount> {
 }
 
 /// Adds the variables with which the agent assumes the archive's IAM role. Variables that `env` already has are kept.
-pub(crate) fn add_identity(archive: &BackupArchive, env: &mut Vec<EnvVar>) {
+pub(crate) fn add_identity(archive: &ArchiveSpec, env: &mut Vec<EnvVar>) {
     let Some(identity) = web_identity(archive) else {
         return;
     };
@@ -119,7 +131,7 @@ pub(crate) fn add_identity(archive: &BackupArchive, env: &mut Vec<EnvVar>) {
     }
 }
 
-fn web_identity(archive: &BackupArchive) -> Option<&WebIdentity> {
+fn web_identity(archive: &ArchiveSpec) -> Option<&WebIdentity> {
     archive.s3.as_ref()?.web_identity.as_ref()
 }
 

@@ -3,23 +3,26 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, Volume};
+use kube::ResourceExt as _;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, KvSettings, ServiceSettings};
-use operator_api::resources::{GroupSpec, GroupStatus, KvResource, RestoreFrom};
+use operator_api::resources::{CommonSpec, KvResource, LocalName, ResourceStatus, RestoreFrom, SecretKeyRef};
 
 use super::{
-    Caches, ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount,
-    server_tls, shifted,
+    Caches, ClientPort, Group, Invalid, Mount, ServerCertificate, StoredFile, client_tls_mount, restore,
+    secret_mount, server_tls, shifted,
 };
+use crate::names::{TOKENS_KEY, TOKENS_OPTION, no_tokens_config_map, server_tls_secret};
 
 impl Group for KvResource {
     const SERVICE: ServiceKind = ServiceKind::Kv;
 
-    fn group(&self) -> &GroupSpec {
+    fn group(&self) -> &CommonSpec {
         &self.spec.group
     }
 
-    fn status(&self) -> Option<&GroupStatus> {
+    fn reported(&self) -> Option<&ResourceStatus> {
         self.status.as_ref()
     }
 
@@ -55,12 +58,28 @@ impl Group for KvResource {
     }
 
     fn stored_files(&self) -> Vec<StoredFile<'_>> {
-        Vec::from_iter(self.spec.tokens.as_ref().map(|tokens| StoredFile {
-            option: "service.tokensFile",
+        Vec::from_iter(tokens_secret(self).map(|secret| StoredFile {
+            option: TOKENS_OPTION,
             is_secret: true,
-            object: &tokens.secret_ref.name,
-            key: TOKENS_KEY,
+            object: &secret.name,
+            key: secret.key_or(TOKENS_KEY),
         }))
+    }
+
+    fn admits_only_users(&self) -> bool {
+        self.spec.tokens.is_some() && tokens_secret(self).is_none()
+    }
+
+    fn server_certificate(&self) -> Option<ServerCertificate> {
+        let tls = self.spec.client_tls.as_ref()?;
+        let is_issued = tls.secret_ref.is_unset();
+        Some(ServerCertificate {
+            secret: match is_issued {
+                true => server_tls_secret(&self.name_any()),
+                false => tls.secret_ref.name.clone(),
+            },
+            issued_for: is_issued.then(|| tls.alternative_names.clone()),
+        })
     }
 
     fn restore_from(&self) -> Option<&RestoreFrom> {
@@ -84,18 +103,39 @@ impl Group for KvResource {
 
     /// Clients authenticate to edge caches with the same tokens and certificates.
     fn cache_mounts(&self) -> Vec<Mount> {
-        let tokens = self.spec.tokens.as_ref();
-        let tokens =
-            tokens.map(|tokens| secret_mount("tokens", &tokens.secret_ref, TOKENS_DIR, &[TOKENS_KEY]));
+        let tokens = tokens_secret(self).map(|secret| secret_mount("tokens", secret, TOKENS_DIR, TOKENS_KEY));
+        let tokens = tokens.or_else(|| self.admits_only_users().then(|| no_tokens_mount(self)));
+        let certificate = self.server_certificate().map(|certificate| LocalName {
+            name: certificate.secret,
+        });
         let client_tls = self.spec.client_tls.as_ref();
         let client_ca = client_tls.and_then(|tls| tls.client_ca_secret_ref.as_ref());
         let client_ca =
-            client_ca.map(|secret| secret_mount("client-ca", secret, CLIENT_CA_DIR, &[CLIENT_CA_KEY]));
+            client_ca.map(|secret| secret_mount("client-ca", secret, CLIENT_CA_DIR, CLIENT_CA_KEY));
         tokens
             .into_iter()
-            .chain(client_tls_mount(client_tls.map(|tls| &tls.secret_ref)))
+            .chain(client_tls_mount(certificate.as_ref()))
             .chain(client_ca)
             .collect()
+    }
+}
+
+fn tokens_secret(store: &KvResource) -> Option<&SecretKeyRef> {
+    Some(&store.spec.tokens.as_ref()?.secret_ref).filter(|secret| !secret.is_unset())
+}
+
+/// Keeps a pod closed until it has the group's configuration.
+fn no_tokens_mount(store: &KvResource) -> Mount {
+    Mount {
+        volume: Volume {
+            name: "tokens".to_owned(),
+            config_map: Some(ConfigMapVolumeSource {
+                name: no_tokens_config_map(&store.name_any()),
+                ..ConfigMapVolumeSource::default()
+            }),
+            ..Volume::default()
+        },
+        path: TOKENS_DIR.to_owned(),
     }
 }
 
@@ -110,6 +150,3 @@ const CLIENT_CA_DIR: &str = "/etc/quorate/client-ca";
 
 /// Key of the client CA bundle in its Secret.
 const CLIENT_CA_KEY: &str = "ca.crt";
-
-/// Key of the Secret that holds the tokens.
-const TOKENS_KEY: &str = "tokens.json";

@@ -1,6 +1,6 @@
 //! The TFTP server.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
@@ -10,7 +10,7 @@ use operator_api::Bytes;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, FileSource, HttpSettings, ServiceSettings, TftpSettings};
 use operator_api::resources::{
-    ConfigMapKey, GroupSpec, GroupStatus, LocalName, RestoreFrom, TftpResource, TftpSource,
+    CommonSpec, ConfigMapKey, ResourceStatus, RestoreFrom, SecretKeyRef, TftpResource, TftpSource,
 };
 
 use super::{
@@ -20,11 +20,11 @@ use super::{
 impl Group for TftpResource {
     const SERVICE: ServiceKind = ServiceKind::Tftp;
 
-    fn group(&self) -> &GroupSpec {
+    fn group(&self) -> &CommonSpec {
         &self.spec.group
     }
 
-    fn status(&self) -> Option<&GroupStatus> {
+    fn reported(&self) -> Option<&ResourceStatus> {
         self.status.as_ref()
     }
 
@@ -50,10 +50,14 @@ impl Group for TftpResource {
         config.proxy_dhcp = self.spec.proxy_dhcp;
 
         config.validate_runnable().map_err(Invalid::Service)?;
-        if let Some(flaw) = config.flaw().filter(|_| !was_accepted(self)) {
-            return Err(Invalid::Service(flaw));
-        }
         Ok(ServiceSettings::Tftp(config))
+    }
+
+    fn flaw(&self) -> Option<String> {
+        match self.service_config(Ipv4Addr::UNSPECIFIED.into()) {
+            Ok(ServiceSettings::Tftp(config)) => config.flaw(),
+            _ => None,
+        }
     }
 
     fn web_port(&self) -> Result<Option<ClientPort>, Invalid> {
@@ -88,7 +92,7 @@ impl Group for TftpResource {
             option: "service.usersFile",
             is_secret: true,
             object: &secret.name,
-            key: USERS_KEY,
+            key: secret.key_or(USERS_KEY),
         });
         map_file.into_iter().chain(users).collect()
     }
@@ -104,7 +108,7 @@ impl Group for TftpResource {
         map_file
             .into_iter()
             .chain(client_tls_mount(tls.map(|tls| &tls.secret_ref)))
-            .chain(users_secret(self).map(|secret| secret_mount("users", secret, USERS_DIR, &[USERS_KEY])))
+            .chain(users_secret(self).map(|secret| secret_mount("users", secret, USERS_DIR, USERS_KEY)))
             .collect()
     }
 
@@ -126,16 +130,6 @@ impl Group for TftpResource {
     }
 }
 
-/// Whether an operator has found this generation of the spec valid. Its group runs, and a stricter operator must keep
-/// repairing and upgrading it.
-fn was_accepted(resource: &TftpResource) -> bool {
-    resource.status.as_ref().is_some_and(|status| {
-        let mut conditions = status.conditions.iter();
-        status.observed_generation == resource.metadata.generation
-            && conditions.all(|condition| condition.reason != Invalid::REASON)
-    })
-}
-
 /// The HTTP port of a member.
 fn http(cluster: &TftpResource, listen: IpAddr) -> Result<Option<HttpSettings>, Invalid> {
     let port = cluster.web_port()?;
@@ -148,7 +142,7 @@ fn http(cluster: &TftpResource, listen: IpAddr) -> Result<Option<HttpSettings>, 
     }))
 }
 
-fn users_secret(cluster: &TftpResource) -> Option<&LocalName> {
+fn users_secret(cluster: &TftpResource) -> Option<&SecretKeyRef> {
     cluster.spec.http.as_ref()?.users_secret_ref.as_ref()
 }
 
@@ -265,6 +259,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::validate::{Settings, admit};
 
     #[test]
     fn missing_capture_group_is_refused_unless_the_spec_was_accepted_before() {
@@ -284,8 +279,11 @@ mod tests {
                 "spec": {"names": [{"pattern": "(a)", "to": ["$1_x", "b"]}]},
             });
             let resource: TftpResource = serde_json::from_value(resource).unwrap();
-            let config = resource.service_config([0, 0, 0, 0].into());
-            assert_eq!(config.is_ok(), is_valid, "{status}");
+            let settings = Settings {
+                agent_image: Some("agent".to_owned()),
+                ..Settings::default()
+            };
+            assert_eq!(admit(&resource, &settings).is_ok(), is_valid, "{status}");
         }
     }
 }

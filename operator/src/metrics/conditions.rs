@@ -11,6 +11,7 @@ use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
 
+use crate::decoded::Decoded;
 use crate::kinds::Group;
 
 /// Writes the conditions of one kind's resources into the gauges.
@@ -21,6 +22,8 @@ struct Gauges {
     conditions: IntGaugeVec,
     /// One series per degraded resource, labelled with the reason.
     degraded: IntGaugeVec,
+    /// One series per resource that does not hibernate, labelled with its verdict.
+    health: IntGaugeVec,
 }
 
 impl Gauges {
@@ -39,6 +42,11 @@ impl Gauges {
                 "quorate_resource_degraded",
                 "1 for each degraded custom resource, labelled with the reason. Absent for other resources.",
                 "reason",
+            ),
+            health: gauges(
+                "quorate_resource_health",
+                "1 for the verdict of each group: healthy, degraded, down or unknown. Absent while it hibernates.",
+                "health",
             ),
         }
     }
@@ -61,7 +69,7 @@ impl Conditions {
     }
 
     /// Registers the watched resources of one kind, so that their conditions are exported.
-    pub(super) fn show<K: Group>(&self, resources: Store<K>) {
+    pub(super) fn show<K: Group>(&self, resources: Store<Decoded<K>>) {
         let write_gauges = move |gauges: &Gauges| {
             for resource in resources.state() {
                 let about = [
@@ -69,7 +77,11 @@ impl Conditions {
                     &*K::kind(&()),
                     &resource.name_any(),
                 ];
-                note(gauges, about, resource.status());
+                note(
+                    gauges,
+                    about,
+                    resource.reported().as_ref().map(|status| &status.group),
+                );
             }
         };
         self.0
@@ -84,7 +96,7 @@ impl Conditions {
         for write_gauges in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             write_gauges(&gauges);
         }
-        [gauges.conditions, gauges.degraded]
+        [gauges.conditions, gauges.degraded, gauges.health]
             .iter()
             .flat_map(Collector::collect)
             .filter(|family| !family.get_metric().is_empty())
@@ -98,6 +110,20 @@ fn note(gauges: &Gauges, [namespace, kind, name]: [&str; 3], status: Option<&Gro
     conditions
         .with_label_values(&[namespace, kind, name, "Ready"])
         .set(0);
+    let find = |type_| {
+        status?
+            .conditions
+            .iter()
+            .find(|condition| condition.type_ == type_)
+    };
+    if find("Hibernated").is_none() {
+        let observed = find("Healthy").filter(|healthy| healthy.status != "Unknown");
+        let health = observed.map_or_else(|| "unknown".to_owned(), |healthy| healthy.reason.to_lowercase());
+        gauges
+            .health
+            .with_label_values(&[namespace, kind, name, &health])
+            .set(1);
+    }
     for condition in status.iter().flat_map(|status| &status.conditions) {
         let is_true = condition.status == "True";
         conditions
@@ -120,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn resource(name: &str, status: serde_json::Value) -> KvResource {
+    fn resource(name: &str, status: serde_json::Value) -> Decoded<KvResource> {
         serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
             "metadata": {"name": name, "namespace": "lab"}, "spec": {}, "status": status,
@@ -130,7 +156,7 @@ mod tests {
 
     #[test]
     fn each_resource_shows_its_conditions_as_long_as_it_exists() {
-        let (resources, mut watch) = store::<KvResource>();
+        let (resources, mut watch) = store::<Decoded<KvResource>>();
         let conditions = Conditions::default();
         conditions.show(resources);
         let condition = |type_: &str, status: &str| json!({"type": type_, "status": status, "reason": "R", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
@@ -154,6 +180,8 @@ mod tests {
             line("Ready", "new", 0),
             line("Ready", "old", 1),
             line("Degraded", "old", 0),
+            r#"quorate_resource_health{health="unknown",kind="KvCluster",name="new",namespace="lab"} 1"#
+                .to_owned(),
         ] {
             assert!(shown.contains(&expected), "{expected}: {shown}");
         }

@@ -5,7 +5,7 @@ pub(crate) mod job;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use operator_api::admin::BackupDone;
-use operator_api::resources::{BackupSpec, BackupState, BackupStatus, BackupTrial, QuorateBackup};
+use operator_api::resources::{BackupOptions, BackupState, BackupStatus, BackupTrial, QuorateBackup};
 
 use crate::names::{GENERATION_ANNOTATION, SCHEDULED_LABEL};
 use crate::validate::{Schedule, Validated};
@@ -112,7 +112,7 @@ pub(crate) fn last_trial(taken: &[&QuorateBackup], recorded: Option<&BackupTrial
 
 /// Whether the next scheduled backup gets a test restore. True for the first backup, once per `trialIntervalDays`, and
 /// for every backup after a failed test.
-pub(crate) fn is_trial_due(spec: &BackupSpec, last: Option<&BackupTrial>, now: i64) -> bool {
+pub(crate) fn is_trial_due(spec: &BackupOptions, last: Option<&BackupTrial>, now: i64) -> bool {
     let interval = i64::from(spec.trial_interval_days) * DAY;
     let is_due = |last: &BackupTrial| !last.passed || now - last.time.0.as_second() >= interval - TRIAL_EARLY;
     interval > 0 && last.is_none_or(is_due)
@@ -120,7 +120,7 @@ pub(crate) fn is_trial_due(spec: &BackupSpec, last: Option<&BackupTrial>, now: i
 
 /// Whether test restores are enabled and the newest one failed. Retention is then suspended, because the older backups
 /// may be the only ones that can be restored.
-pub(crate) fn is_trial_failing(spec: &BackupSpec, last: Option<&BackupTrial>) -> bool {
+pub(crate) fn is_trial_failing(spec: &BackupOptions, last: Option<&BackupTrial>) -> bool {
     spec.schedule.is_some() && spec.trial_interval_days > 0 && last.is_some_and(|last| !last.passed)
 }
 

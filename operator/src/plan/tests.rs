@@ -5,6 +5,7 @@ mod fleet;
 mod generation;
 mod hibernation;
 mod live_config;
+mod placement;
 mod volumes;
 use std::fmt::Write as _;
 
@@ -52,6 +53,7 @@ impl World {
             service,
             observed: Observed {
                 has_old_volumes: false,
+                zones: 0,
                 pods: BTreeMap::new(),
                 stateful_set: Some(StatefulSet {
                     uid: "set".to_owned(),
@@ -83,6 +85,7 @@ impl World {
             uid: format!("uid-{ordinal}"),
             revision: "a".to_owned(),
             node: Some("n".to_owned()),
+            zone: None,
             addresses: vec![format!("10.0.0.{ordinal}")],
             ready_seconds: Some(1000),
             unready_seconds: 0,

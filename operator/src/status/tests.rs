@@ -48,6 +48,7 @@ fn observed() -> Observed {
     };
     Observed {
         has_old_volumes: false,
+        zones: 0,
         pods: BTreeMap::from([("boot-0".to_owned(), pod)]),
         stateful_set: None,
         caches: BTreeMap::new(),
@@ -83,6 +84,7 @@ fn report(service: &Validated, observed: &Observed, plan: &Plan, route: Option<&
         problem: None,
         failures: 0,
         unchanged_seconds: 0,
+        lacks_balancer: false,
     };
     status(&report, None, &at(0))
 }
@@ -374,6 +376,7 @@ fn conditions_keep_their_time_until_they_flip() {
             problem: None,
             failures: 0,
             unchanged_seconds: 0,
+            lacks_balancer: false,
         };
         status(&report, Some(&former), &at(60))
     };
@@ -415,23 +418,25 @@ fn oldest_version_counts_by_numbers() {
 }
 
 #[test]
-fn invalid_resource_keeps_what_runs_and_says_what_is_wrong() {
+fn invalid_spec_leaves_observed_conditions_and_makes_others_unknown() {
     let former = report(
         &service(serde_json::json!({})),
         &observed(),
         &plan(Progress::Complete),
         Some("boot-0"),
     );
-    let status = blocked(
-        Some(&former),
-        Some(3),
-        Obstacle {
-            reason: "InvalidSpec",
-            why: "`image` is not set",
-            is_permanent: true,
-        },
-        &at(60),
+    let obstacle = Obstacle {
+        reason: "InvalidSpec",
+        why: "`image` is not set",
+        is_permanent: true,
+    };
+    let unobserved = blocked(Some(&former), Some(3), obstacle, &at(60));
+    assert!(lines(&unobserved).contains("Available Unknown InvalidSpec"));
+    assert_eq!(
+        (&unobserved.leader, &unobserved.initialization),
+        (&None, &former.initialization)
     );
+    let status = held_back(former.clone(), Some(&former), Some(3), obstacle, &at(60));
     let text = lines(&status);
     assert!(
         text.starts_with("Ready False InvalidSpec: `image` is not set\n"),

@@ -5,7 +5,7 @@
 
 use k8s_openapi::api::core::v1::Toleration;
 use operator_api::config::{CacheConfig, Durability, Endpoint, MemberConfig, ServiceSettings};
-use operator_api::resources::{GroupSpec, ServiceSpec};
+use operator_api::resources::CommonSpec;
 
 use super::pod::pod_shape;
 use super::{ClaimMetadata, Settings, Validated, config_text, hash, storage};
@@ -30,20 +30,15 @@ pub(super) fn caches<K: Group>(
 
 fn at_one_site(
     wanted: &Caches<'_>,
-    (group, mounts): (&GroupSpec, Vec<Mount>),
+    (group, mounts): (&CommonSpec, Vec<Mount>),
     members: &Validated,
     settings: &Settings,
 ) -> Result<Validated, Invalid> {
     let names = members.names.of_cache(wanted.name.to_owned());
-    let spec = GroupSpec {
-        storage: wanted.storage.clone(),
-        scheduling: wanted.scheduling.clone(),
-        service: ServiceSpec {
-            host_network: false,
-            ..group.service.clone()
-        },
-        ..group.clone()
-    };
+    let mut spec = group.clone();
+    spec.storage.clone_from(wanted.storage);
+    spec.scheduling.clone_from(wanted.scheduling);
+    spec.service.host_network = false;
     let mut pod = pod_shape(&spec, settings)?;
     pod.tolerations.extend(DISCONNECTED_TAINTS.map(stays));
     let ports = members.ports.iter().map(|port| ClientPort {

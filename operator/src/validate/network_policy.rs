@@ -1,7 +1,7 @@
 //! Which sources the NetworkPolicy of a group admits. Pure.
 
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
-use operator_api::resources::{GroupSpec, PodPart};
+use operator_api::resources::{CommonSpec, PodPart};
 
 use super::{Settings, pod_fragment};
 use crate::kinds::Invalid;
@@ -16,7 +16,7 @@ pub(crate) struct Ingress {
 }
 
 /// The admitted sources; `None` if the resource disables the NetworkPolicy.
-pub(super) fn ingress(spec: &GroupSpec, settings: &Settings) -> Result<Option<Ingress>, Invalid> {
+pub(super) fn ingress(spec: &CommonSpec, settings: &Settings) -> Result<Option<Ingress>, Invalid> {
     let given = spec.network_policy.as_ref();
     if given.is_some_and(|given| !given.enabled) {
         return Ok(None);

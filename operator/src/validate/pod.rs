@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use operator_api::config::{POD_USER, VARIABLES};
-use operator_api::resources::{self as api, GroupSpec, Spread, TopologySpreadConstraint};
+use operator_api::resources::{self as api, CommonSpec, Spread, SpreadConstraint};
 
 use super::{Settings, pod_fragment};
 use crate::kinds::Invalid;
@@ -35,10 +35,10 @@ pub(crate) struct PodShape {
     pub volumes: Vec<Volume>,
     pub volume_mounts: Vec<VolumeMount>,
     pub affinity: Option<Affinity>,
-    pub topology_spread: Vec<TopologySpreadConstraint>,
+    pub topology_spread: Vec<SpreadConstraint>,
 }
 
-pub(super) fn pod_shape(spec: &GroupSpec, settings: &Settings) -> Result<PodShape, Invalid> {
+pub(super) fn pod_shape(spec: &CommonSpec, settings: &Settings) -> Result<PodShape, Invalid> {
     let image = spec
         .image
         .clone()
@@ -109,7 +109,7 @@ fn with_usual_requests(given: &api::Resources) -> BTreeMap<String, api::Quantity
     requests
 }
 
-fn security_context(given: Option<&api::PodSecurityContext>) -> PodSecurityContext {
+fn security_context(given: Option<&api::PodSecurityOptions>) -> PodSecurityContext {
     let given = given.cloned().unwrap_or_default();
     let user = given.run_as_user.map_or(i64::from(POD_USER), i64::from);
     let profile = given.seccomp_profile.as_ref();
@@ -124,9 +124,9 @@ fn security_context(given: Option<&api::PodSecurityContext>) -> PodSecurityConte
         run_as_non_root: Some(true),
         run_as_user: Some(user),
         run_as_group: Some(given.run_as_group.map_or(user, i64::from)),
-        // `fsGroup` equals the UID. When the UID changes, the volume's root directory no longer matches `fsGroup`, so
+        // By default `fsGroup` equals the UID. When the UID changes, the volume's root directory no longer matches `fsGroup`, so
         // the kubelet updates the ownership of the files.
-        fs_group: Some(user),
+        fs_group: Some(given.fs_group.map_or(user, i64::from)),
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         supplemental_groups: (!groups.is_empty()).then_some(groups),
         seccomp_profile: Some(SeccompProfile {
@@ -164,10 +164,11 @@ fn volume(given: &api::Volume) -> Result<Volume, Invalid> {
     })
 }
 
-fn volume_mount(given: &api::VolumeMount) -> VolumeMount {
+fn volume_mount(given: &api::VolumeMountSpec) -> VolumeMount {
     VolumeMount {
         name: volume_name(&given.name),
         mount_path: given.mount_path.clone(),
+        sub_path: given.sub_path.clone(),
         read_only: Some(true),
         ..VolumeMount::default()
     }

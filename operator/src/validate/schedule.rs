@@ -10,12 +10,12 @@ use croner::Cron;
 pub(crate) struct Schedule(Cron);
 
 impl Schedule {
-    /// Parses the five cron fields.
+    /// Parses the five cron fields, or a nickname such as `@daily`.
     ///
     /// # Errors
     /// If they are malformed, or match no date.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
-        let schedule = Cron::from_str(text)
+        let schedule = Cron::from_str(&text.trim().replace("@midnight", "@daily"))
             .map(Self)
             .map_err(|error| error.to_string())?;
         match schedule.after(0) {
@@ -41,6 +41,10 @@ mod tests {
         for (text, is_good) in [
             ("*/5 * * * *", true),
             ("0 3 * * MON-FRI", true),
+            ("@daily", true),
+            ("@midnight", true),
+            ("@hourly", true),
+            ("@annually", true),
             ("61 * * * *", false),
             ("0 0 30 2 *", false),
             ("daily at three", false),

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{KvConflicts, KvOptions};
 use crate::Bytes;
-pub use crate::compat::resources::{KvCluster, KvClusterSpec};
-use crate::resources::{LocalName, RestoreFrom, Scheduling, StorageSpec, resource};
+pub use crate::compat::resources::{KvCache, KvClientTls, KvCluster, KvClusterSpec, KvTokens};
+use crate::resources::{LocalName, RestoreFrom, SchedulingSpec, SecretKeyRef, StorageSpec, resource};
 
 resource! {
     Kv, "KvCluster" as "KvResource", "kvclusters", "kvc",
@@ -17,7 +17,8 @@ resource! {
     #[x_kube(
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named(),
-        validation = crate::resources::caches_have_certificates()
+        validation = crate::resources::caches_have_certificates(),
+        validation = quota_fits()
     )]
     pub struct KvSpec {
         /// Limits for values, clients and storage.
@@ -34,12 +35,13 @@ resource! {
                 .message("prefixes in `conflicts` must be unique")
         )]
         pub conflicts: Vec<KvConflicts>,
-        /// Token authentication and authorization. If unset, every client that reaches the store has full access.
+        /// Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset, every client
+        /// that reaches the store has full access.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub tokens: Option<KvTokens>,
-        /// TLS for clients, instead of plain TCP. Default: plain TCP.
+        pub tokens: Option<KvTokensSpec>,
+        /// TLS for clients, instead of plain TCP. With `{}`, the operator issues the certificate. Default: plain TCP.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub client_tls: Option<KvClientTls>,
+        pub client_tls: Option<KvTlsSpec>,
         /// The backup to restore the new store from, as written by `kubectl quorate backup`. It is used once, at
         /// bootstrap; later it may be removed, but not added or changed. If unset, the store starts empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -50,7 +52,7 @@ resource! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 32))]
         #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
-        pub caches: Vec<KvCache>,
+        pub caches: Vec<KvCacheSpec>,
     }
 }
 
@@ -58,7 +60,8 @@ resource! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = crate::resources::budget_fits())]
-pub struct KvCache {
+#[non_exhaustive]
+pub struct KvCacheSpec {
     /// Unique name of the site: 1 to 20 lowercase letters, digits or `-`. For a resource `config`, the Service
     /// `config-cache-NAME` routes to the site's caches.
     #[schemars(
@@ -72,7 +75,7 @@ pub struct KvCache {
     pub replicas: i32,
     /// Scheduling of the caches' pods, with the same fields as `spec.scheduling`.
     #[serde(default)]
-    pub scheduling: Scheduling,
+    pub scheduling: SchedulingSpec,
     /// Key prefixes to cache, at most 64. Default: all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
@@ -99,22 +102,46 @@ pub struct KvCache {
 /// TLS for clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct KvClientTls {
+#[non_exhaustive]
+pub struct KvTlsSpec {
     /// A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it
-    /// without a restart.
+    /// without a restart. Default: the operator issues and renews the certificate, in the Secret `NAME-server-tls`.
+    #[serde(default, skip_serializing_if = "LocalName::is_unset")]
     pub secret_ref: LocalName,
+    /// Further DNS names or IP addresses for the certificate that the operator issues, at most 16, such as those of a
+    /// load balancer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 16),
+        inner(length(min = 1, max = 253), regex(pattern = r"^(\*\.)?[-.:A-Za-z0-9]+$")),
+        extend("x-kubernetes-list-type" = "set")
+    )]
+    pub alternative_names: Vec<String>,
     /// A Secret with a CA bundle in `ca.crt`. Clients must present a certificate signed by one of these CAs (mTLS), as
-    /// with etcd's `--client-cert-auth`. Members reload it without a restart. Default: clients need no certificate.
+    /// with etcd's `--client-cert-auth`. The bundle may also hold the CAs' revocation lists. Members reload it without a
+    /// restart. Default: clients need no certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_ca_secret_ref: Option<LocalName>,
+    pub client_ca_secret_ref: Option<SecretKeyRef>,
 }
 
 /// Token authentication and authorization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct KvTokens {
+#[non_exhaustive]
+pub struct KvTokensSpec {
     /// A Secret with the key `tokens.json`:
     /// `{"tokens": [{"name": ..., "token": ..., "access": "read" | "write" | "admin", "prefix": ...}]}`. Members reload
-    /// it within a minute or two of a change, without a restart.
-    pub secret_ref: LocalName,
+    /// it without a restart. Default: no tokens besides those of `KvUser` resources.
+    #[serde(default, skip_serializing_if = "SecretKeyRef::is_unset")]
+    pub secret_ref: SecretKeyRef,
+}
+
+/// Validation rule: the quota fits on a member's disk. A resource that broke it before the rule existed stays valid.
+fn quota_fits() -> kube::core::Rule {
+    kube::core::Rule::new(
+        "quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || \
+         oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax",
+    )
+        .optional_old_self(true)
+        .message("`limits.storageBytesMax` must not exceed `storage.size`: the disk would be full before the quota")
 }

@@ -12,8 +12,10 @@ use super::proxy_dhcp::ProxyDhcp;
 use super::sources::default_bytes_max;
 use super::uploads::UploadRule;
 use crate::Bytes;
-pub use crate::compat::resources::{TftpCluster, TftpClusterSpec, TftpHttp};
-use crate::resources::{ClientTls, LocalName, RestoreFrom, Scheduling, StorageSpec, resource};
+pub use crate::compat::resources::{TftpCache, TftpCluster, TftpClusterSpec, TftpHttp};
+use crate::resources::{
+    ClientTls, LocalName, RestoreFrom, SchedulingSpec, SecretKeyRef, StorageSpec, resource,
+};
 
 resource! {
     Tftp, "TftpCluster" as "TftpResource", "tftpclusters", "tftp",
@@ -72,7 +74,7 @@ resource! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 32))]
         #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
-        pub caches: Vec<TftpCache>,
+        pub caches: Vec<TftpCacheSpec>,
         /// The backup to restore the new server from. It is used once, at bootstrap; later it may be removed, but not
         /// added or changed. If unset, the server starts without files.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,7 +100,7 @@ pub struct TftpHttpSpec {
     /// A Secret whose key `users` has a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit.
     /// Changes need no restart. Default: no client can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub users_secret_ref: Option<LocalName>,
+    pub users_secret_ref: Option<SecretKeyRef>,
 }
 
 /// A file in a ConfigMap of the same namespace.
@@ -117,7 +119,8 @@ pub struct ConfigMapKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = crate::resources::budget_fits())]
-pub struct TftpCache {
+#[non_exhaustive]
+pub struct TftpCacheSpec {
     /// Unique name of the site: 1 to 20 lowercase letters, digits or `-`. For a resource `boot`, the Service
     /// `boot-cache-NAME` routes to the site's caches.
     #[schemars(
@@ -132,7 +135,7 @@ pub struct TftpCache {
     pub replicas: i32,
     /// Scheduling of the caches' pods, with the same fields as `spec.scheduling`.
     #[serde(default)]
-    pub scheduling: Scheduling,
+    pub scheduling: SchedulingSpec,
     /// What to cache, and limits on disk and bandwidth. Flattened into this struct.
     #[serde(flatten)]
     pub limits: CacheLimits,

@@ -36,6 +36,10 @@ spec:
       name: Address
       priority: 1
       type: string
+    - jsonPath: .status.endpoints[0].url
+      name: Endpoint
+      priority: 1
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -98,7 +102,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   forbiddenWords:
-                    description: Texts that messages may not contain, in any case. Operators are exempt. At most 256, of 1 to 64 characters.
+                    description: Texts that users may not show to others, in any case. A space before or after an entry stands for the edge of a word. Operators are exempt. At most 256, of 1 to 64 characters.
                     items:
                       maxLength: 64
                       minLength: 1
@@ -124,6 +128,7 @@ spec:
                     description: The public IPv4 address that is shown for a user of `natNetworks` who names none.
                     maxLength: 15
                     minLength: 7
+                    pattern: ^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$
                     type: string
                   natNetworks:
                     description: IPv4 CIDRs behind the hub's own NAT, such as `192.168.0.0/16`, at most 32. Their users may name the address at which other users reach them.
@@ -189,20 +194,20 @@ spec:
                     type: integer
                   shareBytesMin:
                     default: '0'
-                    description: 'Minimum share size of a user. Registered users are exempt. Default: 0.'
-                    maxLength: 12
+                    description: 'Minimum share size of a user, at login and at each change. Registered users are exempt. Default: 0.'
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                   slotsMin:
                     default: 0
-                    description: 'Minimum number of upload slots of a user. Registered users are exempt. From 0 to 10000. Default: 0.'
+                    description: 'Minimum number of upload slots of a user, at login and at each change. Registered users are exempt. From 0 to 10000. Default: 0.'
                     format: int32
                     maximum: 10000
                     minimum: 0
                     type: integer
                   tlsClassMin:
-                    description: 'Lowest class that must connect with TLS: `guest` for all users, `registered` for all who have a password. Such a user is redirected from `adc://` to `adcs://`. If unset, TLS is optional.'
+                    description: 'Lowest class that must connect with TLS: `guest` for all users, `registered` for all who have a password. Such a user is redirected from `adc://` to `adcs://`, and its password cannot be set over `adc://`. If unset, TLS is optional.'
                     maxLength: 10
                     pattern: ^(guest|registered|operator|owner)$
                     type: string
@@ -229,8 +234,14 @@ spec:
                       encryptionSecretRef:
                         description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
                         properties:
+                          key:
+                            description: The entry's key, if it is not the usual one.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
                           name:
-                            description: The object's name.
+                            description: The Secret's name.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -375,11 +386,14 @@ spec:
                         type: object
                     type: object
                   schedule:
-                    description: 'Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
+                    description: 'Backup schedule in UTC: `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, or cron''s minute, hour, day of the month, month and day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
                     maxLength: 100
-                    minLength: 9
-                    pattern: ^\s*(\S+\s+){4}\S+\s*$
+                    minLength: 6
+                    pattern: ^\s*((\S+\s+){4}\S+|@(hourly|daily|midnight|weekly|monthly|yearly|annually))\s*$
                     type: string
+                    x-kubernetes-validations:
+                    - message: '`backup.schedule` has a number that is too large: the fields are minute, hour, day, month and weekday'
+                      rule: '!self.matches(''^ *([^ ]+ +){0}([^ ]*[,-])?([6-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){1}([^ ]*[,-])?(2[4-9]|[3-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){2}([^ ]*[,-])?(3[2-9]|[4-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){3}([^ ]*[,-])?(1[3-9]|[2-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){4}([^ ]*[,-])?([89]|[1-9][0-9]|[1-9][0-9][0-9])'')'
                   trialIntervalDays:
                     default: 7
                     description: 'Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.'
@@ -423,7 +437,7 @@ spec:
                 type: string
               frontends:
                 default: EveryMember
-                description: 'Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects no users, and a member''s failure disconnects only its own. `Leader`: the Service routes to the leader only. Immutable. Default: `EveryMember`.'
+                description: 'Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects only the users of a virtual IP, and a member''s failure only its own. `Leader`: the Service routes to the leader only. Immutable. Default: `EveryMember`.'
                 enum:
                 - Leader
                 - EveryMember
@@ -785,9 +799,9 @@ spec:
                   lineBytesMax:
                     default: 16Ki
                     description: 'Length of the longest line that a client may send. Longer lines are dropped. From 1Ki to 1Mi. Default: 16Ki.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`limits.lineBytesMax` must be from 1Ki to 1Mi'
@@ -807,9 +821,9 @@ spec:
                   sendQueueBytesMax:
                     default: 4Mi
                     description: 'Maximum size of one user''s send queue, or 4Ki per user of the hub if that is more. A user who reads too slowly is disconnected. From 1 to 1Gi. Default: 4Mi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`limits.sendQueueBytesMax` must be from 1 to 1Gi'
@@ -924,6 +938,12 @@ spec:
                   securityContext:
                     description: The user and the groups that pods run as, and their seccomp profile.
                     properties:
+                      fsGroup:
+                        description: 'The GID that owns the members'' volumes, 0 to 2147483647. Default: the value of `runAsUser`.'
+                        format: int32
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
                       runAsGroup:
                         description: 'The GID, 0 to 2147483647. Default: the value of `runAsUser`.'
                         format: int32
@@ -931,7 +951,7 @@ spec:
                         minimum: 0
                         type: integer
                       runAsUser:
-                        description: 'The UID, which is also the `fsGroup` of the members'' volumes, 1 to 2147483647. Default: 65532.'
+                        description: 'The UID, 1 to 2147483647. Default: 65532.'
                         format: int32
                         maximum: 2147483647
                         minimum: 1
@@ -983,6 +1003,12 @@ spec:
                           maxLength: 59
                           minLength: 1
                           type: string
+                        subPath:
+                          description: 'The file or directory of the volume to mount, without a leading slash. Kubernetes does not update such a mount when a ConfigMap or Secret changes. Default: the whole volume.'
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*/?$
+                          type: string
                       required:
                       - mountPath
                       - name
@@ -1021,7 +1047,7 @@ spec:
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.'
+                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. The operator lowers the value as far as the quorum needs. Default: 1.'
                     format: int32
                     maximum: 7
                     minimum: 0
@@ -1045,14 +1071,25 @@ spec:
                     maxProperties: 32
                     type: object
                 type: object
+              preferredLeaderZone:
+                description: 'The zone in which the leader should run: a value of the node label `topology.kubernetes.io/zone`. While the group is healthy, the operator transfers leadership to a member there. Default: any zone.'
+                maxLength: 63
+                minLength: 1
+                type: string
               registeredUsers:
                 description: Registered users that the hub imports from a Secret.
                 properties:
                   secretRef:
                     description: 'A Secret with the key `users.json`: `[{"nick": ..., "password": ..., "class": "operator"}]`. A class is `registered`, `operator` or `owner`. The hub reloads the Secret when it changes.'
                     properties:
+                      key:
+                        description: The entry's key, if it is not the usual one.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[-._a-zA-Z0-9]+$
+                        type: string
                       name:
-                        description: The object's name.
+                        description: The Secret's name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1273,6 +1310,12 @@ spec:
                           maximum: 7
                           minimum: 1
                           type: integer
+                        minDomains:
+                          description: 'With `DoNotSchedule`: while the label has fewer values than this, each takes at most `maxSkew` pods. 1 to 7. Default: 1.'
+                          format: int32
+                          maximum: 7
+                          minimum: 1
+                          type: integer
                         topologyKey:
                           description: The node label whose values name the racks, rooms or zones.
                           maxLength: 317
@@ -1288,6 +1331,9 @@ spec:
                       required:
                       - topologyKey
                       type: object
+                      x-kubernetes-validations:
+                      - message: '`minDomains` may only be set with ''DoNotSchedule'''
+                        rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
                     maxItems: 8
                     type: array
                     x-kubernetes-list-map-keys:
@@ -1463,9 +1509,9 @@ spec:
                   size:
                     default: 2Gi
                     description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`storage.size` must be at least 256Mi'
@@ -1483,8 +1529,7 @@ spec:
                     - Ephemeral
                     type: string
                   whenDeleted:
-                    default: Retain
-                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
+                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too, as `Ephemeral` disks always are. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                     enum:
                     - Retain
                     - Delete
@@ -1498,7 +1543,7 @@ spec:
                 - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                   rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                 - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
-                  rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
+                  rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
               timing:
                 default: Lan
                 description: 'Raft timeouts, which determine the failover time. `Lan`, for members at one site: heartbeats every 30 ms, failover in about 0.3 s. `Edge`, for slow or lossy links between members: heartbeats every 100 ms, failover in about 1 s. Default: `Lan`.'
@@ -1580,7 +1625,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
+            description: The group's state as the operator last observed it.
             properties:
               addresses:
                 description: The virtual IPs on the leader's node; empty while there is no leader.
@@ -1669,6 +1714,26 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              endpoints:
+                description: The URLs at which clients reach the group, the most widely reachable first.
+                items:
+                  description: A URL at which clients reach a group.
+                  properties:
+                    url:
+                      description: The URL. That of a hub has the keyprint of its certificate.
+                      maxLength: 512
+                      type: string
+                    via:
+                      description: 'How the URL leads to the group: `VirtualIP`, `LoadBalancer` or `Service`. Later versions may add others.'
+                      maxLength: 32
+                      type: string
+                  required:
+                  - url
+                  - via
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-type: atomic
               image:
                 description: The image that members are meant to run.
                 maxLength: 512
@@ -1796,6 +1861,10 @@ spec:
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32
+                type: integer
+              reconciledConfigVersion:
+                description: The newest version of the group's configuration whose sources were imported, and that every edge cache has run.
+                format: int64
                 type: integer
               reconciledGeneration:
                 description: The newest generation of the spec that has reached every member and edge cache.

@@ -36,6 +36,10 @@ spec:
       name: Address
       priority: 1
       type: string
+    - jsonPath: .status.endpoints[0].url
+      name: Endpoint
+      priority: 1
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -59,8 +63,14 @@ spec:
                       encryptionSecretRef:
                         description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
                         properties:
+                          key:
+                            description: The entry's key, if it is not the usual one.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
                           name:
-                            description: The object's name.
+                            description: The Secret's name.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -205,11 +215,14 @@ spec:
                         type: object
                     type: object
                   schedule:
-                    description: 'Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
+                    description: 'Backup schedule in UTC: `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, or cron''s minute, hour, day of the month, month and day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
                     maxLength: 100
-                    minLength: 9
-                    pattern: ^\s*(\S+\s+){4}\S+\s*$
+                    minLength: 6
+                    pattern: ^\s*((\S+\s+){4}\S+|@(hourly|daily|midnight|weekly|monthly|yearly|annually))\s*$
                     type: string
+                    x-kubernetes-validations:
+                    - message: '`backup.schedule` has a number that is too large: the fields are minute, hour, day, month and weekday'
+                      rule: '!self.matches(''^ *([^ ]+ +){0}([^ ]*[,-])?([6-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){1}([^ ]*[,-])?(2[4-9]|[3-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){2}([^ ]*[,-])?(3[2-9]|[4-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){3}([^ ]*[,-])?(1[3-9]|[2-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){4}([^ ]*[,-])?([89]|[1-9][0-9]|[1-9][0-9][0-9])'')'
                   trialIntervalDays:
                     default: 7
                     description: 'Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.'
@@ -227,9 +240,9 @@ spec:
                   properties:
                     budget:
                       description: 'Maximum total size of a cache''s keys and values. Keys are cached in sort order up to this limit; requests for other keys go to the members. Default: the resource''s `limits.storageBytesMax`.'
-                      maxLength: 12
+                      maxLength: 15
                       minimum: 0
-                      pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                      pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                       x-kubernetes-int-or-string: true
                       x-kubernetes-validations:
                       - message: '`caches.budget` must be at least 1'
@@ -251,9 +264,9 @@ spec:
                       x-kubernetes-list-type: atomic
                     rate:
                       description: 'Rate limit for fetching from the members, in bytes per second, such as `256Ki`. Default: no limit.'
-                      maxLength: 12
+                      maxLength: 15
                       minimum: 0
-                      pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                      pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                       x-kubernetes-int-or-string: true
                       x-kubernetes-validations:
                       - message: '`caches.rate` must be at least 1'
@@ -355,6 +368,12 @@ spec:
                                 maximum: 7
                                 minimum: 1
                                 type: integer
+                              minDomains:
+                                description: 'With `DoNotSchedule`: while the label has fewer values than this, each takes at most `maxSkew` pods. 1 to 7. Default: 1.'
+                                format: int32
+                                maximum: 7
+                                minimum: 1
+                                type: integer
                               topologyKey:
                                 description: The node label whose values name the racks, rooms or zones.
                                 maxLength: 317
@@ -370,6 +389,9 @@ spec:
                             required:
                             - topologyKey
                             type: object
+                            x-kubernetes-validations:
+                            - message: '`minDomains` may only be set with ''DoNotSchedule'''
+                              rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
                           maxItems: 8
                           type: array
                           x-kubernetes-list-map-keys:
@@ -406,9 +428,9 @@ spec:
                         size:
                           default: 2Gi
                           description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
-                          maxLength: 12
+                          maxLength: 15
                           minimum: 0
-                          pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                          pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                           x-kubernetes-int-or-string: true
                           x-kubernetes-validations:
                           - message: '`storage.size` must be at least 256Mi'
@@ -426,8 +448,7 @@ spec:
                           - Ephemeral
                           type: string
                         whenDeleted:
-                          default: Retain
-                          description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
+                          description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too, as `Ephemeral` disks always are. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                           enum:
                           - Retain
                           - Delete
@@ -441,7 +462,7 @@ spec:
                       - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                         rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                       - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
-                        rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
+                        rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
                   required:
                   - name
                   type: object
@@ -454,13 +475,29 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               clientTls:
-                description: 'TLS for clients, instead of plain TCP. Default: plain TCP.'
+                description: 'TLS for clients, instead of plain TCP. With `{}`, the operator issues the certificate. Default: plain TCP.'
                 properties:
+                  alternativeNames:
+                    description: Further DNS names or IP addresses for the certificate that the operator issues, at most 16, such as those of a load balancer.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      pattern: ^(\*\.)?[-.:A-Za-z0-9]+$
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: set
                   clientCaSecretRef:
-                    description: 'A Secret with a CA bundle in `ca.crt`. Clients must present a certificate signed by one of these CAs (mTLS), as with etcd''s `--client-cert-auth`. Members reload it without a restart. Default: clients need no certificate.'
+                    description: 'A Secret with a CA bundle in `ca.crt`. Clients must present a certificate signed by one of these CAs (mTLS), as with etcd''s `--client-cert-auth`. The bundle may also hold the CAs'' revocation lists. Members reload it without a restart. Default: clients need no certificate.'
                     properties:
+                      key:
+                        description: The entry's key, if it is not the usual one.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[-._a-zA-Z0-9]+$
+                        type: string
                       name:
-                        description: The object's name.
+                        description: The Secret's name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -468,7 +505,7 @@ spec:
                     - name
                     type: object
                   secretRef:
-                    description: A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it without a restart.
+                    description: 'A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it without a restart. Default: the operator issues and renews the certificate, in the Secret `NAME-server-tls`.'
                     properties:
                       name:
                         description: The object's name.
@@ -478,8 +515,6 @@ spec:
                     required:
                     - name
                     type: object
-                required:
-                - secretRef
                 type: object
               conflicts:
                 description: Conflict policies by key prefix, at most 64. A policy decides what happens to a queued offline write if the quorum has changed the same key in the meantime. The longest matching prefix applies. Other keys use the policy `Arrival`.
@@ -598,6 +633,15 @@ spec:
                     maxLength: 256
                     pattern: ^https?://
                     type: string
+                  allowedClientHostnames:
+                    description: Host names or IP addresses, at most 64. If there are any, a client's certificate must be valid for one of them. Requires mTLS, and applies to new connections. Like etcd's `--client-cert-allowed-hostname`.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-type: set
                   connectionsMax:
                     default: 10000
                     description: 'Maximum concurrent client connections per member, counting the leader''s port and the member''s own port together. Further clients get status 503 after a second. From 1 to 1000000. Default: 10000.'
@@ -617,9 +661,9 @@ spec:
                   historyBytesMax:
                     default: '0'
                     description: 'Memory for old revisions, in addition to the quota. Beyond it, the oldest are compacted whatever their age. 0 means a quarter of `storageBytesMax`. Capped at 8Gi. Default: 0.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                   historySeconds:
                     default: 3600
@@ -638,9 +682,9 @@ spec:
                   storageBytesMax:
                     default: 256Mi
                     description: 'Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Every member holds all data in memory. Capped at 8Gi. At least 1. Default: 256Mi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`limits.storageBytesMax` must be at least 1'
@@ -668,9 +712,9 @@ spec:
                   valueBytesMax:
                     default: 1536Ki
                     description: 'Maximum size of a value, and of a key in etcd''s API. Like etcd''s `--max-request-bytes`. From 1 to 10Mi. Default: 1536Ki.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`limits.valueBytesMax` must be from 1 to 10Mi'
@@ -771,6 +815,12 @@ spec:
                   securityContext:
                     description: The user and the groups that pods run as, and their seccomp profile.
                     properties:
+                      fsGroup:
+                        description: 'The GID that owns the members'' volumes, 0 to 2147483647. Default: the value of `runAsUser`.'
+                        format: int32
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
                       runAsGroup:
                         description: 'The GID, 0 to 2147483647. Default: the value of `runAsUser`.'
                         format: int32
@@ -778,7 +828,7 @@ spec:
                         minimum: 0
                         type: integer
                       runAsUser:
-                        description: 'The UID, which is also the `fsGroup` of the members'' volumes, 1 to 2147483647. Default: 65532.'
+                        description: 'The UID, 1 to 2147483647. Default: 65532.'
                         format: int32
                         maximum: 2147483647
                         minimum: 1
@@ -830,6 +880,12 @@ spec:
                           maxLength: 59
                           minLength: 1
                           type: string
+                        subPath:
+                          description: 'The file or directory of the volume to mount, without a leading slash. Kubernetes does not update such a mount when a ConfigMap or Secret changes. Default: the whole volume.'
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*/?$
+                          type: string
                       required:
                       - mountPath
                       - name
@@ -868,7 +924,7 @@ spec:
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.'
+                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. The operator lowers the value as far as the quorum needs. Default: 1.'
                     format: int32
                     maximum: 7
                     minimum: 0
@@ -892,6 +948,11 @@ spec:
                     maxProperties: 32
                     type: object
                 type: object
+              preferredLeaderZone:
+                description: 'The zone in which the leader should run: a value of the node label `topology.kubernetes.io/zone`. While the group is healthy, the operator transfers leadership to a member there. Default: any zone.'
+                maxLength: 63
+                minLength: 1
+                type: string
               replicas:
                 default: 3
                 description: 'Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of two. Default: 3.'
@@ -1103,6 +1164,12 @@ spec:
                           maximum: 7
                           minimum: 1
                           type: integer
+                        minDomains:
+                          description: 'With `DoNotSchedule`: while the label has fewer values than this, each takes at most `maxSkew` pods. 1 to 7. Default: 1.'
+                          format: int32
+                          maximum: 7
+                          minimum: 1
+                          type: integer
                         topologyKey:
                           description: The node label whose values name the racks, rooms or zones.
                           maxLength: 317
@@ -1118,6 +1185,9 @@ spec:
                       required:
                       - topologyKey
                       type: object
+                      x-kubernetes-validations:
+                      - message: '`minDomains` may only be set with ''DoNotSchedule'''
+                        rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
                     maxItems: 8
                     type: array
                     x-kubernetes-list-map-keys:
@@ -1293,9 +1363,9 @@ spec:
                   size:
                     default: 2Gi
                     description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`storage.size` must be at least 256Mi'
@@ -1313,8 +1383,7 @@ spec:
                     - Ephemeral
                     type: string
                   whenDeleted:
-                    default: Retain
-                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
+                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too, as `Ephemeral` disks always are. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                     enum:
                     - Retain
                     - Delete
@@ -1328,7 +1397,7 @@ spec:
                 - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                   rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                 - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
-                  rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
+                  rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
               timing:
                 default: Lan
                 description: 'Raft timeouts, which determine the failover time. `Lan`, for members at one site: heartbeats every 30 ms, failover in about 0.3 s. `Edge`, for slow or lossy links between members: heartbeats every 100 ms, failover in about 1 s. Default: `Lan`.'
@@ -1365,21 +1434,25 @@ spec:
                 - message: '`tls.secretRef` must be set with mode ''Secret'', and may not be set otherwise'
                   rule: (self.mode == 'Secret') == has(self.secretRef)
               tokens:
-                description: Token authentication and authorization. If unset, every client that reaches the store has full access.
+                description: Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset, every client that reaches the store has full access.
                 properties:
                   secretRef:
-                    description: 'A Secret with the key `tokens.json`: `{"tokens": [{"name": ..., "token": ..., "access": "read" | "write" | "admin", "prefix": ...}]}`. Members reload it within a minute or two of a change, without a restart.'
+                    description: 'A Secret with the key `tokens.json`: `{"tokens": [{"name": ..., "token": ..., "access": "read" | "write" | "admin", "prefix": ...}]}`. Members reload it without a restart. Default: no tokens besides those of `KvUser` resources.'
                     properties:
+                      key:
+                        description: The entry's key, if it is not the usual one.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[-._a-zA-Z0-9]+$
+                        type: string
                       name:
-                        description: The object's name.
+                        description: The Secret's name.
                         maxLength: 253
                         minLength: 1
                         type: string
                     required:
                     - name
                     type: object
-                required:
-                - secretRef
                 type: object
               upgrade:
                 default:
@@ -1426,10 +1499,13 @@ spec:
               rule: '!has(self.restoreFrom) || self.restoreFrom.type != ''Archive'' || has(self.backup)'
             - message: '`caches` require mTLS to authenticate to the members: `tls.mode` must be ''SelfIssued'' or ''Secret'''
               rule: '!has(self.caches) || self.caches.size() == 0 || self.tls.mode != ''Disabled'''
+            - message: '`limits.storageBytesMax` must not exceed `storage.size`: the disk would be full before the quota'
+              optionalOldSelf: true
+              rule: quantity(string(self.limits.storageBytesMax)).compareTo(quantity(string(self.storage.size))) <= 0 || oldSelf.hasValue() && oldSelf.value().limits.storageBytesMax == self.limits.storageBytesMax
           status:
             default:
               observedGeneration: -1
-            description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
+            description: The group's state as the operator last observed it.
             properties:
               addresses:
                 description: The virtual IPs on the leader's node; empty while there is no leader.
@@ -1518,6 +1594,26 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              endpoints:
+                description: The URLs at which clients reach the group, the most widely reachable first.
+                items:
+                  description: A URL at which clients reach a group.
+                  properties:
+                    url:
+                      description: The URL. That of a hub has the keyprint of its certificate.
+                      maxLength: 512
+                      type: string
+                    via:
+                      description: 'How the URL leads to the group: `VirtualIP`, `LoadBalancer` or `Service`. Later versions may add others.'
+                      maxLength: 32
+                      type: string
+                  required:
+                  - url
+                  - via
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-type: atomic
               image:
                 description: The image that members are meant to run.
                 maxLength: 512
@@ -1645,6 +1741,10 @@ spec:
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32
+                type: integer
+              reconciledConfigVersion:
+                description: The newest version of the group's configuration whose sources were imported, and that every edge cache has run.
+                format: int64
                 type: integer
               reconciledGeneration:
                 description: The newest generation of the spec that has reached every member and edge cache.

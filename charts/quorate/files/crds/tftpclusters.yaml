@@ -36,6 +36,10 @@ spec:
       name: Address
       priority: 1
       type: string
+    - jsonPath: .status.endpoints[0].url
+      name: Endpoint
+      priority: 1
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -59,8 +63,14 @@ spec:
                       encryptionSecretRef:
                         description: 'A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.'
                         properties:
+                          key:
+                            description: The entry's key, if it is not the usual one.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
                           name:
-                            description: The object's name.
+                            description: The Secret's name.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -205,11 +215,14 @@ spec:
                         type: object
                     type: object
                   schedule:
-                    description: 'Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
+                    description: 'Backup schedule in UTC: `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, or cron''s minute, hour, day of the month, month and day of the week. The first backup is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.'
                     maxLength: 100
-                    minLength: 9
-                    pattern: ^\s*(\S+\s+){4}\S+\s*$
+                    minLength: 6
+                    pattern: ^\s*((\S+\s+){4}\S+|@(hourly|daily|midnight|weekly|monthly|yearly|annually))\s*$
                     type: string
+                    x-kubernetes-validations:
+                    - message: '`backup.schedule` has a number that is too large: the fields are minute, hour, day, month and weekday'
+                      rule: '!self.matches(''^ *([^ ]+ +){0}([^ ]*[,-])?([6-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){1}([^ ]*[,-])?(2[4-9]|[3-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){2}([^ ]*[,-])?(3[2-9]|[4-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){3}([^ ]*[,-])?(1[3-9]|[2-9][0-9]|[1-9][0-9][0-9])'') && !self.matches(''^ *([^ ]+ +){4}([^ ]*[,-])?([89]|[1-9][0-9]|[1-9][0-9][0-9])'')'
                   trialIntervalDays:
                     default: 7
                     description: 'Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.'
@@ -227,9 +240,9 @@ spec:
                   properties:
                     budget:
                       description: 'Maximum disk space for cached files. Files of earlier prefixes have priority; files that do not fit are not cached. Default: three quarters of `storage.size`.'
-                      maxLength: 12
+                      maxLength: 15
                       minimum: 0
-                      pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                      pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                       x-kubernetes-int-or-string: true
                       x-kubernetes-validations:
                       - message: '`caches.budget` must be at least 1'
@@ -251,9 +264,9 @@ spec:
                       x-kubernetes-list-type: atomic
                     rate:
                       description: 'Rate limit for fetching from the members, in bytes per second, such as `256Ki`. Default: no limit.'
-                      maxLength: 12
+                      maxLength: 15
                       minimum: 0
-                      pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                      pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                       x-kubernetes-int-or-string: true
                       x-kubernetes-validations:
                       - message: '`caches.rate` must be at least 1'
@@ -355,6 +368,12 @@ spec:
                                 maximum: 7
                                 minimum: 1
                                 type: integer
+                              minDomains:
+                                description: 'With `DoNotSchedule`: while the label has fewer values than this, each takes at most `maxSkew` pods. 1 to 7. Default: 1.'
+                                format: int32
+                                maximum: 7
+                                minimum: 1
+                                type: integer
                               topologyKey:
                                 description: The node label whose values name the racks, rooms or zones.
                                 maxLength: 317
@@ -370,6 +389,9 @@ spec:
                             required:
                             - topologyKey
                             type: object
+                            x-kubernetes-validations:
+                            - message: '`minDomains` may only be set with ''DoNotSchedule'''
+                              rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
                           maxItems: 8
                           type: array
                           x-kubernetes-list-map-keys:
@@ -406,9 +428,9 @@ spec:
                         size:
                           default: 2Gi
                           description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
-                          maxLength: 12
+                          maxLength: 15
                           minimum: 0
-                          pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                          pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                           x-kubernetes-int-or-string: true
                           x-kubernetes-validations:
                           - message: '`storage.size` must be at least 256Mi'
@@ -426,8 +448,7 @@ spec:
                           - Ephemeral
                           type: string
                         whenDeleted:
-                          default: Retain
-                          description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
+                          description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too, as `Ephemeral` disks always are. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                           enum:
                           - Retain
                           - Delete
@@ -441,7 +462,7 @@ spec:
                       - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                         rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                       - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
-                        rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
+                        rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
                   required:
                   - name
                   type: object
@@ -511,8 +532,14 @@ spec:
                   usersSecretRef:
                     description: 'A Secret whose key `users` has a line `NAME:PASSWORD` for each user that the `users` of a name rule can admit. Changes need no restart. Default: no client can log in.'
                     properties:
+                      key:
+                        description: The entry's key, if it is not the usual one.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[-._a-zA-Z0-9]+$
+                        type: string
                       name:
-                        description: The object's name.
+                        description: The Secret's name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -604,16 +631,16 @@ spec:
                   cacheBytesMax:
                     default: 64Mi
                     description: 'Size of each member''s in-memory cache of file content, shared by all transfers. Default: 64Mi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                   contentBytesMax:
                     default: 1Ti
                     description: 'Maximum disk space for all files on each member. Default: 1Ti.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                   filesMax:
                     default: 100000
@@ -661,9 +688,9 @@ spec:
                   uploadBytesMax:
                     default: 1Gi
                     description: 'Maximum size of an upload. With 0, only empty files are accepted. Default: 1Gi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                   windowSizeMax:
                     default: 64
@@ -870,6 +897,12 @@ spec:
                   securityContext:
                     description: The user and the groups that pods run as, and their seccomp profile.
                     properties:
+                      fsGroup:
+                        description: 'The GID that owns the members'' volumes, 0 to 2147483647. Default: the value of `runAsUser`.'
+                        format: int32
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
                       runAsGroup:
                         description: 'The GID, 0 to 2147483647. Default: the value of `runAsUser`.'
                         format: int32
@@ -877,7 +910,7 @@ spec:
                         minimum: 0
                         type: integer
                       runAsUser:
-                        description: 'The UID, which is also the `fsGroup` of the members'' volumes, 1 to 2147483647. Default: 65532.'
+                        description: 'The UID, 1 to 2147483647. Default: 65532.'
                         format: int32
                         maximum: 2147483647
                         minimum: 1
@@ -929,6 +962,12 @@ spec:
                           maxLength: 59
                           minLength: 1
                           type: string
+                        subPath:
+                          description: 'The file or directory of the volume to mount, without a leading slash. Kubernetes does not update such a mount when a ConfigMap or Secret changes. Default: the whole volume.'
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*/?$
+                          type: string
                       required:
                       - mountPath
                       - name
@@ -967,7 +1006,7 @@ spec:
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. A value of half the members or more lets evictions break the quorum. Default: 1.'
+                    description: 'How many members may be unavailable after an eviction, 0 to 7. With 0, no member is ever evicted: to drain a node, delete its pod by hand. The operator lowers the value as far as the quorum needs. Default: 1.'
                     format: int32
                     maximum: 7
                     minimum: 0
@@ -991,6 +1030,11 @@ spec:
                     maxProperties: 32
                     type: object
                 type: object
+              preferredLeaderZone:
+                description: 'The zone in which the leader should run: a value of the node label `topology.kubernetes.io/zone`. While the group is healthy, the operator transfers leadership to a member there. Default: any zone.'
+                maxLength: 63
+                minLength: 1
+                type: string
               proxyDhcp:
                 description: Tell network boot clients where to boot from, beside the site's DHCP server. It needs an IPv4 address in `service.addresses`. Disabled if unset.
                 properties:
@@ -1210,6 +1254,12 @@ spec:
                           maximum: 7
                           minimum: 1
                           type: integer
+                        minDomains:
+                          description: 'With `DoNotSchedule`: while the label has fewer values than this, each takes at most `maxSkew` pods. 1 to 7. Default: 1.'
+                          format: int32
+                          maximum: 7
+                          minimum: 1
+                          type: integer
                         topologyKey:
                           description: The node label whose values name the racks, rooms or zones.
                           maxLength: 317
@@ -1225,6 +1275,9 @@ spec:
                       required:
                       - topologyKey
                       type: object
+                      x-kubernetes-validations:
+                      - message: '`minDomains` may only be set with ''DoNotSchedule'''
+                        rule: '!has(self.minDomains) || self.whenUnsatisfiable == ''DoNotSchedule'''
                     maxItems: 8
                     type: array
                     x-kubernetes-list-map-keys:
@@ -1415,9 +1468,9 @@ spec:
                         bytesMax:
                           default: 1Gi
                           description: 'Maximum size of the download. Default: 1Gi.'
-                          maxLength: 12
+                          maxLength: 15
                           minimum: 0
-                          pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                          pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                           x-kubernetes-int-or-string: true
                         caConfigMapRef:
                           description: 'A ConfigMap with `ca.crt`: the CAs that may have signed the server''s certificate. Default: the public CAs of the members'' image.'
@@ -1532,9 +1585,9 @@ spec:
                   size:
                     default: 2Gi
                     description: 'Size of each member''s disk, at least 256Mi. Volumes grow where their storage class allows it, and never shrink. Default: 2Gi.'
-                    maxLength: 12
+                    maxLength: 15
                     minimum: 0
-                    pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
+                    pattern: ^[0-9]{1,9}((\.[0-9]{1,3})?([KMGT]i|[kMGT]))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: '`storage.size` must be at least 256Mi'
@@ -1552,8 +1605,7 @@ spec:
                     - Ephemeral
                     type: string
                   whenDeleted:
-                    default: Retain
-                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
+                    description: 'What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted too, as `Ephemeral` disks always are. The volume of a member that is removed by scaling down is always deleted, because it must not vote again. Default: `Retain`.'
                     enum:
                     - Retain
                     - Delete
@@ -1567,7 +1619,7 @@ spec:
                 - message: '`storage.storageClassName` may not be set with type ''Ephemeral'''
                   rule: self.type != 'Ephemeral' || !has(self.storageClassName)
                 - message: '`storage.whenDeleted` must be ''Delete'' with type ''Ephemeral'''
-                  rule: self.type != 'Ephemeral' || self.whenDeleted == 'Delete'
+                  rule: self.type != 'Ephemeral' || !has(self.whenDeleted) || self.whenDeleted == 'Delete'
               timing:
                 default: Lan
                 description: 'Raft timeouts, which determine the failover time. `Lan`, for members at one site: heartbeats every 30 ms, failover in about 0.3 s. `Edge`, for slow or lossy links between members: heartbeats every 100 ms, failover in about 1 s. Default: `Lan`.'
@@ -1696,7 +1748,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: The group's state as the operator last observed it. The operator can rebuild every field by observing the group, except `initialization`, which it therefore also stores in a Secret.
+            description: The group's state as the operator last observed it.
             properties:
               addresses:
                 description: The virtual IPs on the leader's node; empty while there is no leader.
@@ -1785,6 +1837,26 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              endpoints:
+                description: The URLs at which clients reach the group, the most widely reachable first.
+                items:
+                  description: A URL at which clients reach a group.
+                  properties:
+                    url:
+                      description: The URL. That of a hub has the keyprint of its certificate.
+                      maxLength: 512
+                      type: string
+                    via:
+                      description: 'How the URL leads to the group: `VirtualIP`, `LoadBalancer` or `Service`. Later versions may add others.'
+                      maxLength: 32
+                      type: string
+                  required:
+                  - url
+                  - via
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-type: atomic
               image:
                 description: The image that members are meant to run.
                 maxLength: 512
@@ -1912,6 +1984,10 @@ spec:
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32
+                type: integer
+              reconciledConfigVersion:
+                description: The newest version of the group's configuration whose sources were imported, and that every edge cache has run.
+                format: int64
                 type: integer
               reconciledGeneration:
                 description: The newest generation of the spec that has reached every member and edge cache.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use operator_api::membership::recovery::Quorum;
-use operator_api::verdict::{GroupHealth, Verdict};
+use operator_api::verdict::{GroupHealth, Placement, Verdict};
 use operator_api::{LeaderEpoch, Role};
 
 use super::{Finding, Findings};
@@ -270,9 +270,17 @@ fn unreachable_advice(group: &Group, name: &str) -> String {
     all.join("; ")
 }
 
-/// Shows the members' own verdict, and compares the number of voters with the spec.
+/// Shows the group's verdict, and compares the number of voters with the spec.
 fn quorum(group: &Group, notes: &mut Findings) {
-    let verdict = Verdict::of_statuses(group.answered(), &group.command("recover"));
+    let mut verdict = Verdict::of_statuses(group.answered(), &group.command("recover"));
+    let placed = group.pods.iter().filter_map(|(member, pod)| {
+        Some(Placement {
+            member,
+            node: pod.node.as_deref()?,
+            zone: None,
+        })
+    });
+    verdict.add_placement(&Vec::from_iter(placed), 0);
     let findings = Vec::from_iter(verdict.findings.iter().map(ToString::to_string)).join(". ");
     match verdict.health {
         GroupHealth::Healthy => notes.good("verdict", verdict.summary()),
@@ -309,7 +317,7 @@ fn spread(group: &Group, notes: &mut Findings) {
         Some((node, members)) if group.wanted() > 1 => notes.warning(
             "spread",
             format!("{members} members are on {node}: losing it stops the group"),
-            "give the scheduler more nodes, or set `scheduling.spread: Required` and replace the pods one by one",
+            "add or uncordon nodes, and the operator moves the members whose volumes allow it",
         ),
         _ => notes.good("spread", format!("the members are on {} nodes", nodes.len())),
     }

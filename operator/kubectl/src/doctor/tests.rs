@@ -342,21 +342,23 @@ fn members_on_one_node_of_an_unreconciled_resource() {
         &[group],
         false,
         &expect![[r#"
-        lab/TftpCluster/boot
-          warning  pause     the operator changes nothing: the group is paused
-                             -> run `kubectl quorate resume`; until then nothing is repaired, scaled or upgraded
-          PROBLEM  operator  no operator has reconciled this resource
-                             -> see whether an operator runs and watches this namespace (its option `--namespaces`)
-          warning  operator  Degraded (UpgradeFailed): boot-0 does not start
-                             -> follow the advice in the message; `kubectl describe` shows the related events
-          PROBLEM  service   the Service has a selector, so Kubernetes routes clients to followers too
-                             -> remove `spec.selector` from the Service, and find out who added it
-          warning  spread    3 members are on node-0: losing it stops the group
-                             -> give the scheduler more nodes, or set `scheduling.spread: Required` and replace the pods one by one
-          warning  budget    there is no PodDisruptionBudget: draining nodes may take a majority away
-                             -> the operator recreates it within seconds: check that the operator is running
-        18 checks, 1 group: 2 problems, 4 warnings, 0 unknown
-    "#]],
+            lab/TftpCluster/boot
+              warning  pause     the operator changes nothing: the group is paused
+                                 -> run `kubectl quorate resume`; until then nothing is repaired, scaled or upgraded
+              PROBLEM  operator  no operator has reconciled this resource
+                                 -> see whether an operator runs and watches this namespace (its option `--namespaces`)
+              warning  operator  Degraded (UpgradeFailed): boot-0 does not start
+                                 -> follow the advice in the message; `kubectl describe` shows the related events
+              PROBLEM  service   the Service has a selector, so Kubernetes routes clients to followers too
+                                 -> remove `spec.selector` from the Service, and find out who added it
+              warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
+                                 -> boot-0, boot-1, boot-2 share the node node-0; add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`
+              warning  spread    3 members are on node-0: losing it stops the group
+                                 -> add or uncordon nodes, and the operator moves the members whose volumes allow it
+              warning  budget    there is no PodDisruptionBudget: draining nodes may take a majority away
+                                 -> the operator recreates it within seconds: check that the operator is running
+            18 checks, 1 group: 2 problems, 5 warnings, 0 unknown
+        "#]],
     );
 }
 

@@ -1,6 +1,4 @@
-//! Checks, renews and repairs operator-issued peer certificates during a reconcile.
-
-use std::time::Duration;
+//! Checks, renews and repairs the certificates that the operator issues during a reconcile.
 
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::Event;
@@ -9,8 +7,8 @@ use tokio::time::Instant;
 use super::GroupReconciler;
 use crate::apply::{self, Apply};
 use crate::certificates::rotation::{self, RenewalReason, RotationStep, StaleMembers};
-use crate::kinds::Group;
-use crate::memory::ResourceState;
+use crate::kinds::{Group, StoredFile};
+use crate::memory::{ResourceState, SECRET_FRESH_FOR};
 use crate::status::events;
 use crate::validate::Validated;
 
@@ -23,10 +21,41 @@ pub(super) fn waits_for(group: &Validated, memory: &ResourceState) -> Option<Str
 }
 
 impl<K: Group> GroupReconciler<'_, K> {
+    /// Renews the certificate of a store's client ports if the operator issues it, and notes its CA for the users.
+    pub(super) async fn renew_server_certificate(&self, memory: &mut ResourceState) -> Result<(), Apply> {
+        let is_fresh = memory
+            .server_ca
+            .as_ref()
+            .is_some_and(|(_, at)| at.elapsed() < SECRET_FRESH_FOR);
+        if is_fresh && memory.server_ca_generation == self.group.generation {
+            return Ok(());
+        }
+        let ca = match &self.group.server_certificate {
+            None => None,
+            Some(certificate) => match &certificate.issued_for {
+                Some(further) => {
+                    let (client, now) = (&self.context.shared.client, Timestamp::now().as_second());
+                    Some(apply::certificates::renew_server(client, self.group, further, now).await?)
+                }
+                None => {
+                    let file = StoredFile {
+                        option: "clientTls",
+                        is_secret: true,
+                        object: &certificate.secret,
+                        key: "ca.crt",
+                    };
+                    self.read(file).await?
+                }
+            },
+        };
+        (memory.server_ca, memory.server_ca_generation) = (Some((ca, Instant::now())), self.group.generation);
+        Ok(())
+    }
+
     /// Executes the rotation steps that are due, if any.
     pub(super) async fn renew_certificates(&self, memory: &mut ResourceState) -> Result<(), Apply> {
         if let Some((None, at)) = &memory.renewal
-            && at.elapsed() < CHECK_INTERVAL
+            && at.elapsed() < SECRET_FRESH_FOR
         {
             return Ok(());
         }
@@ -86,9 +115,6 @@ fn event_of(step: &RotationStep, is_new: bool) -> Option<Event> {
         RenewalReason::Missing | RenewalReason::Unusable(_) => events::warning("CertificatesRepaired", &note),
     })
 }
-
-/// How often the certificates are checked while nothing is due: the operator does not watch Secrets.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum rotation steps per reconcile. The usual maximum is four: generate a CA, write the trust bundle, issue the
 /// members' certificate, and confirm that nothing is left.

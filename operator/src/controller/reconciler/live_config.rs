@@ -2,16 +2,18 @@
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
+use operator_api::ServiceKind;
 use operator_api::admin::config::ApplyConfig;
 use operator_api::config::group::{GroupConfig, STORED};
 
 use super::GroupReconciler;
 use crate::apply::Apply;
 use crate::kinds::{Group, StoredFile};
+use crate::members::AdminEndpoint;
 use crate::memory::ResourceState;
+use crate::plan;
 use crate::status::events;
 use crate::validate::hash;
-use crate::{observe, plan};
 
 impl<K: Group> GroupReconciler<'_, K> {
     /// Sends the configuration. The group keeps its copy of a file whose object is missing, which is then the error.
@@ -33,19 +35,24 @@ impl<K: Group> GroupReconciler<'_, K> {
                 key: file.key.to_owned(),
             });
         }
-        found.and(self.send(config, memory, token).await)
+        let must_send = plan::live_config::must_send(self.group, self.observed, &self.plan);
+        let Some(leader) = self.leader().filter(|_| must_send) else {
+            return found;
+        };
+        found.and(match K::SERVICE {
+            ServiceKind::Kv => self.send_with_users(config, (&leader, token), memory).await,
+            _ => self.send(config, (&leader, token), memory).await,
+        })
     }
 
     /// Sends the configuration, unless the group is known to have it.
-    async fn send(&self, config: GroupConfig, memory: &mut ResourceState, token: &str) -> Result<(), Apply> {
-        let Some(leader) = self
-            .observed
-            .leader()
-            .filter(|_| plan::live_config::must_send(self.group, self.observed, self.plan))
-        else {
-            return Ok(());
-        };
-        let detail = leader.detail.as_ref();
+    pub(super) async fn send(
+        &self,
+        config: GroupConfig,
+        (endpoint, token): (&AdminEndpoint, &str),
+        memory: &mut ResourceState,
+    ) -> Result<(), Apply> {
+        let detail = self.observed.leader().and_then(|leader| leader.detail.as_ref());
         let (group_id, content) = (
             detail.and_then(|detail| detail.group_id.as_ref()),
             serde_json::json!(config),
@@ -54,13 +61,9 @@ impl<K: Group> GroupReconciler<'_, K> {
         let version = detail
             .and_then(|detail| detail.config.as_ref())
             .map_or(0, |status| status.version);
-        let endpoints = observe::admin_endpoints(self.group, self.observed.pods.values());
-        let Some(endpoint) = endpoints
-            .iter()
-            .find(|endpoint| endpoint.name == leader.name && memory.sent_config != sent(version))
-        else {
+        if memory.sent_config == sent(version) {
             return Ok(());
-        };
+        }
         let request = ApplyConfig {
             config: Some(config),
             if_version: None,
@@ -73,7 +76,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             .apply_config(endpoint, &request, token)
             .await;
         let applied = applied.map_err(Apply::Config)?;
-        memory.sent_config = sent(applied.version);
+        (memory.sent_config, memory.committed_version) = (sent(applied.version), Some(applied.version));
         if !applied.changed.is_empty() {
             let note = format!(
                 "version {} of the configuration changes {}",
@@ -86,7 +89,7 @@ impl<K: Group> GroupReconciler<'_, K> {
     }
 
     /// Reads a file's text; `None` if its object or its key does not exist.
-    async fn read(&self, file: StoredFile<'_>) -> Result<Option<String>, Apply> {
+    pub(super) async fn read(&self, file: StoredFile<'_>) -> Result<Option<String>, Apply> {
         let (client, namespace) = (self.context.shared.client.clone(), &self.group.names.namespace);
         let failed = |source| Apply::Api {
             what: format!("reading {} for {}", file.object, file.option),

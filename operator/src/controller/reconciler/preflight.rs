@@ -4,15 +4,17 @@
 use std::time::Duration;
 
 use base::error_chain;
+use kube::{Api, Resource as _, ResourceExt as _};
 use operator_api::membership::Initialization;
 use tokio::time::Instant;
 
-use super::{former, now, report};
+use super::report::{self, former};
 use crate::apply::{self, Apply};
 use crate::controller::Context;
+use crate::decoded::Decoded;
 use crate::kinds::Group;
-use crate::memory::{ResourceState, lasting};
-use crate::observe::{self, GroupSecret};
+use crate::memory::{ResourceState, SECRET_FRESH_FOR, lasting};
+use crate::observe::{self, GroupSecret, now};
 use crate::plan::{Observed, failures, old_volumes, requeue};
 use crate::status::{self, Obstacle};
 use crate::validate::Validated;
@@ -28,7 +30,7 @@ pub(super) enum Preflight {
 /// Runs the preflight checks. First reads or creates the group's Secret: owning that Secret reserves the name for this
 /// resource. Then checks for volumes left by a deleted resource.
 pub(super) async fn run<K: Group>(
-    resource: &K,
+    resource: &Decoded<K>,
     context: &Context,
     memory: &mut ResourceState,
     group: &Validated,
@@ -66,40 +68,93 @@ pub(super) async fn run<K: Group>(
     Ok(Preflight::Passed(secret, false))
 }
 
-/// The group's Secret. It is read in every reconcile until the group exists, and cached after that.
+/// The group's Secret. It is read in every reconcile until the group exists, and once a minute after that.
 async fn secret<K: Group>(
-    resource: &K,
+    resource: &Decoded<K>,
     context: &Context,
-    memory: &ResourceState,
+    memory: &mut ResourceState,
     group: &Validated,
 ) -> Result<GroupSecret, Apply> {
-    if let Some((token, initialization @ Initialization::Done { .. })) = &memory.secret {
+    if let Some((token, initialization @ Initialization::Done { .. })) = &memory.secret
+        && memory
+            .secret_read
+            .is_some_and(|at| at.elapsed() < SECRET_FRESH_FOR)
+    {
         return Ok(GroupSecret {
             token: token.clone(),
             initialization: initialization.clone(),
             resource_version: String::new(),
         });
     }
-    apply::secret(&context.shared.client, group, resource.status()).await
+    memory.secret_read = Some(Instant::now());
+    let status = former(resource, memory).map(|status| status.group);
+    let status = status.or_else(|| Some(resource.reported()?.group.clone()));
+    apply::secret(&context.shared.client, group, status.as_ref()).await
 }
 
 /// Reports in the resource's status why the reconcile is blocked, and whether an administrator must act.
 pub(super) async fn block<K: Group>(
-    resource: &K,
+    resource: &Decoded<K>,
     context: &Context,
     memory: &mut ResourceState,
     (reason, why): (&'static str, &str),
     is_permanent: bool,
 ) -> Result<(), Apply> {
     let former = former(resource, memory);
+    let mut next = former.clone().unwrap_or_default();
     let obstacle = Obstacle {
         reason,
         why,
         is_permanent,
     };
-    let status = status::blocked(former.as_ref(), resource.meta().generation, obstacle, &now());
-    report(resource, context, memory, status).await
+    let recorded = former.as_ref().map(|former| &former.group);
+    next.group = status::blocked(recorded, resource.meta().generation, obstacle, &now());
+    report::write(resource, context, memory, next).await
 }
+
+/// Why the API server refuses an object of the resource's own spec, if it does. That can end without a change of the
+/// spec, for example when a node port becomes free.
+pub(super) async fn refusal<K: Group>(
+    resource: &Decoded<K>,
+    context: &Context,
+    memory: &mut ResourceState,
+) -> Option<String> {
+    let mut refusal = memory
+        .refusal
+        .take()
+        .filter(|refusal| refusal.generation == resource.meta().generation)?;
+    if refusal.at.elapsed() >= REFUSED_FOR {
+        if apply::would_accept(&context.shared.client, &resource.namespace()?, &refusal.child).await {
+            return None;
+        }
+        refusal.at = Instant::now();
+    }
+    Some(memory.refusal.insert(refusal).why.clone())
+}
+
+/// Finds out why a scheduled pod does not start. Only its events say that a ConfigMap or Secret is missing.
+pub(super) async fn notice_missing_volumes(context: &Context, group: &Validated, observed: &mut Observed) {
+    let events = Api::namespaced(context.shared.client.clone(), &group.names.namespace);
+    for pod in observed.pods.values_mut() {
+        let is_silent = observed.answers.get(&pod.name).is_none_or(Option::is_none);
+        let waits = pod.node.is_some() && is_silent && pod.unready_seconds >= MOUNTED_WITHIN_SECONDS;
+        if waits && pod.trouble.is_none() && !pod.is_terminating {
+            let warning = observe::last_warning(&events, &pod.uid).await.ok().flatten();
+            pod.trouble = warning.filter(|warning| {
+                warning.starts_with("MountVolume")
+                    && ["not found", "non-existent"]
+                        .iter()
+                        .any(|words| warning.contains(words))
+            });
+        }
+    }
+}
+
+/// How long the API server's refusal of an object is believed.
+const REFUSED_FOR: Duration = Duration::from_secs(30);
+
+/// Seconds after which a pod that does not respond is suspected of waiting for a volume.
+const MOUNTED_WITHIN_SECONDS: i64 = 10;
 
 /// Finds out why pods have been missing for a while. Only the events of the StatefulSet tell why the API
 /// server refused them.

@@ -6,7 +6,7 @@ use operator_api::config::group::Scope;
 use super::*;
 
 /// Start marker of an option table in a document, followed by the resource's kind and the path of a field in its spec:
-/// `<!-- options: KvCluster limits -->`.
+/// `<!-- options: KvCluster limits -->`. The path `*` stands for the spec itself.
 const TABLE: &str = "<!-- options: ";
 
 const TABLE_END: &str = "<!-- end of options -->";
@@ -23,13 +23,15 @@ fn crd(kind: &str) -> Value {
 /// The table of the options below a field, or of each item of a list.
 fn table(kind: &str, field: &str) -> String {
     let mut crd = crd(kind);
-    let path = format!("spec.{field}").replace('.', "/properties/");
+    let path = format!("spec.{field}")
+        .trim_end_matches(".*")
+        .replace('.', "/properties/");
     let object = schema(&mut crd).unwrap().pointer(&format!("/properties/{path}"));
     let object = object.map(|object| object.get("items").unwrap_or(object));
     let options = object.and_then(|object| object["properties"].as_object());
     let options = options.unwrap_or_else(|| panic!("{kind} has no options in {field}"));
-    let service = KINDS.iter().find(|known| known.kind == kind).unwrap().service;
-    let declared = |name| Declaration::of(service, &format!("service.{name}"));
+    let group = KINDS.iter().find(|known| known.kind == kind);
+    let declared = |name| Declaration::of(group?.service, &format!("service.{name}"));
     let has_scopes = options.keys().all(|name| declared(name).is_some());
     let mut table = String::from(match has_scopes {
         true => "| field | default | change | meaning |\n|---|---|---|---|\n",
@@ -103,7 +105,21 @@ fn chart_lists_every_crd() {
             about.split([':', '.']).next().unwrap(),
         );
     }
-    renewed += "    - kind: QuorateBackup\n      version: v1alpha1\n      name: quoratebackups.quorate.dev\n      displayName: Backup\n";
-    renewed += "      description: One backup of a group\n";
+    for (kind, title) in [
+        ("QuorateBackup", "Backup"),
+        ("BootProfile", "Boot profile"),
+        ("BootDevice", "Boot device"),
+        ("KvUser", "Key-value user"),
+    ] {
+        let mut crd = crd(kind);
+        let name = crd["metadata"]["name"].as_str().unwrap().to_owned();
+        let about = schema(&mut crd).unwrap()["description"]
+            .as_str()
+            .unwrap()
+            .trim_end_matches('.');
+        renewed += &format!(
+            "    - kind: {kind}\n      version: v1alpha1\n      name: {name}\n      displayName: {title}\n      description: {about}\n"
+        );
+    }
     expect_file![path].assert_eq(&renewed);
 }

@@ -179,16 +179,23 @@ fn operator_parses_every_enum_value_that_a_crd_allows() {
     for mut crd in crds_as_written() {
         let kind = crd["spec"]["names"]["kind"].clone();
         let schema = schema(&mut crd).unwrap();
+        // No release has this kind.
+        let grants = [json!({"prefix": "", "access": "Read"})];
+        let user =
+            json!({"kind": "KvUser", "metadata": {}, "spec": {"cluster": {"name": "a"}, "grants": grants}});
         let given = documents("resources.yaml")
             .into_iter()
+            .chain([user])
             .filter(|given| given["kind"] == kind);
         let varied = Vec::from_iter(given.flat_map(|given| enum_variations(schema, &given)));
-        assert!(!varied.is_empty(), "{kind}");
+        let has_enums = schema["properties"]["spec"].to_string().contains("\"enum\"");
+        assert_eq!(!varied.is_empty(), has_enums, "{kind}");
         for resource in varied {
             let error = match kind.as_str().unwrap() {
                 "TftpCluster" => TftpResource::deserialize(resource).err(),
                 "KvCluster" => KvResource::deserialize(resource).err(),
                 "AdcHub" => AdcResource::deserialize(resource).err(),
+                "KvUser" => KvUser::deserialize(resource).err(),
                 _ => QuorateBackup::deserialize(resource).err(),
             };
             assert!(error.is_none(), "{kind}: {error:?}");

@@ -102,6 +102,7 @@ fn failing_reconcile_is_never_current_and_stalls_if_it_lasts() {
             problem: Some("the API server refuses the Service"),
             failures,
             unchanged_seconds: 0,
+            lacks_balancer: false,
         };
         assert_eq!(verdict(&status(&report, None, &at(0))), expected);
     }

@@ -1,0 +1,111 @@
+//! Improves a group that matches its spec: moves a member off a shared node, or leadership into the preferred zone.
+
+use std::time::Duration;
+
+use base::error_chain;
+use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt as _};
+use tokio::time::Instant;
+
+use super::GroupReconciler;
+use crate::kinds::Group;
+use crate::memory::ResourceState;
+use crate::names::DATA_CLAIM;
+use crate::plan::{Action, Progress, nodes, placement};
+use crate::validate::Storage;
+
+/// The least time between two attempts, so that one that has no effect disturbs little.
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Maximum number of nodes whose pods one attempt lists.
+const CANDIDATES_MAX: usize = 8;
+
+impl<K: Group> GroupReconciler<'_, K> {
+    /// Adds such an action to a plan that has none.
+    pub(super) async fn place(&mut self, memory: &mut ResourceState) {
+        let is_idle = self.plan.progress == Progress::Complete && self.plan.action == Action::Nothing;
+        if !is_idle
+            || self.plan.is_hibernation()
+            || memory.placed.is_some_and(|at| at.elapsed() < ATTEMPT_INTERVAL)
+        {
+            return;
+        }
+        if placement::crowded(self.observed).is_empty() {
+            memory.tried_nodes.clear();
+        } else if placement::may_move(self.group, self.observed) {
+            memory.placed = Some(Instant::now());
+            match self.move_apart(memory).await {
+                Ok(Some(action)) => return self.plan.action = action,
+                Ok(None) => {}
+                Err(error) => tracing::debug!(
+                    error = error_chain(&error),
+                    "cannot tell whether a member can move"
+                ),
+            }
+        }
+        if let Some(transfer) = placement::transfer(self.group, self.observed) {
+            memory.placed = Some(Instant::now());
+            self.plan.action = Action::Membership(transfer);
+        }
+    }
+
+    /// Deletes a pod only if another node is known to take it, with its volume.
+    async fn move_apart(&self, memory: &mut ResourceState) -> kube::Result<Option<Action>> {
+        let shared = &self.context.shared;
+        for (pod, members) in placement::crowded(self.observed) {
+            let is_better = |node: &Node| {
+                placement::members_on(self.observed, &node.name_any()) + 1 < members
+                    && !memory.tried_nodes.contains(&node.name_any())
+                    && nodes::admits(node, &self.group.pod)
+            };
+            let mut candidates = shared.cluster.nodes.state_filter(is_better);
+            if !candidates.is_empty()
+                && let Some(selector) = self.volume_nodes(&pod.name).await?
+            {
+                candidates.retain(|node| nodes::selects(&selector, node));
+            }
+            for node in candidates.iter().take(CANDIDATES_MAX) {
+                let name = node.name_any();
+                let there = ListParams::default().fields(&format!(
+                    "spec.nodeName={name},status.phase!=Succeeded,status.phase!=Failed"
+                ));
+                let running = Api::<Pod>::all(shared.client.clone()).list(&there).await?;
+                if nodes::has_room(node, &running.items, &self.group.pod.resources) {
+                    let why = format!("it shares its node with another member, and the node {name} has room");
+                    memory.tried_nodes.insert(name);
+                    return Ok(Some(Action::Replace {
+                        pod: pod.name.clone(),
+                        uid: pod.uid.clone(),
+                        why,
+                    }));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The nodes that can mount a member's volume; `None` for all.
+    async fn volume_nodes(&self, pod: &str) -> kube::Result<Option<NodeSelector>> {
+        if let Storage::Ephemeral { .. } = self.group.storage {
+            return Ok(None);
+        }
+        let client = &self.context.shared.client;
+        let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &self.group.names.namespace);
+        let claim = claims.get(&format!("{DATA_CLAIM}-{pod}")).await?;
+        let Some(name) = claim.spec.and_then(|spec| spec.volume_name) else {
+            return Ok(Some(NodeSelector::default()));
+        };
+        let volume = Api::<PersistentVolume>::all(client.clone())
+            .get(&name)
+            .await?
+            .spec
+            .unwrap_or_default();
+        // A host's directory says nothing about its node, and would be empty on another one.
+        let nowhere = volume.host_path.map(|_| NodeSelector::default());
+        Ok(volume
+            .node_affinity
+            .and_then(|affinity| affinity.required)
+            .or(nowhere))
+    }
+}

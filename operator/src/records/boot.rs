@@ -1,0 +1,141 @@
+//! Keeps each `TftpCluster`'s profiles and devices equal to their resources. Each group has a task of its own, so that
+//! thousands of devices delay no repair of a group. Does I/O.
+
+mod round;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use admin_client::AdminClient;
+use base::error_chain;
+use futures::StreamExt as _;
+use kube::Client;
+use operator_api::resources::{BootDevice, BootProfile};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::{GroupKey, Index, report_unobserved};
+use crate::api_server::api_in;
+use crate::metrics::Metrics;
+use round::{Refusals, Round};
+
+/// The way to a group's leader.
+#[derive(Clone)]
+pub(crate) struct Link {
+    pub leader: AdminClient,
+    /// The group's UUID, which a restore changes.
+    pub group_id: String,
+}
+
+/// The tasks of all groups, in one namespace or in all.
+pub(crate) struct BootRecords {
+    client: Client,
+    profiles: Index<BootProfile>,
+    devices: Index<BootDevice>,
+    workers: Mutex<BTreeMap<GroupKey, Worker>>,
+}
+
+struct Worker {
+    /// `None` while the group must be left alone, or has no leader. Each notification starts a round.
+    link: watch::Sender<Option<Link>>,
+    /// Dropping it ends the task.
+    _task: JoinSet<()>,
+}
+
+impl BootRecords {
+    pub(crate) fn new(client: Client) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            profiles: Index::default(),
+            devices: Index::default(),
+            workers: Mutex::default(),
+        })
+    }
+
+    /// Watches the resources. Never returns.
+    pub(crate) async fn run(&self, watching: &Client, namespace: Option<&str>, metrics: &Metrics) {
+        let profiles = self.profiles.follow(api_in(watching, namespace), metrics.clone());
+        let devices = self.devices.follow(api_in(watching, namespace), metrics.clone());
+        let changes = futures::stream::select(profiles, devices).for_each(|key| {
+            if let Some(worker) = self.workers().get(&key) {
+                worker.link.send_modify(|_| {});
+            }
+            std::future::ready(())
+        });
+        tokio::join!(
+            changes,
+            report_unobserved(&self.client, &self.profiles),
+            report_unobserved(&self.client, &self.devices)
+        );
+    }
+
+    /// Tells a group's task where its leader is, and starts that task the first time.
+    pub(crate) fn attend(&self, key: GroupKey, link: Option<Link>) {
+        let mut workers = self.workers();
+        let worker = workers.entry(key).or_insert_with_key(|key| {
+            let (link, mut task) = (watch::Sender::new(None), JoinSet::new());
+            let indexes = (self.profiles.clone(), self.devices.clone());
+            task.spawn(work(self.client.clone(), key.clone(), indexes, link.subscribe()));
+            Worker { link, _task: task }
+        });
+        let place = |link: &Option<Link>| {
+            link.as_ref()
+                .map(|link| (link.leader.address().to_owned(), link.group_id.clone()))
+        };
+        worker
+            .link
+            .send_if_modified(|known| place(&std::mem::replace(known, link)) != place(known));
+    }
+
+    /// Ends the tasks of the groups that are gone.
+    pub(crate) fn keep(&self, is_there: impl Fn(&GroupKey) -> bool) {
+        self.workers().retain(|key, _| is_there(key));
+    }
+
+    fn workers(&self) -> MutexGuard<'_, BTreeMap<GroupKey, Worker>> {
+        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn work(
+    client: Client,
+    key: GroupKey,
+    (profiles, devices): (Index<BootProfile>, Index<BootDevice>),
+    mut links: watch::Receiver<Option<Link>>,
+) {
+    let mut refusals = Refusals::default();
+    loop {
+        let link = links.borrow_and_update().clone();
+        let pause = match (link, profiles.of(&key), devices.of(&key)) {
+            (Some(link), Some(own_profiles), Some(own_devices)) => {
+                let is_unused = own_profiles.is_empty() && own_devices.is_empty();
+                let round = Round::new(&client, &link, &mut refusals);
+                let outcome = round
+                    .run(&own_profiles, &own_devices)
+                    .await
+                    .map_err(|error| error_chain(&error));
+                profiles.note(&key, outcome.clone().map(drop));
+                devices.note(&key, outcome.clone().map(drop));
+                match outcome {
+                    Ok(true) => Duration::ZERO,
+                    _ if is_unused => UNUSED_INTERVAL,
+                    _ => POLL_INTERVAL,
+                }
+            }
+            _ => POLL_INTERVAL,
+        };
+        // Many resources often change together, and the watch needs a moment to deliver the statuses of this round.
+        tokio::time::sleep(ROUND_GAP).await;
+        tokio::time::timeout(pause, links.changed()).await.ok();
+    }
+}
+
+/// The shortest time between two rounds of a group.
+const ROUND_GAP: Duration = Duration::from_millis(500);
+
+/// How often a group is asked for the stages of its devices.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often a group without such resources is asked for records that deleted ones have left.
+const UNUSED_INTERVAL: Duration = Duration::from_secs(60);
