@@ -2,7 +2,7 @@
 #
 #   docker build -f node-agent/Dockerfile --build-arg QUORATE_COMMIT=$(git rev-parse HEAD) -t quorate/agent:0.1.0 .
 FROM docker.io/library/rust:1.95-slim-bookworm AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends jq
+RUN apt-get update && apt-get install --yes --no-install-recommends ipxe jq
 WORKDIR /src
 COPY . .
 # The build context has no .git. Without this argument, the binary reports its commit as unknown.

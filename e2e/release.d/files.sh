@@ -70,6 +70,10 @@ image_has_the_binary_and_public_cas() {
     same "$(grep -c 'BEGIN CERTIFICATE' "$bundle")" "$(find /usr/share/ca-certificates/mozilla -name '*.crt' | wc -l)"
     quietly openssl verify -no-CApath -no-CAstore -CAfile "$bundle" /usr/share/ca-certificates/mozilla/Amazon_Root_CA_1.crt
     same "$(find "$root" -mindepth 1 ! -perm -o=r)" ""
+    if [[ $1 == quorate-agent ]]; then
+        cmp "$root/usr/lib/ipxe/snponly.efi" /usr/lib/ipxe/snponly.efi
+        grep -qF "source package ipxe" "$root/usr/share/doc/$1/THIRD-PARTY-NOTICES"
+    fi
 }
 
 krew_manifest_names_the_archive() {

@@ -7,6 +7,7 @@
 pub mod adc;
 pub mod adc_user;
 pub mod admin;
+pub mod alerts;
 pub mod boot_site;
 pub mod client;
 pub mod clock;

@@ -87,6 +87,10 @@ emulator_of() {
     fi
 }
 
+step() {
+    printf '=== %s\n' "$1" >&2
+}
+
 fail() {
     printf '%s: %s\n' "$0" "$*" >&2
     exit 1

@@ -125,6 +125,11 @@ heading() {
     printf '\n======== %s\n\n' "$1"
 }
 
+# Prints the chart's alert rules that apply outside Kubernetes.
+machine_alerts() {
+    sed '/^  # The Debian package has the groups above/,$d' charts/quorate/files/alerts.yaml
+}
+
 # fill_image ROOT FILE DOCUMENTS: lays out the file system of a binary's image.
 fill_image() {
     local root=$1 file=$2 documents=$1/usr/share/doc/${2##*/} certificate
@@ -139,7 +144,29 @@ fill_image() {
         heading "The CA certificates of the package ca-certificates (MPL-2.0)"
         cat /usr/share/doc/ca-certificates/copyright
     } >>"$documents/THIRD-PARTY-NOTICES"
+    [[ ${file##*/} != quorate-agent ]] || add_ipxe "$root" >>"$documents/THIRD-PARTY-NOTICES"
     chmod -R u=rwX,go=rX "$root"
 }
 
 public_cas=/usr/share/ca-certificates/mozilla
+
+# The loaders that a group stores with its first `BootProfile`. Machines run them, so every architecture gets the same.
+ipxe_loaders=(/usr/lib/ipxe/{undionly.kpxe,snponly.efi})
+
+# add_ipxe ROOT: copies the loaders, and prints their notice.
+add_ipxe() {
+    install -D -m 644 -t "$1/usr/lib/ipxe" "${ipxe_loaders[@]}"
+    heading "iPXE (GPL-2.0-or-later, in parts with additional permissions)"
+    echo "/usr/lib/ipxe holds separate, unmodified programs, which are not linked with Quorate. Their source is the"
+    echo "distribution's source package ipxe $(dpkg-query --show --showformat '${source:Version}' ipxe)."
+    echo "If you pass this image on to others, offer them that source too."
+    echo && cat /usr/share/doc/ipxe/copyright
+    heading "The GNU General Public License, version 2"
+    cat /usr/share/common-licenses/GPL-2
+}
+
+# Fails unless this machine has what the images take from it.
+require_image_files() {
+    [[ -d $public_cas ]] || fail "$public_cas is missing: install the package ca-certificates"
+    [[ -f ${ipxe_loaders[0]} ]] || fail "${ipxe_loaders[0]} is missing: install the package ipxe"
+}

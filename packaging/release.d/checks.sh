@@ -33,11 +33,7 @@ check_options() {
     for url in "$download_url" "$source_url"; do
         [[ -z $url || $url =~ ^https?://[[:graph:]]+$ ]] || fail "'$url' is not an HTTP or HTTPS URL"
     done
-    # The grammar of the OCI distribution specification. Container runtimes take a first part without a dot or a port
-    # for a user of Docker Hub.
-    local label='[a-z0-9]([a-z0-9-]*[a-z0-9])?' port=':[0-9]{1,5}' part='[a-z0-9]+((\.|__?|-+)[a-z0-9]+)*'
-    [[ -z $registry || $registry =~ ^((localhost|$label(\.$label)+)($port)?|$label$port)(/$part)*$ ]] ||
-        fail "'$registry' is not a registry: expected HOST[:PORT][/PATH] in lower case, such as registry.example/team"
+    [[ -z $registry ]] || check_registry_name "$registry"
     [[ $registry || -z $no_push$plain_http ]] || fail "--no-push and --plain-http need a registry"
     if [[ $out ]]; then
         mkdir -p "$out" || fail "cannot create the directory $out"
@@ -60,7 +56,7 @@ check_tools() {
         require skopeo "the package skopeo"
         require curl "the package curl"
     fi
-    [[ -d $public_cas ]] || fail "$public_cas is missing: install the package ca-certificates"
+    require_image_files
 }
 
 check_sources() {

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Sourced by packaging/release: each image as an OCI image layout with one index for all architectures
+# Sourced by packaging/release and packaging/install: each image as an OCI image layout with one index for all architectures
 # (https://github.com/opencontainers/image-spec/blob/v1.1.0/image-layout.md).
-# shellcheck disable=SC2154 # packaging/release sets the variables.
+# shellcheck disable=SC2154 # Those scripts set the variables.
 
 oci=application/vnd.oci.image
 declare -A image_description=(
@@ -73,4 +73,12 @@ image_labels() {
 # repository_of BINARY: below the registry, as the chart's values name it.
 repository_of() {
     echo "quorate/${1#quorate-}"
+}
+
+# check_registry_name REGISTRY: by the grammar of the OCI distribution specification. Container runtimes take a first
+# part without a dot or a port for a user of Docker Hub.
+check_registry_name() {
+    local label='[a-z0-9]([a-z0-9-]*[a-z0-9])?' port=':[0-9]{1,5}' part='[a-z0-9]+((\.|__?|-+)[a-z0-9]+)*'
+    [[ $1 =~ ^((localhost|$label(\.$label)+)($port)?|$label$port)(/$part)*$ ]] ||
+        fail "'$1' is not a registry: expected HOST[:PORT][/PATH] in lower case, such as registry.example/team"
 }

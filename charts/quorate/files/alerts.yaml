@@ -1,6 +1,86 @@
-# Alerts on the metrics of members and operators. The group is derived from the member's name: boot-0 belongs to boot.
-# The condition Hibernated is present, true or not yet, only while a group should have no pods. It silences alerts.
+# Prometheus alert rules. On machines, scrape each group's admin ports in a job whose name starts with `quorate`.
 groups:
+  - name: quorate-machines
+    rules:
+      # A member that is cut off reports `down` while the others serve, so the group is down only if all say so.
+      - alert: QuorateGroupDown
+        expr: min by (job, service) (quorate_group_health{health="down"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the {{ $labels.service }} group of {{ $labels.job }} is down"
+          description: No leader serves clients, or it cannot store changes. Run `quorate-agent status` for the cause.
+      - alert: QuorateGroupDegraded
+        expr: >-
+          max by (job, service, reason) (quorate_group_findings and on (job, instance) quorate_group_health{health="degraded"} == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.service }} group of {{ $labels.job }} is degraded: {{ $labels.reason }}"
+          description: Clients are served, but the group needs help. `quorate-agent status` says what to do.
+      - alert: QuorateMemberDown
+        expr: up{job=~"quorate.*"} == 0 and on (job) max by (job) (up) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} does not respond"
+          description: The member is stopped, its machine is down, or a firewall blocks its admin port.
+      - alert: QuorateAllMembersDown
+        expr: max by (job) (up{job=~"quorate.*"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "no member of {{ $labels.job }} responds"
+          description: The whole group is stopped, or Prometheus cannot reach its admin ports.
+  - name: quorate-members
+    rules:
+      # A recovery raises the Raft term by 1000, which are no elections.
+      - alert: QuorateLeaderFlapping
+        expr: >-
+          max by (namespace, group) (label_replace(
+          (max_over_time(quorate_term{namespace!=""}[15m]) - min_over_time(quorate_term[15m])) % 1000,
+          "group", "$1", "member", "(.+)-[0-9]+")) > 5
+          or max by (job, service) ((max_over_time(quorate_term{namespace=""}[15m]) - min_over_time(quorate_term[15m])) % 1000) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ if $labels.namespace }}{{ $labels.namespace }}/{{ $labels.group }}{{ else }}the {{ $labels.service }} group of
+            {{ $labels.job }}{{ end }} had {{ $value }} elections in 15 minutes
+          description: Members miss heartbeats. Look for throttled CPUs, slow disks and lossy links. The `timing` Edge tolerates more delay.
+      - alert: QuorateDiskFillsUp
+        expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.member }} has only {{ $value | humanizePercentage }} left"
+          description: A member with a full disk cannot accept writes. Give it more space, or delete files and keys.
+      - alert: QuorateCertificateEnds
+        expr: >-
+          (quorate_certificate_not_after_timestamp_seconds - time())
+          / (quorate_certificate_not_after_timestamp_seconds - quorate_certificate_not_before_timestamp_seconds) < 0.15
+          and quorate_certificate_not_after_timestamp_seconds - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "a certificate of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.member }} expires soon and has not been renewed"
+          description: "It is presented to {{ $labels.shown_to }}, which reject it once it expires. {{ $value | humanizePercentage }} of its validity period is left."
+      - alert: QuorateCacheDisconnected
+        expr: quorate_cache_connected == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the edge cache {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.member }} has not reached its group for 15 minutes"
+          description: It serves what it has, under the rules that it has. Both may be stale. Check its link to the group.
+      - alert: QuorateCacheTooSmall
+        expr: quorate_cache_without_room > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the edge cache {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.member }} has no room for all that it should hold"
+          description: Raise its budget, or narrow its prefixes.
+  # The Debian package has the groups above this line, and the chart has all but `quorate-machines`.
+  # A member's name gives its group: boot-0 belongs to boot.
+  # The condition Hibernated is present, true or not yet, only while a group should have no pods. It silences alerts.
   - name: quorate-groups
     rules:
       - alert: QuorateNoLeader
@@ -19,14 +99,6 @@ groups:
         annotations:
           summary: "two members of {{ $labels.namespace }}/{{ $labels.group }} claim to be the serving leader"
           description: Leader leases should rule this out for longer than one scrape. Check the machines' clocks for stalls, and report a bug.
-      - alert: QuorateLeaderFlapping
-        expr: >-
-          max by (namespace, group) (label_replace(max_over_time(quorate_term[15m]) - min_over_time(quorate_term[15m]),
-          "group", "$1", "member", "(.+)-[0-9]+")) > 5
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.group }} had {{ $value }} elections in 15 minutes"
-          description: Members miss heartbeats. Look for throttled CPUs, slow disks and lossy links. Setting `timing` to Edge tolerates more delay.
       - alert: QuorateQuorumAtRisk
         expr: >-
           sum by (namespace, group) (label_replace(quorate_ready, "group", "$1", "member", "(.+)-[0-9]+"))
@@ -69,23 +141,6 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.member }} has raised an alarm"
           description: The member's disk is full or its log is damaged. The field `alarm` in `kubectl describe` of its resource says which.
-      - alert: QuorateDiskFillsUp
-        expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "the disk of {{ $labels.namespace }}/{{ $labels.member }} has only {{ $value | humanizePercentage }} left"
-          description: A member with a full disk cannot accept writes. Raise `storage.size`, or delete files and keys.
-      - alert: QuorateCertificateEnds
-        expr: >-
-          (quorate_certificate_not_after_timestamp_seconds - time())
-          / (quorate_certificate_not_after_timestamp_seconds - quorate_certificate_not_before_timestamp_seconds) < 0.15
-          and quorate_certificate_not_after_timestamp_seconds - time() < 30 * 86400
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "a certificate of {{ $labels.namespace }}/{{ $labels.member }} expires soon and has not been renewed"
-          description: "It is presented to {{ $labels.shown_to }}, which reject it once it expires. {{ $value | humanizePercentage }} of its validity period is left."
       - alert: QuorateMemberRestarting
         expr: changes(process_start_time_seconds{member!=""}[30m]) > 3
         labels: {severity: warning}
@@ -195,11 +250,19 @@ groups:
         expr: >-
           max by (namespace, kind, name) (quorate_resource_condition{condition="Available"}) == 0
           unless on (namespace, kind, name) quorate_resource_condition{condition="Hibernated"}
+          or max by (namespace, kind, name) (quorate_resource_health{health="down"})
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is unavailable"
-          description: The group has no serving leader, or no members. `kubectl describe` of the resource and `kubectl quorate doctor` say why.
+          description: The group has no serving leader, or cannot store changes. `kubectl describe` of the resource and `kubectl quorate doctor` say why.
+      - alert: QuorateDegraded
+        expr: max by (namespace, kind, name) (quorate_resource_health{health="degraded"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is degraded"
+          description: Clients are served, but the group needs help. The resource's condition Healthy says what to do.
       - alert: QuorateNotReady
         expr: >-
           max by (namespace, kind, name) (quorate_resource_condition{condition="Ready"}) == 0
@@ -240,3 +303,14 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the reconciles of kind {{ $labels.kind }} fail"
           description: The operator's log and the resources' events say why.
+      # Each resource is reconciled every 10 s. A kind that cannot be listed has no resources to count.
+      - alert: QuorateControllerStalled
+        expr: >-
+          max by (namespace, kind) (quorate_operator_resources and on (instance) quorate_operator_leader == 1) > 0
+          unless sum by (namespace, kind) (increase(quorate_operator_reconciles_total[5m])) > 0
+          or sum by (namespace, kind) (increase(quorate_operator_watch_errors_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the operator no longer follows resources of kind {{ $labels.kind }}"
+          description: Their changes, backups and revocations wait, and their status is stale. The operator's log says why.

@@ -13,6 +13,7 @@ metadata:
 spec:
   groups:
     {{- range $rules.groups }}
+    {{- if ne .name "quorate-machines" }}
     - name: {{ .name }}
       {{- with $.Values.prometheusRule.interval }}
       interval: {{ . }}
@@ -26,5 +27,6 @@ spec:
         - {{- toYaml $rule | nindent 10 }}
         {{- end }}
         {{- end }}
+    {{- end }}
     {{- end }}
 {{- end }}

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
+use e2e::alerts;
 use e2e::program::{source_root, stock};
+use serde_json::Value;
 
 /// Samples of a series, one every 30 s, in promtool's notation.
 type Series = BTreeMap<String, String>;
@@ -22,7 +24,19 @@ fn lag(peer: usize) -> String {
 }
 
 fn operator(pod: &str) -> String {
-    format!("quorate_operator_leader{{namespace=\"quorate\", pod=\"{pod}\"}}")
+    format!("quorate_operator_leader{{namespace=\"quorate\", instance=\"{pod}\"}}")
+}
+
+/// A series of one operator about the kind of the group's resource.
+fn of_kind(metric: &str, pod: &str) -> String {
+    format!("quorate_operator_{metric}{{namespace=\"quorate\", instance=\"{pod}\", kind=\"TftpCluster\"}}")
+}
+
+/// The group's verdict, as the operator exports it.
+fn verdict(health: &str) -> String {
+    format!(
+        "quorate_resource_health{{namespace=\"boot\", kind=\"TftpCluster\", name=\"net\", health=\"{health}\"}}"
+    )
 }
 
 fn rounds(result: &str) -> String {
@@ -114,6 +128,8 @@ fn healthy() -> Series {
     }
     add(operator("a"), "1x200");
     add(operator("b"), "0x200");
+    add(of_kind("resources", "a"), "1x200");
+    add(of_kind("watch_errors_total", "a"), "0 1x200");
     add(condition("Available"), "1x200");
     add(condition("Ready"), "1x200");
     add(rounds("ok"), "0+10x200");
@@ -164,6 +180,7 @@ fn cases() -> Vec<Case> {
     let mut cases = group_cases();
     cases.extend(other_cases());
     cases.extend(kv_and_adc_cases());
+    cases.extend(oversight_cases());
     cases
 }
 
@@ -269,6 +286,52 @@ fn kv_and_adc_cases() -> Vec<Case> {
     ]
 }
 
+fn oversight_cases() -> Vec<Case> {
+    let cache = |metric| format!("quorate_cache_{metric}{{namespace=\"boot\", member=\"net-cache-far-0\"}}");
+    vec![
+        changed(
+            "a degraded group",
+            &[(verdict("degraded"), "1x200")],
+            &["QuorateDegraded"],
+        ),
+        changed(
+            "a leader that cannot store",
+            &[(verdict("down"), "1x200")],
+            &["QuorateUnavailable"],
+        ),
+        changed("a recovery", &[(of("quorate_term", 1, ""), "7x180 1008x20")], &[]),
+        changed(
+            "a cache that is cut off",
+            &[(cache("connected"), "0x200")],
+            &["QuorateCacheDisconnected"],
+        ),
+        changed(
+            "a cache without room",
+            &[(cache("without_room"), "2x200")],
+            &["QuorateCacheTooSmall"],
+        ),
+        changed(
+            "a controller that hangs",
+            &[(rounds("ok"), "50x200"), (rounds("error"), "0x200")],
+            &["QuorateControllerStalled"],
+        ),
+        changed(
+            "a kind without resources",
+            &[
+                (rounds("ok"), "0x200"),
+                (rounds("error"), "0x200"),
+                (of_kind("resources", "a"), "0x200"),
+            ],
+            &[],
+        ),
+        changed(
+            "a kind that cannot be listed",
+            &[(of_kind("watch_errors_total", "a"), "0+1x200")],
+            &["QuorateControllerStalled"],
+        ),
+    ]
+}
+
 /// One member is slow to stop, and reports the other two as unreachable.
 fn hibernating() -> Case {
     let gone = |metric| [0, 2].map(|member| of(metric, member, ""));
@@ -355,10 +418,7 @@ fn other_cases() -> Vec<Case> {
 
 /// The beginning of a file for `promtool test rules`.
 fn promtool_head() -> String {
-    format!(
-        "rule_files: [{}]\nevaluation_interval: 30s\ntests:\n",
-        chart().join("files/alerts.yaml").display()
-    )
+    "rule_files: [rules.json]\nevaluation_interval: 30s\ntests:\n".to_owned()
 }
 
 fn add_series(text: &mut String, what: &str, series: &Series) {
@@ -391,8 +451,9 @@ fn promtool_file() -> String {
 }
 
 /// Runs the cases with `promtool`. An error lists those that fail.
-fn promtool_agrees(text: &str) -> anyhow::Result<()> {
+fn promtool_agrees(rules: &Value, text: &str) -> anyhow::Result<()> {
     let place = tempfile::tempdir()?;
+    std::fs::write(place.path().join("rules.json"), rules.to_string())?;
     let file = place.path().join("alerts.yaml");
     std::fs::write(&file, text)?;
     let output = Command::new(stock("promtool", "prometheus")?)
@@ -414,7 +475,7 @@ fn chart() -> PathBuf {
 
 #[test]
 fn each_alert_fires_on_what_it_names_and_on_nothing_else() {
-    promtool_agrees(&promtool_file()).unwrap();
+    promtool_agrees(&alerts::of_chart().unwrap(), &promtool_file()).unwrap();
 }
 
 #[test]
@@ -434,16 +495,18 @@ fn loss_of_all_members_raises_an_alert_within_two_minutes() {
     add_series(&mut text, "a group that is lost as a whole", &series);
     add_expected(&mut text, "5m", &[]);
     add_expected(&mut text, "7m", &["QuorateUnavailable"]);
-    promtool_agrees(&text).unwrap();
+    promtool_agrees(&alerts::of_chart().unwrap(), &text).unwrap();
+}
+
+fn names(rules: &mut Value) -> BTreeSet<&str> {
+    let names = alerts::each(rules).filter_map(|rule| rule["alert"].as_str());
+    names.collect()
 }
 
 #[test]
 fn every_alert_has_a_case() {
-    let text = std::fs::read_to_string(chart().join("files/alerts.yaml")).unwrap();
-    let alerts: BTreeSet<&str> = text
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("- alert: "))
-        .collect();
+    let mut rules = alerts::of_chart().unwrap();
+    let alerts = names(&mut rules);
     let cases = cases();
     let fired: BTreeSet<&str> = cases.iter().flat_map(|case| case.firing).copied().collect();
     assert_eq!(alerts, fired);
@@ -462,9 +525,6 @@ fn every_alert_has_a_case() {
         .collect();
     assert_eq!(alerts, caused, "tests on a real Kubernetes cause each alert");
 }
-
-/// The Debian package's rules.
-const MACHINE_ALERTS: &str = "packaging/debian/usr/share/quorate-agent/alerts.yaml";
 
 /// Series that differ from those of a healthy group, and the alerts that must fire.
 type MachineCase = (Vec<(String, &'static str)>, &'static [&'static str]);
@@ -520,7 +580,7 @@ fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 11]) {
             &["QuorateCertificateEnds"],
         ),
         (
-            vec![(of("quorate_cache_disconnected_seconds", 3, ""), "0+30x200")],
+            vec![(of("quorate_cache_connected", 3, ""), no)],
             &["QuorateCacheDisconnected"],
         ),
         (
@@ -534,26 +594,16 @@ fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 11]) {
 #[test]
 fn each_alert_for_machines_fires_on_what_it_names() {
     let (healthy, cases) = machine_cases();
-    let rules = source_root().join(MACHINE_ALERTS);
-    let mut text = format!(
-        "rule_files: [{}]\nevaluation_interval: 30s\ntests:\n",
-        rules.display()
-    );
+    let (mut rules, mut text) = (alerts::of_package().unwrap(), promtool_head());
     for (number, (changed, firing)) in cases.iter().enumerate() {
         let series = healthy.iter().chain(changed);
         let series = series.map(|(name, values)| (name.clone(), (*values).to_owned()));
         add_series(&mut text, &format!("case {number}"), &series.collect());
         add_expected(&mut text, "95m", firing);
     }
-    promtool_agrees(&text).unwrap();
-    let fired: BTreeSet<_> = cases.iter().flat_map(|(_, firing)| *firing).collect();
-    assert_eq!(
-        std::fs::read_to_string(rules)
-            .unwrap()
-            .matches("- alert: ")
-            .count(),
-        fired.len()
-    );
+    promtool_agrees(&rules, &text).unwrap();
+    let fired: BTreeSet<_> = cases.iter().flat_map(|(_, firing)| *firing).copied().collect();
+    assert_eq!(names(&mut rules), fired);
 }
 
 /// The words of a text that look like metrics of ours, without the suffixes that Prometheus adds.
@@ -594,10 +644,7 @@ fn alerts_and_dashboards_speak_of_metrics_that_exist() {
     let mut spoken = 0;
     let dashboards = std::fs::read_dir(chart().join("files/dashboards")).unwrap();
     let mut files: Vec<_> = dashboards.map(|entry| entry.unwrap().path()).collect();
-    files.extend([
-        chart().join("files/alerts.yaml"),
-        source_root().join(MACHINE_ALERTS),
-    ]);
+    files.push(chart().join("files/alerts.yaml"));
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap();
         let file = file.display();

@@ -5,6 +5,7 @@ panels:
   - title: Active operators
     about: One replica is active; the others stand by.
     kind: stat
+    alarm: zero
     queries:
       - expr: sum(quorate_operator_leader) or vector(0)
   - title: Resources
@@ -13,11 +14,13 @@ panels:
       - expr: sum(quorate_operator_resources)
   - title: Resources that are not ready
     kind: stat
+    alarm: orange
     queries:
       - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Ready"} == 0) or vector(0)
   - title: Degraded resources
     about: These groups need an administrator, or run with reduced redundancy.
     kind: stat
+    alarm: orange
     queries:
       - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Degraded"} == 1) or vector(0)
   - title: Reconciles per second
@@ -37,8 +40,9 @@ panels:
       - expr: sum by (purpose, method) (rate(quorate_operator_api_requests_total[$__rate_interval]))
         legend: "{{purpose}}: {{method}}"
   - title: Backups
-    about: 1 while the latest scheduled backup is in the archive.
+    about: Whether the latest scheduled backup is in the archive.
     kind: timeline
+    states: [[missed, red], [in the archive, green]]
     queries:
       - expr: max by (namespace, kind, name) (quorate_resource_condition{namespace=~"$namespace", condition="BackedUp"})
         legend: "{{kind}} {{namespace}}/{{name}}"

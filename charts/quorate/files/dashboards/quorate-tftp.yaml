@@ -43,3 +43,15 @@ panels:
     queries:
       - expr: sum by (status) (rate(quorate_tftp_http_requests_total{@in}[$__rate_interval]))
         legend: "{{status}}"
+  - title: Network boot requests (ProxyDHCP)
+    about: Only `answered` leads to a boot. `quorate-agent devices` says why a machine got no answer.
+    unit: ops
+    queries:
+      - expr: sum by (result) (rate(quorate_tftp_dhcp_requests_total{@in}[$__rate_interval]))
+        legend: "{{result}}"
+  - title: Sources
+    kind: timeline
+    states: [[not imported, red], [imported, green]]
+    queries:
+      - expr: max by (namespace, group, source) (label_replace(quorate_tftp_source_same{@in}, @group))
+        legend: "{{source}} of {{namespace}}/{{group}}"
