@@ -16,7 +16,7 @@ named() {
 }
 
 long_e2e=$(named long_boot:: damage::long::)
-long_kubernetes=$(named certificates:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
+long_kubernetes=$(named certificates:: lab_campaign:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
 
 campaigns=$(named adc_churn:: kill_campaign:: kv_faults:: verdict::)
 foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_etcd_random::ten_thousand kv_patroni::)
@@ -31,5 +31,5 @@ failovers=$(named firmware::ipxe_boots tftp_leader_loss::leader_killed_half_way 
     adc_real_clients::clients_continue_when_the_leader)
 gate_e2e="not ($long_e2e | $campaigns | $foreign_suites | $emulated_boots | $slow_e2e) | $failovers"
 
-gate_kubernetes=$(named adoption:: backup::restored_hub kv:: lab_control_plane:: leader_slice:: live_config:: \
-    refusals::second_resource resources:: tftp::{download,phones,sample} volumes::)
+gate_kubernetes=$(named adoption:: backup::restored_hub boot_resources::device kv:: lab_control_plane:: leader_slice:: live_config:: \
+    oversight::resource refusals::second_resource resources:: tftp::{download,phones,sample} volumes::)

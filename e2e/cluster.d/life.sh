@@ -231,6 +231,12 @@ signal_pod() {
     inside kill -s "$3" $processes
 }
 
+in_pod() {
+    local processes
+    processes=$(pod_processes "$1" "$2")
+    inside nsenter --net --target "${processes%%$'\n'*}" "${@:3}"
+}
+
 slow_disk() {
     local processes device
     processes=$(pod_processes "$1" "$2")

@@ -19,10 +19,12 @@ kubernetes_tests() {
     # No test of the gate needs these.
     if [[ $which != gate && -z ${KUBECONFIG:-} ]]; then
         make_s3_image
+        make_etcdctl_image
         install_release_tools
     fi
     if [[ $which == long && ($# -eq 0 || " $* " == *" upgrade"*) ]]; then
-        make_oldest
+        make_earlier oldest
+        make_earlier released
     fi
     section "Kubernetes tests: build"
     install_nextest
@@ -111,7 +113,8 @@ make_images() {
     for applet in sh sleep stat sha256sum cat ls nslookup; do
         links+=("busybox->/bin/$applet")
     done
-    pack agent /bin/quorate-agent "$programs/quorate-agent=/bin/quorate-agent"
+    pack agent /bin/quorate-agent "$programs/quorate-agent=/bin/quorate-agent" \
+        /usr/lib/ipxe/{undionly.kpxe=/usr/lib/ipxe/undionly.kpxe,snponly.efi=/usr/lib/ipxe/snponly.efi}
     # The same program, which says that it has another version.
     sed 's/0\.1\.0/0.1.9/g' "$programs/quorate-agent" >"$place/later-agent"
     chmod +x "$place/later-agent"
@@ -127,17 +130,25 @@ make_s3_image() {
         "busybox->/bin/sh" "busybox->/bin/mkdir"
 }
 
+make_etcdctl_image() {
+    local place=$CARGO_TARGET_DIR/images
+    pack etcdctl /bin/sleep "$(e2e/etcd.d/build)/etcdctl=/bin/etcdctl" "$(command -v busybox)=/bin/busybox" \
+        "busybox->/bin/sh" "busybox->/bin/sleep"
+}
+
 # The oldest version from which users upgrade. What it stored must open in every later one.
 oldest=4bd572f
+# The first release.
+released=693aa96
 
-# Makes images of the oldest version, and keeps its sources, which have its chart.
-make_oldest() {
-    section "images of the oldest version"
+# make_earlier oldest|released: makes images of that version, and keeps its sources, which have its chart.
+make_earlier() {
+    section "images of the $1 version"
     local place=$CARGO_TARGET_DIR/images program
-    build_commit "$oldest"
-    export QUORATE_OLDEST=$commit_sources
+    build_commit "${!1}"
+    export "QUORATE_${1^^}=$commit_sources"
     for program in agent operator; do
-        pack "oldest_$program" "/bin/quorate-$program" "$commit_programs/quorate-$program=/bin/quorate-$program"
+        pack "$1_$program" "/bin/quorate-$program" "$commit_programs/quorate-$program=/bin/quorate-$program"
     done
 }
 

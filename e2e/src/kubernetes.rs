@@ -12,6 +12,7 @@ pub mod faults;
 mod hub;
 mod kv;
 mod operator;
+pub mod oracles;
 mod outside;
 mod prometheus;
 mod proxy;
@@ -34,8 +35,8 @@ pub use prometheus::Prometheus;
 pub use proxy::Proxy;
 pub use release::{Release, Version};
 pub use repeat::RequestLoop;
-pub use resource::{ADMIN_PORT, Resource};
-pub use space::Namespace;
+pub use resource::{ADMIN_PORT, Resource, manifest};
+pub use space::{Namespace, condition};
 pub use tftp::{RunningDownload, TftpCluster};
 pub use traffic::Traffic;
 

@@ -32,13 +32,26 @@ impl<'a> ClientPod<'a> {
         node: Option<&str>,
         account: &str,
     ) -> anyhow::Result<Self> {
+        Self::start_with(space, name, |spec| {
+            spec["serviceAccountName"] = json!(account);
+            if let Some(node) = node {
+                spec["nodeSelector"] = json!({"kubernetes.io/hostname": node});
+            }
+        })
+    }
+
+    /// Starts a pod whose spec `change` has changed.
+    pub fn start_with(
+        space: &'a Namespace<'a>,
+        name: &str,
+        change: impl FnOnce(&mut Value),
+    ) -> anyhow::Result<Self> {
         let mut pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",
             "metadata": {"name": name, "labels": {"e2e": "client"}},
             "spec": {
                 "terminationGracePeriodSeconds": 0,
-                "serviceAccountName": account,
                 "automountServiceAccountToken": false,
                 "securityContext": {
                     "runAsNonRoot": true, "runAsUser": 65532, "runAsGroup": 65532,
@@ -53,9 +66,7 @@ impl<'a> ClientPod<'a> {
                 }],
             },
         });
-        if let Some(node) = node {
-            pod["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": node});
-        }
+        change(&mut pod["spec"]);
         space.apply(&pod.to_string())?;
         space.await_condition("pod", name, "Ready", DEADLINE)?;
         let name = name.to_owned();

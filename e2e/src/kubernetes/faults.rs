@@ -94,6 +94,60 @@ impl Drop for CutNode<'_> {
     }
 }
 
+/// A node that takes no new pods.
+#[derive(Debug)]
+pub struct CordonedNode<'a> {
+    cluster: &'a Cluster,
+    node: String,
+}
+
+impl<'a> CordonedNode<'a> {
+    /// `kubectl cordon`.
+    pub fn cordon(cluster: &'a Cluster, node: &str) -> anyhow::Result<Self> {
+        cluster.kubectl(&["cordon", node])?;
+        let node = node.to_owned();
+        Ok(Self { cluster, node })
+    }
+}
+
+impl Drop for CordonedNode<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.cluster.kubectl(&["uncordon", &self.node]) {
+            eprintln!("{} stays cordoned: {error:#}", self.node);
+        }
+    }
+}
+
+/// A pod that cannot talk to the members of its group. Clients, probes and the operator still reach it.
+#[derive(Debug)]
+pub struct CutPod<'a> {
+    cluster: &'a Cluster,
+    processes: Processes,
+}
+
+impl<'a> CutPod<'a> {
+    /// Drops all that the pod receives at or from a peer port.
+    pub fn cut(space: &Namespace<'a>, pod: &str) -> anyhow::Result<Self> {
+        let (cluster, processes) = (space.cluster(), Processes::of(space, pod)?);
+        let rules = "add table inet cut; add chain inet cut in { type filter hook input priority 0; }; \
+                     add rule inet cut in th dport 7400 drop; add rule inet cut in th sport 7400 drop";
+        cluster.lab(&["in-pod", &processes.node, &processes.uid, "nft", rules])?;
+        Ok(Self { cluster, processes })
+    }
+}
+
+impl Drop for CutPod<'_> {
+    fn drop(&mut self) {
+        let Processes { node, uid } = &self.processes;
+        if let Err(error) = self
+            .cluster
+            .lab(&["in-pod", node, uid, "nft", "delete table inet cut"])
+        {
+            eprintln!("the pod is gone, or stays cut off: {error:#}");
+        }
+    }
+}
+
 /// A killed or paused component of the control plane or of a node.
 #[derive(Debug)]
 pub struct StoppedComponent<'a> {

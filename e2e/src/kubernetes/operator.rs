@@ -54,6 +54,12 @@ impl Operator {
         Self::launch(space, None, options)
     }
 
+    /// Kills the operator, and starts another.
+    pub fn restart(self, space: &Namespace<'_>) -> anyhow::Result<Self> {
+        drop(self);
+        Self::start_with(space, &["--agent-image", &image("agent")?])
+    }
+
     fn launch(space: &Namespace<'_>, credentials: Option<&Path>, options: &[&str]) -> anyhow::Result<Self> {
         let port = ports::free_run(1)?;
         let output = NamedTempFile::new().context("creating a file for the operator's output")?;

@@ -1,5 +1,6 @@
 //! A Prometheus outside the cluster that scrapes the members and the operator.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
@@ -9,8 +10,8 @@ use tempfile::{NamedTempFile, TempDir};
 use super::{ADMIN_PORT, DEADLINE, Namespace, Operator};
 use crate::clock::eventually_slowly;
 use crate::process::Process;
-use crate::program::{source_root, stock};
-use crate::{Admin, ports};
+use crate::program::stock;
+use crate::{Admin, alerts, ports};
 
 /// A running Prometheus, with the alerts of our chart. Dropping it ends it.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub struct Prometheus {
     port: u16,
     _process: Process,
     _output: NamedTempFile,
-    _place: TempDir,
+    place: TempDir,
 }
 
 impl Prometheus {
@@ -31,28 +32,14 @@ impl Prometheus {
     /// Like [`Self::start`], but also scrapes local members at the admin ports `here`, as if they were in the
     /// namespace.
     pub fn start_with(space: &Namespace<'_>, operator: &Operator, here: &[u16]) -> anyhow::Result<Self> {
-        let pods = space.list("pods", "app.kubernetes.io/name=quorate")?;
-        // Backup pods have no metrics.
-        let members = pods
-            .iter()
-            .filter(|pod| pod["metadata"]["ownerReferences"][0]["kind"] != "Job");
-        let addresses = members.filter_map(|pod| pod["status"]["podIP"].as_str());
-        let targets: Vec<_> = addresses
-            .map(|address| format!("{address}:{ADMIN_PORT}"))
-            .chain(here.iter().map(|port| format!("127.0.0.1:{port}")))
-            .collect();
-        let target_count = targets.len() + 1;
-        let scrapes = |name: &str, targets: Vec<String>, labels: Value| json!({"job_name": name, "static_configs": [{"targets": targets, "labels": labels}]});
-        let operator = format!("127.0.0.1:{}", operator.port());
+        let place = tempfile::tempdir().context("creating a folder for Prometheus")?;
+        let target_count = write_targets(place.path(), space, operator, here)?;
+        let scrapes = |name: &str| json!({"job_name": name, "file_sd_configs": [{"files": [format!("{name}.json")], "refresh_interval": "1s"}]});
         let config = json!({
             "global": {"scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "1s"},
             "rule_files": ["alerts.yaml"],
-            "scrape_configs": [
-                scrapes("members", targets, json!({"namespace": space.name()})),
-                scrapes("operator", vec![operator], json!({})),
-            ],
+            "scrape_configs": [scrapes("members"), scrapes("operator")],
         });
-        let place = tempfile::tempdir().context("creating a folder for Prometheus")?;
         let file = place.path().join("prometheus.yml");
         // JSON is YAML, too.
         std::fs::write(&file, config.to_string()).context("writing Prometheus' configuration")?;
@@ -71,7 +58,7 @@ impl Prometheus {
             port,
             _process: process,
             _output: output,
-            _place: place,
+            place,
         };
         // Wait for all targets, because alerts miss whatever a counter counted before its first scrape.
         eventually_slowly("Prometheus has scraped all targets", DEADLINE, || {
@@ -80,6 +67,11 @@ impl Prometheus {
             Ok(())
         })?;
         Ok(running)
+    }
+
+    /// Scrapes the pods and the operator that there are now.
+    pub fn follow(&self, space: &Namespace<'_>, operator: &Operator) -> anyhow::Result<()> {
+        write_targets(self.place.path(), space, operator, &[]).map(drop)
     }
 
     /// Waits until an alert fires.
@@ -122,16 +114,54 @@ impl Prometheus {
     }
 }
 
+/// Writes the files for Prometheus' service discovery, and returns the number of targets.
+fn write_targets(
+    place: &Path,
+    space: &Namespace<'_>,
+    operator: &Operator,
+    here: &[u16],
+) -> anyhow::Result<usize> {
+    let pods = space.list("pods", "app.kubernetes.io/name=quorate")?;
+    // Backup pods have no metrics.
+    let members = pods
+        .iter()
+        .filter(|pod| pod["metadata"]["ownerReferences"][0]["kind"] != "Job");
+    let addresses = members.filter_map(|pod| pod["status"]["podIP"].as_str());
+    let members: Vec<_> = addresses
+        .map(|address| format!("{address}:{ADMIN_PORT}"))
+        .chain(here.iter().map(|port| format!("127.0.0.1:{port}")))
+        .collect();
+    let operator = format!("127.0.0.1:{}", operator.port());
+    for (name, targets) in [
+        (
+            "members",
+            json!([{"targets": members, "labels": {"namespace": space.name()}}]),
+        ),
+        ("operator", json!([{"targets": [operator]}])),
+    ] {
+        let written = place.join("new");
+        std::fs::write(&written, targets.to_string()).context("writing Prometheus' targets")?;
+        std::fs::rename(written, place.join(format!("{name}.json")))
+            .context("replacing Prometheus' targets")?;
+    }
+    Ok(members.len() + 1)
+}
+
 /// The chart's alert rules, with shortened durations.
 fn alerts() -> anyhow::Result<String> {
-    let file = source_root().join("charts/quorate/files/alerts.yaml");
-    let text = std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
-    let lines = text.lines().map(|line| match line.split_once("for: ") {
-        Some((before, _)) if before.trim().is_empty() => format!("{before}for: {PENDING}\n"),
-        // Range selectors delay an alert too, so shorten them as well.
-        _ => format!("{}\n", line.replace("[5m]", &format!("[{PENDING}]"))),
-    });
-    Ok(lines.collect())
+    let mut rules = alerts::of_chart()?;
+    for rule in alerts::each(&mut rules) {
+        if rule["for"].is_string() {
+            rule["for"] = json!(PENDING);
+        }
+        // Range selectors delay an alert too. The operator's must still span its pause between two reconciles.
+        let range = match rule["alert"] == "QuorateControllerStalled" {
+            true => "[30s]".to_owned(),
+            false => format!("[{PENDING}]"),
+        };
+        rule["expr"] = json!(rule["expr"].as_str().map(|expr| expr.replace("[5m]", &range)));
+    }
+    Ok(rules.to_string())
 }
 
 /// How long something must be wrong before an alert fires.

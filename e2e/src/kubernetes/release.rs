@@ -35,6 +35,12 @@ impl Version {
         Self::with(sources.into(), ["oldest_operator", "oldest_agent"])
     }
 
+    /// The first release, 693aa96. Only `e2e/run long kubernetes` builds it.
+    pub fn released() -> anyhow::Result<Self> {
+        let sources = variable("QUORATE_RELEASED").context("QUORATE_RELEASED names no sources")?;
+        Self::with(sources.into(), ["released_operator", "released_agent"])
+    }
+
     /// The version under test, as `packaging/release` has pushed it to a registry without TLS. Its chart names the
     /// images.
     #[must_use]

@@ -13,6 +13,12 @@ use crate::clock::eventually_slowly;
 /// Where every member's admin port is.
 pub const ADMIN_PORT: u16 = 9400;
 
+/// The manifest of one of Quorate's resources.
+#[must_use]
+pub fn manifest(kind: &str, name: &str, spec: &Value) -> String {
+    serde_json::json!({"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string()
+}
+
 /// A custom resource in a namespace.
 #[derive(Debug)]
 pub struct Resource<'a> {
@@ -66,12 +72,7 @@ impl<'a> Resource<'a> {
     /// Waits until one of its conditions is true for that reason, and returns its message.
     pub fn await_reason(&self, condition: &str, reason: &str, within: Duration) -> anyhow::Result<String> {
         self.space.await_object(self.kind, &self.name, within, |object| {
-            let conditions = object["status"]["conditions"].as_array();
-            let found = conditions
-                .into_iter()
-                .flatten()
-                .find(|found| found["type"] == condition)
-                .with_context(|| format!("it has no condition {condition}"))?;
+            let found = super::condition(object, condition)?;
             ensure!(found["status"] == "True" && found["reason"] == reason, "{found}");
             Ok(found["message"].as_str().unwrap_or_default().to_owned())
         })

@@ -14,6 +14,13 @@ const END_WITHIN: Duration = Duration::from_secs(120);
 /// How much of each log is shown when a test fails.
 const LOG_LINES_SHOWN: &str = "60";
 
+/// A condition in an object's status.
+pub fn condition<'a>(object: &'a Value, type_: &str) -> anyhow::Result<&'a Value> {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let found = conditions.find(|found| found["type"] == type_);
+    found.with_context(|| format!("it has no condition {type_}: {}", object["status"]))
+}
+
 /// A namespace with everything a test makes in it. Dropping it removes all of it; when the test is failing,
 /// pods, events and logs are shown first.
 #[derive(Debug)]
@@ -127,22 +134,38 @@ impl<'a> Namespace<'a> {
         condition: &str,
         within: Duration,
     ) -> anyhow::Result<()> {
+        self.await_status(kind, name, (condition, "True"), within)
+            .map(drop)
+    }
+
+    /// Waits until a condition of an object's newest generation has this status, and returns the condition.
+    pub fn await_status(
+        &self,
+        kind: &str,
+        name: &str,
+        (type_, status): (&str, &str),
+        within: Duration,
+    ) -> anyhow::Result<Value> {
         self.await_object(kind, name, within, |object| {
-            let conditions = object["status"]["conditions"].as_array();
-            let found = conditions
-                .into_iter()
-                .flatten()
-                .find(|found| found["type"] == condition)
-                .with_context(|| format!("it has no condition {condition}"))?;
-            ensure!(found["status"] == "True", "{found}");
+            let found = condition(object, type_)?;
+            ensure!(found["status"] == status, "{found}");
             let generation = &object["metadata"]["generation"];
             let observed = &object["status"]["observedGeneration"];
             ensure!(
                 observed.is_null() || observed == generation,
                 "generation {generation} is not observed yet, only {observed}"
             );
-            Ok(())
+            Ok(found.clone())
         })
+    }
+
+    /// Evicts a pod, as `kubectl drain` does. Fails if its disruption budget refuses.
+    pub fn evict(&self, pod: &str) -> anyhow::Result<()> {
+        let path = format!("/api/v1/namespaces/{}/pods/{pod}/eviction", self.name);
+        let eviction =
+            serde_json::json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}});
+        let command = self.cluster.command(&["create", "--raw", &path, "-f", "-"]);
+        run(command, Some(&eviction.to_string())).map(drop)
     }
 
     /// Runs a command in a pod and returns what it printed.
@@ -188,7 +211,12 @@ impl<'a> Namespace<'a> {
         let questions: [&[&str]; 3] = [
             &["get", "all,endpointslices,persistentvolumeclaims", "-o", "wide"],
             &["get", "events", "--sort-by", ".lastTimestamp"],
-            &["get", "tftpclusters", "-o", "yaml"],
+            &[
+                "get",
+                "tftpclusters,kvclusters,bootprofiles,kvusers",
+                "-o",
+                "yaml",
+            ],
         ];
         for question in questions {
             eprintln!("--- kubectl {}", question.join(" "));

@@ -12,7 +12,7 @@ use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
 use e2e::data::random_bytes;
 use e2e::kubernetes::{
-    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Prometheus, TftpCluster,
+    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Prometheus, TftpCluster, manifest,
 };
 use e2e::panels::{self, Panel};
 use e2e::program::source_root;
@@ -20,10 +20,15 @@ use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
 
 /// Panels that have data only during failures, or for features that this test does not use.
-const MAY_BE_EMPTY: [&str; 2] = ["Backups", "Transfers resumed after a failover"];
+const MAY_BE_EMPTY: [&str; 4] = [
+    "Backups",
+    "Transfers resumed after a failover",
+    "Repairs of damaged data",
+    "Network boot requests (ProxyDHCP)",
+];
 
 /// The dashboards by their names, as the chart installs them.
-fn dashboards() -> BTreeMap<String, Value> {
+pub(crate) fn dashboards() -> BTreeMap<String, Value> {
     let chart = source_root().join("charts/quorate");
     let mut helm = Command::new("helm");
     helm.args(["template", "q"]).arg(chart);
@@ -50,7 +55,7 @@ fn dashboards() -> BTreeMap<String, Value> {
 }
 
 /// Each query of a panel with its legend. Grafana's variables are replaced to match all namespaces and all groups.
-fn queries(panel: &Value) -> Vec<(String, String)> {
+pub(crate) fn queries(panel: &Value) -> Vec<(String, String)> {
     let targets = panel["targets"].as_array().unwrap().iter();
     let queries = targets.map(|target| {
         let query = target["expr"].as_str().unwrap();
@@ -114,12 +119,6 @@ fn draw(prometheus: &Prometheus, dashboards: &BTreeMap<String, Value>, seconds: 
     }
 }
 
-fn manifest(kind: &str, name: &str, spec: &Value) -> String {
-    let metadata = json!({"name": name});
-    json!({"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
-        .to_string()
-}
-
 /// Generates a little of every kind of traffic that the services count.
 fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow::Result<()> {
     client.fetch("tftp://boot/kernel", kernel, DEADLINE)?;
@@ -146,7 +145,12 @@ fn each_query_of_the_dashboards_finds_something() {
     let space = Namespace::new(&cluster, "dashboards").unwrap();
     let operator = Operator::start(&space).unwrap();
     let uploads = json!([{"prefix": "up/", "overwrite": true}]);
-    let boot = manifest("TftpCluster", "boot", &json!({"http": {}, "uploads": uploads}));
+    space
+        .kubectl(&["create", "configmap", "menus", "--from-literal=menu=local"])
+        .unwrap();
+    let sources = json!([{"name": "menus", "type": "ConfigMap", "configMap": {"name": "menus"}}]);
+    let spec = json!({"http": {}, "uploads": uploads, "sources": sources, "caches": [{"name": "far"}]});
+    let boot = manifest("TftpCluster", "boot", &spec);
     let settings = manifest("KvCluster", "settings", &json!({"replicas": 1}));
     let chat = manifest("AdcHub", "chat", &json!({"replicas": 1}));
     for manifest in [&boot, &settings, &chat] {
@@ -161,6 +165,9 @@ fn each_query_of_the_dashboards_finds_something() {
     let hub = chat.address_of(&chat.leader().unwrap()).unwrap();
     let hub = SocketAddr::new(hub.parse().unwrap(), 1511);
     let mut user = AdcUser::log_in_at(hub, &AdcIdentity::new("bob")).unwrap();
+    space
+        .await_condition("pod", "boot-cache-far-0", "Ready", DEADLINE)
+        .unwrap();
     let prometheus = Prometheus::start(&space, &operator).unwrap();
     let dashboards = dashboards();
 

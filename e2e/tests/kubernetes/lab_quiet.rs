@@ -1,9 +1,10 @@
 //! Neither the operator nor the members write to the API server while nothing changes.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::kubernetes::{AdcHub, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster};
-use serde_json::Value;
+use e2e::kubernetes::{AdcHub, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, manifest};
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const GROUPS: &str = r#"
@@ -76,10 +77,65 @@ fn quiet_groups_are_not_written_about() {
         "the operator's own writes are not seen: {made:?}"
     );
 
+    stays_quiet(&space, &operator, &["TftpCluster", "KvCluster", "AdcHub"]);
+}
+
+#[test]
+fn five_thousand_idle_boot_devices_are_not_written_about() {
+    let cluster = Cluster::connect().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "many-devices").unwrap();
+    let credentials = cluster.lab_file("operator.kubeconfig").unwrap();
+    let operator = Operator::start_as(&space, Some(&credentials)).unwrap();
+    TftpCluster::apply(
+        &space,
+        "boot",
+        &manifest("TftpCluster", "boot", &json!({"timing": "Edge"})),
+    )
+    .unwrap();
+    let profile = json!({"cluster": {"name": "boot"}, "script": "#!ipxe\nexit\n"});
+    space.apply(&manifest("BootProfile", "idle", &profile)).unwrap();
+    let devices = (0..DEVICES).map(|number| {
+        let mac = format!("52:54:00:00:{:02x}:{:02x}", number / 256, number % 256);
+        let spec = json!({
+            "cluster": {"name": "boot"}, "macs": [mac], "variables": {"disk": "sda"}, "profile": "idle", "once": true,
+        });
+        manifest("BootDevice", &format!("machine-{number}"), &spec)
+    });
+    let began = e2e::clock::now();
+    space.apply(&Vec::from_iter(devices).join("\n")).unwrap();
+    let last = format!("machine-{}", DEVICES - 1);
+    space
+        .await_condition("bootdevice", &last, "Ready", 5 * DEADLINE)
+        .unwrap();
+    eventually("all devices are ready", 5 * DEADLINE, || {
+        let table = space.kubectl(&["get", "bootdevices", "--no-headers"])?;
+        let ready = table.matches(" True ").count();
+        ensure!(ready == DEVICES, "{ready} are");
+        Ok(())
+    })
+    .unwrap();
+    let took = began.elapsed();
+
+    stays_quiet(&space, &operator, &["TftpCluster"]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", operator.pid())).unwrap();
+    let memory = status
+        .lines()
+        .filter(|line| line.starts_with("VmRSS") || line.starts_with("VmHWM"));
+    println!(
+        "{DEVICES} devices were ready after {took:?}; the operator has {:?}",
+        Vec::from_iter(memory)
+    );
+}
+
+const DEVICES: usize = 5000;
+
+/// Waits until the writes have ended, and fails if further reconciles of these kinds write anything.
+fn stays_quiet(space: &Namespace<'_>, operator: &Operator, kinds: &[&str]) {
+    let cluster = space.cluster();
     // The kinds are reconciled concurrently.
     let await_reconciles = |more: u64| {
-        let kinds = ["TftpCluster", "KvCluster", "AdcHub"];
-        let begun = kinds.map(|kind| operator.reconciles(kind).unwrap());
+        let begun = Vec::from_iter(kinds.iter().map(|kind| operator.reconciles(kind).unwrap()));
         for (kind, begun) in kinds.iter().zip(begun) {
             for round in 1..=more {
                 eventually("the operator looks", RECONCILE_WITHIN, || {
@@ -92,16 +148,16 @@ fn quiet_groups_are_not_written_about() {
         }
     };
     // The last events of the startup may still be in flight.
-    let mut before = writes(&cluster, &space).unwrap();
+    let mut before = writes(cluster, space).unwrap();
     eventually("the groups have come to rest", DEADLINE, || {
         await_reconciles(1);
-        let now = writes(&cluster, &space)?;
+        let now = writes(cluster, space)?;
         let new = now.len() - std::mem::replace(&mut before, now).len();
         ensure!(new == 0, "{new} writes: {:?}", &before[before.len() - new..]);
         Ok(())
     })
     .unwrap();
     await_reconciles(e2e::setting("QUORATE_QUIET_ROUNDS", RECONCILES).unwrap());
-    let after = writes(&cluster, &space).unwrap();
+    let after = writes(cluster, space).unwrap();
     assert_eq!(after.len(), before.len(), "{:?}", &after[before.len()..]);
 }

@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::ensure;
 use e2e::clock::DEADLINE as SOON;
 use e2e::eventually;
-use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Release, Version, run};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, Namespace, Release, Version, run};
 use e2e::process::Process;
 use e2e::program::{agent, source_root, stock};
 use serde_json::{Value, json};
@@ -179,6 +180,99 @@ fn release_verifies_installs_from_a_registry_and_runs_all_samples() {
     tampering_is_noticed(&published);
 }
 
+/// Runs `packaging/install` in `dir` with this answer to its question. The context is named as kind would name it.
+fn install(space: &Namespace<'_>, dir: &Path, options: &[&str], answer: &str) -> anyhow::Result<String> {
+    let config = space
+        .cluster()
+        .kubectl(&["config", "view", "--minify", "--flatten", "-o=json"])?;
+    let mut config: Value = serde_json::from_str(&config)?;
+    config["current-context"] = json!("kind-lab");
+    config["contexts"][0]["name"] = json!("kind-lab");
+    config["contexts"][0]["context"]["namespace"] = json!(space.name());
+    fs::write(dir.join("config"), config.to_string())?;
+    // kind needs Docker. Like kind, this imports the archive with each node's `ctr`.
+    let kind = "#!/bin/sh\n[ \"$1 $2 $3 $4\" = 'load image-archive --name lab' ] && exec \"$QUORATE_LAB\" load \"$5\"\n";
+    fs::write(dir.join("kind"), kind)?;
+    fs::set_permissions(dir.join("kind"), fs::Permissions::from_mode(0o755))?;
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"PATH=$PWD:$PATH KUBECONFIG=$PWD/config exec "$@""#, "sh"]);
+    command
+        .arg(source_root().join("packaging/install"))
+        .current_dir(dir);
+    command.args(["--namespace", space.name(), "--binaries"]);
+    command.arg(agent()?.parent().unwrap()).args(options);
+    run(command, Some(answer))
+}
+
+/// Uninstalls what `packaging/install` has installed, when it is dropped.
+struct Installed<'a>(&'a Namespace<'a>);
+
+impl Drop for Installed<'_> {
+    fn drop(&mut self) {
+        let mut helm = Command::new("helm");
+        helm.args([
+            "uninstall",
+            "quorate",
+            "--ignore-not-found",
+            "--wait",
+            "--namespace",
+            self.0.name(),
+        ]);
+        let crds = source_root().join("crds").display().to_string();
+        let delete = ["delete", "-f", &crds, "--ignore-not-found", "--timeout=60s"];
+        for error in [run(helm, None), self.0.kubectl(&delete)]
+            .into_iter()
+            .filter_map(Result::err)
+        {
+            eprintln!("{error:#}");
+        }
+    }
+}
+
+#[test]
+fn one_command_asks_and_then_serves_a_file_from_loaded_or_pushed_images() {
+    let cluster = Cluster::connect().unwrap();
+    let space = Namespace::new(&cluster, "install").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    // Other tests apply these without Helm.
+    drop(Installed(&space));
+    let policy = source_root().join("charts/quorate/files/leader-slice-policy.yaml");
+    cluster
+        .kubectl(&["delete", "--ignore-not-found", "-f", &policy.to_string_lossy()])
+        .unwrap();
+    let _installed = Installed(&space);
+
+    fails_with(install(&space, dir.path(), &[], "\n"), "nothing was changed");
+    assert_eq!(space.kubectl(&["get", "all,secrets", "-o=name"]).unwrap(), "");
+    let said = install(&space, dir.path(), &[], "y\n").unwrap();
+    assert!(
+        said.contains("the cluster kind-lab") && said.contains("Hello from whichever"),
+        "{said}"
+    );
+    let client = ClientPod::start(&space, "client", None).unwrap();
+    let hello = b"Hello from whichever member leads.\n";
+    client.fetch("tftp://served/hello.txt", hello, SOON).unwrap();
+
+    let _registry = start_registry(dir.path());
+    let registry = format!("{REGISTRY}/{}", space.name());
+    install(
+        &space,
+        dir.path(),
+        &["--registry", &registry, "--plain-http", "--yes"],
+        "",
+    )
+    .unwrap();
+    for pod in ["served-0", "served-1", "served-2"] {
+        let was_pulled = |pod: &Value| {
+            let image = &pod["spec"]["containers"][0]["image"];
+            ensure!(image.as_str().unwrap().starts_with(&registry), "{image}");
+            ensure!(e2e::kubernetes::condition(pod, "Ready")?["status"] == "True");
+            Ok(())
+        };
+        space.await_object("pod", pod, DEADLINE, was_pulled).unwrap();
+    }
+}
+
 fn only_the_release_key_verifies(published: &Published) {
     for repository in ["quorate/agent", "quorate/operator", "charts/quorate"] {
         published.verify_pushed("release", repository).unwrap();
@@ -257,7 +351,7 @@ fn samples_become_ready(space: &Namespace<'_>) {
         space.apply(sample).unwrap();
     }
     for sample in &samples {
-        // The group is the last document of its sample.
+        // The last document of a sample depends on the others.
         let group = sample.rsplit("\n---\n").next().unwrap();
         await_ready(space, &serde_saphyr::from_str(group).unwrap());
     }

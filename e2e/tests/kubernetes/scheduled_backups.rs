@@ -10,7 +10,7 @@ use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operat
 use e2e::program::release_program;
 use serde_json::{Value, json};
 
-const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: archive}, \
+pub(crate) const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: archive}, \
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 256Mi}}}}";
 
 /// A store of one member whose volume is deleted with it. After the first backup, the next one is scheduled far in the
@@ -26,7 +26,7 @@ fn manifest(change: impl FnOnce(&mut Value)) -> String {
         .to_string()
 }
 
-fn ask_for_backup(space: &Namespace<'_>, name: &str) {
+pub(crate) fn ask_for_backup(space: &Namespace<'_>, name: &str) {
     let backup = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup", "metadata": {"name": name},
         "spec": {"of": {"kind": "KvCluster", "name": "saved"}},
@@ -35,7 +35,7 @@ fn ask_for_backup(space: &Namespace<'_>, name: &str) {
 }
 
 /// Waits until a backup is in this state, and returns its status.
-fn await_state(space: &Namespace<'_>, name: &str, state: &str) -> Value {
+pub(crate) fn await_state(space: &Namespace<'_>, name: &str, state: &str) -> Value {
     let has_state = |backup: &Value| {
         ensure!(backup["status"]["state"] == state, "{}", backup["status"]);
         Ok(backup["status"].clone())

@@ -50,3 +50,32 @@ fn alerts_fire_on_a_hub_that_is_full_and_an_operator_that_cannot_work() {
     drop(operator);
     prometheus.await_alert("QuorateOperatorDown").unwrap();
 }
+
+#[test]
+fn alert_fires_on_a_kind_that_the_operator_cannot_watch() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "blind").unwrap();
+    for line in [
+        "create serviceaccount blind".to_owned(),
+        "create role lease --verb=get,list,create,update --resource=leases,tftpclusters,kvclusters,adchubs"
+            .to_owned(),
+        format!(
+            "create rolebinding lease --role=lease --serviceaccount={}:blind",
+            space.name()
+        ),
+    ] {
+        space.kubectl(&Vec::from_iter(line.split(' '))).unwrap();
+    }
+    let config = cluster
+        .kubectl(&["config", "view", "--minify", "--flatten", "-o=json"])
+        .unwrap();
+    let mut config: serde_json::Value = serde_json::from_str(&config).unwrap();
+    config["users"][0]["user"] =
+        json!({"token": space.kubectl(&["create", "token", "blind"]).unwrap().trim()});
+    let credentials = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(credentials.path(), config.to_string()).unwrap();
+    let operator = Operator::start_as(&space, Some(credentials.path())).unwrap();
+    let prometheus = Prometheus::start(&space, &operator).unwrap();
+    prometheus.await_alert("QuorateControllerStalled").unwrap();
+}

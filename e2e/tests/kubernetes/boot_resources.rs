@@ -1,0 +1,155 @@
+//! `BootProfile` and `BootDevice`: an installation runs once, whatever happens to its resource.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use anyhow::{Context, ensure};
+use e2e::eventually;
+use e2e::ipxe::{Ticket, request};
+use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator, TftpCluster, manifest};
+use serde_json::{Value, json};
+
+const SAMPLE: &str = include_str!("../../../crds/samples/bootdevice.yaml");
+
+/// The sample's machine, as iPXE names it.
+const MACHINE: &str = "52-54-00-12-34-56__";
+
+/// Waits until the device is ready and has this stage. Returns its status.
+pub(crate) fn await_stage(space: &Namespace<'_>, stage: &str) -> Value {
+    space
+        .await_condition("bootdevice", "web1", "Ready", DEADLINE)
+        .unwrap();
+    let has_stage = |device: &Value| {
+        ensure!(device["status"]["stage"] == stage, "{}", device["status"]);
+        Ok(device["status"].clone())
+    };
+    space
+        .await_object("bootdevice", "web1", DEADLINE, has_stage)
+        .unwrap()
+}
+
+/// Starts a group of one, and returns it with the address of its HTTP server.
+fn racks<'a>(space: &'a Namespace<'a>) -> (TftpCluster<'a>, String) {
+    let racks = manifest("TftpCluster", "racks", &json!({"replicas": 1, "http": {}}));
+    let racks = TftpCluster::apply(space, "racks", &racks).unwrap();
+    let ports = space.get("pod", "racks-0").unwrap()["spec"]["containers"][0]["ports"].clone();
+    let http = ports
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|port| port["name"] == "http");
+    let server = format!(
+        "{}:{}",
+        racks.address_of("racks-0").unwrap(),
+        http.unwrap()["containerPort"]
+    );
+    (racks, server)
+}
+
+fn apply(space: &Namespace<'_>, manifests: &str) {
+    space.apply(manifests).unwrap();
+    space
+        .await_condition("bootdevice", "web1", "Ready", DEADLINE)
+        .unwrap();
+}
+
+fn install(server: &str) {
+    let ticket = Ticket::select(server, MACHINE)
+        .unwrap()
+        .context("no installation is pending");
+    assert!(ticket.unwrap().confirm(server).unwrap());
+}
+
+#[test]
+fn device_installs_again_only_when_its_number_is_raised() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "installs").unwrap();
+    let operator = Operator::start(&space).unwrap();
+    let (_racks, server) = racks(&space);
+    apply(&space, SAMPLE);
+    let (_, answers) = request(
+        &server,
+        &format!("for/{MACHINE}/profiles/debian/preseed.cfg"),
+        &[],
+    )
+    .unwrap();
+    assert!(
+        answers.contains("hostname string web1") && answers.contains("/dev/sda"),
+        "{answers}"
+    );
+    install(&server);
+    await_stage(&space, "started");
+    let table = space.kubectl(&["get", "bootdevices"]).unwrap();
+    assert!(
+        table.contains("LAST BOOT") && table.contains("local, after debian (once)"),
+        "{table}"
+    );
+
+    let _operator = operator.restart(&space).unwrap();
+    space
+        .kubectl(&["delete", "bootdevice,bootprofile", "--all"])
+        .unwrap();
+    eventually("the group has dropped the profile", DEADLINE, || {
+        let profiles = space.exec("racks-0", &["quorate-agent", "profiles", "ls"])?;
+        ensure!(
+            !profiles.lines().any(|line| line.starts_with("debian")),
+            "{profiles}"
+        );
+        Ok(())
+    })
+    .unwrap();
+    apply(&space, SAMPLE);
+    assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
+    // The same machine under another name.
+    space.kubectl(&["delete", "bootdevice", "web1"]).unwrap();
+    space.apply(&SAMPLE.replace("web1", "renamed")).unwrap();
+    space
+        .await_condition("bootdevice", "renamed", "Ready", DEADLINE)
+        .unwrap();
+    assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
+    space.kubectl(&["delete", "bootdevice", "renamed"]).unwrap();
+
+    apply(&space, &SAMPLE.replace("installation: 1", "installation: 2"));
+    install(&server);
+    // A revert in Git.
+    apply(&space, SAMPLE);
+    assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
+}
+
+#[test]
+fn commands_work_in_a_pod_and_resources_leave_their_records_alone() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "by-hand").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let (racks, _) = racks(&space);
+    let kernel = std::fs::read(e2e::program::stock("vmlinuz", "linux-image-cloud-amd64").unwrap()).unwrap();
+    racks.put("linux", &kernel).unwrap();
+    let agent = |line: &str| {
+        let words = Vec::from_iter(["quorate-agent"].into_iter().chain(line.split(' ')));
+        space.exec("racks-0", &words).unwrap()
+    };
+    assert!(agent("status").contains("racks-0"));
+    assert!(agent("files ls").contains("linux"));
+    agent("config show");
+    agent("boot http://racks/linux --profile debian --device 52:54:00:12:34:56");
+    let before = (agent("profiles show debian"), agent("devices"));
+
+    // With the refused profile, the device would only wait.
+    let local = SAMPLE.replace("profile: debian\n  once: true", "profile: local");
+    space.apply(&local).unwrap();
+    for (kind, name) in [("bootprofile", "debian"), ("bootdevice", "web1")] {
+        let stalled = space
+            .await_status(kind, name, ("Stalled", "True"), DEADLINE)
+            .unwrap();
+        assert_eq!(stalled["reason"], "Refused", "{stalled}");
+    }
+    space
+        .kubectl(&["delete", "bootdevice,bootprofile", "--all"])
+        .unwrap();
+    let spec = json!({"cluster": {"name": "racks"}, "script": "#!ipxe\nexit\n"});
+    space.apply(&manifest("BootProfile", "later", &spec)).unwrap();
+    space
+        .await_condition("bootprofile", "later", "Ready", DEADLINE)
+        .unwrap();
+    assert_eq!((agent("profiles show debian"), agent("devices")), before);
+}

@@ -1,0 +1,129 @@
+//! A pod that has only the Secret of its `KvUser` uses the store with etcdctl, within its rights and while they last.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use anyhow::ensure;
+use e2e::eventually;
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, image, manifest};
+use serde_json::json;
+
+const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
+
+/// Starts a pod as the manual shows it. Its environment keeps the password that the Secret has now.
+fn application<'a>(space: &'a Namespace<'a>, name: &str) -> ClientPod<'a> {
+    let image = image("etcdctl").unwrap();
+    let pod = ClientPod::start_with(space, name, |pod| {
+        pod["volumes"] = json!([{"name": "kv", "secret": {"secretName": "shop"}}]);
+        let container = &mut pod["containers"][0];
+        container["image"] = json!(image);
+        container["envFrom"] = json!([{"secretRef": {"name": "shop"}}]);
+        container["volumeMounts"] = json!([{"name": "kv", "mountPath": "/etc/quorate/kv"}]);
+    });
+    pod.unwrap()
+}
+
+fn put(pod: &ClientPod<'_>, key: &str) -> anyhow::Result<String> {
+    pod.run(&[
+        "etcdctl",
+        "--command-timeout=20s",
+        "--dial-timeout=20s",
+        "put",
+        key,
+        "x",
+    ])
+}
+
+fn await_refusal(pod: &ClientPod<'_>) {
+    eventually("the password is refused", DEADLINE, || {
+        let outcome = format!("{:?}", put(pod, "/shop/a"));
+        ensure!(outcome.contains("authentication failed"), "{outcome}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+fn change(space: &Namespace<'_>, spec: &serde_json::Value) {
+    let patch = json!({"spec": spec}).to_string();
+    space
+        .kubectl(&["patch", "kvuser", "shop", "--type=merge", "-p", &patch])
+        .unwrap();
+    space
+        .await_condition("kvuser", "shop", "Ready", DEADLINE)
+        .unwrap();
+}
+
+#[test]
+fn pod_with_a_users_secret_writes_under_its_prefix_until_the_user_is_deleted() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "kv-user").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let store = KvCluster::apply(&space, "store", SAMPLE).unwrap();
+    space
+        .await_condition("kvuser", "shop", "Ready", DEADLINE)
+        .unwrap();
+    let old = application(&space, "old");
+    let url = old.run(&["sh", "-c", "echo -n $ETCDCTL_ENDPOINTS"]).unwrap();
+    assert!(url.starts_with("https://store."), "{url}");
+    assert_eq!(store.get().unwrap()["status"]["endpoints"][0]["url"], url);
+
+    eventually("a write", DEADLINE, || put(&old, "/shop/a")).unwrap();
+    let elsewhere = format!("{:#}", put(&old, "/bank/a").unwrap_err());
+    assert!(elsewhere.contains("permission denied"), "{elsewhere}");
+    let anonymous = old.run(&[
+        "sh",
+        "-c",
+        "unset ETCDCTL_USER ETCDCTL_PASSWORD; etcdctl get /shop/a",
+    ]);
+    assert!(
+        format!("{anonymous:?}").contains("user name is empty"),
+        "{anonymous:?}"
+    );
+    // This contacts each member by its pod's name, which the certificate must have.
+    old.run(&[
+        "etcdctl",
+        "--command-timeout=20s",
+        "endpoint",
+        "status",
+        "--cluster",
+    ])
+    .unwrap();
+
+    change(&space, &json!({"rotation": 1}));
+    let new = application(&space, "new");
+    put(&new, "/shop/a").unwrap();
+    put(&old, "/shop/a").unwrap();
+    change(&space, &json!({"overlapSeconds": 0}));
+    await_refusal(&old);
+    put(&new, "/shop/a").unwrap();
+
+    space.kubectl(&["delete", "kvuser", "shop"]).unwrap();
+    await_refusal(&new);
+    space.await_gone("secret", "shop", DEADLINE).unwrap();
+}
+
+#[test]
+fn user_takes_over_no_secret_and_closes_no_open_store() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "kv-user-refused").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let store = manifest("KvCluster", "store", &json!({"replicas": 1}));
+    let store = KvCluster::apply(&space, "store", &store).unwrap();
+    super::kv_access::keep(&space, "shop", &json!({"mine": "by hand"}));
+    let secret = space.get("secret", "shop").unwrap();
+    space.apply(SAMPLE.rsplit("\n---\n").next().unwrap()).unwrap();
+    let await_reason = |reason: &str| {
+        let has_reason = |user: &serde_json::Value| {
+            let stalled = e2e::kubernetes::condition(user, "Stalled")?;
+            ensure!(stalled["reason"] == reason, "{stalled}");
+            Ok(())
+        };
+        space
+            .await_object("kvuser", "shop", DEADLINE, has_reason)
+            .unwrap();
+    };
+    await_reason("StoreIsOpen");
+    store.change(&json!({"tokens": {}})).unwrap();
+    await_reason("NameTaken");
+    assert_eq!(space.get("secret", "shop").unwrap(), secret);
+}

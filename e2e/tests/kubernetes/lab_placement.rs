@@ -1,0 +1,130 @@
+//! Drains, nodes and zones: no eviction takes a quorum, and members that share a node move apart.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use e2e::eventually;
+use e2e::kubernetes::faults::{CordonedNode, CutPod};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, manifest};
+use serde_json::json;
+
+const PODS: [&str; 3] = ["settings-0", "settings-1", "settings-2"];
+
+fn store<'a>(space: &'a Namespace<'a>) -> KvCluster<'a> {
+    let spec = json!({"timing": "Edge", "drainSeconds": 0, "storage": {"type": "Ephemeral"}});
+    let store = KvCluster::apply(space, "settings", &manifest("KvCluster", "settings", &spec)).unwrap();
+    store.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
+    store
+}
+
+fn await_allowed(space: &Namespace<'_>, wanted: u64) {
+    let allows = |budget: &serde_json::Value| {
+        ensure!(
+            budget["status"]["disruptionsAllowed"] == wanted,
+            "{}",
+            budget["status"]
+        );
+        Ok(())
+    };
+    space
+        .await_object("poddisruptionbudget", "settings", DEADLINE, allows)
+        .unwrap();
+}
+
+#[test]
+fn budget_refuses_an_eviction_while_a_ready_member_is_cut_off() {
+    let cluster = Cluster::connect().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "budget").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let settings = store(&space);
+    let client = ClientPod::start(&space, "client", None).unwrap();
+    await_allowed(&space, 1);
+    let leader = settings.leader().unwrap();
+    let followers = Vec::from_iter(PODS.into_iter().filter(|pod| *pod != leader));
+
+    let cut = CutPod::cut(&space, followers[0]).unwrap();
+    await_allowed(&space, 0);
+    let refusal = format!("{:#}", space.evict(followers[1]).unwrap_err());
+    assert!(refusal.contains("disruption budget"), "{refusal}");
+    client.key("settings", "colour", Some("red")).unwrap();
+
+    drop(cut);
+    await_allowed(&space, 1);
+    space.evict(followers[1]).unwrap();
+}
+
+#[test]
+fn members_on_one_node_are_reported_and_move_apart() {
+    let cluster = Cluster::connect().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "crowded").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let settings = store(&space);
+    let client = ClientPod::start(&space, "client", Some(&settings.node_of(PODS[0]).unwrap())).unwrap();
+    client.key("settings", "colour", Some("red")).unwrap();
+
+    let cordoned = CordonedNode::cordon(&cluster, &settings.node_of(PODS[2]).unwrap()).unwrap();
+    await_allowed(&space, 1);
+    space.evict(PODS[2]).unwrap();
+    settings.await_reason("Degraded", "SharedNode", DEADLINE).unwrap();
+    let healthy = space
+        .await_status("kvcluster", "settings", ("Healthy", "False"), DEADLINE)
+        .unwrap();
+    assert_eq!(healthy["reason"], "Degraded", "{healthy}");
+
+    drop(cordoned);
+    settings.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
+    let nodes = BTreeSet::from(PODS.map(|pod| settings.node_of(pod).unwrap()));
+    assert_eq!(nodes.len(), 3, "{nodes:?}");
+    assert_eq!(client.key("settings", "colour", None).unwrap(), "red");
+}
+
+/// Gives each node a zone of its own name, until it is dropped.
+struct Zones<'a>(&'a Cluster);
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+impl<'a> Zones<'a> {
+    fn label(cluster: &'a Cluster) -> Self {
+        for node in cluster.nodes().unwrap() {
+            cluster
+                .kubectl(&["label", "--overwrite", "node", &node, &format!("{ZONE}={node}")])
+                .unwrap();
+        }
+        Self(cluster)
+    }
+}
+
+impl Drop for Zones<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.kubectl(&["label", "nodes", "--all", &format!("{ZONE}-")]) {
+            eprintln!("{error:#}");
+        }
+    }
+}
+
+#[test]
+fn leadership_moves_into_the_preferred_zone() {
+    let cluster = Cluster::connect().unwrap();
+    Operator::define(&cluster).unwrap();
+    let _zones = Zones::label(&cluster);
+    let space = Namespace::new(&cluster, "zones").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let settings = store(&space);
+    let leader = settings.leader().unwrap();
+    let other = PODS.into_iter().find(|pod| *pod != leader).unwrap();
+    let uids = PODS.map(|pod| settings.uid(pod).unwrap());
+
+    settings
+        .change(&json!({"preferredLeaderZone": settings.node_of(other).unwrap()}))
+        .unwrap();
+    eventually("the member in that zone leads", DEADLINE, || {
+        let leader = settings.leader()?;
+        ensure!(leader == other, "{leader} leads");
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(PODS.map(|pod| settings.uid(pod).unwrap()), uids);
+}
