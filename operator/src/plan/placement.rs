@@ -20,17 +20,13 @@ fn of_members(group: &Validated, observed: &Observed) -> Verdict {
 
 /// The members' verdict, with what their nodes and zones add.
 pub(crate) fn verdict(group: &Validated, observed: &Observed) -> Verdict {
-    let placed = observed
-        .pods
-        .values()
-        .filter(|pod| !pod.is_terminating)
-        .filter_map(|pod| {
-            Some(Placement {
-                member: &pod.name,
-                node: pod.node.as_deref()?,
-                zone: pod.zone.as_deref(),
-            })
-        });
+    let placed = observed.pods.values().filter_map(|pod| {
+        Some(Placement {
+            member: &pod.name,
+            node: pod.node.as_deref()?,
+            zone: pod.zone.as_deref(),
+        })
+    });
     let mut verdict = of_members(group, observed);
     verdict.add_placement(&Vec::from_iter(placed), observed.zones);
     verdict
