@@ -216,8 +216,24 @@ impl Hub {
             .map(|(link, _)| *link)
             .collect();
         for link in due {
-            self.order_claim(link);
+            // A claim that is proposed before the old session is released would get a new SID, and might be applied
+            // after the release.
+            match self.has_live_session(link) {
+                true => self.refused(link, Refusal::CidTaken),
+                false => self.order_claim(link),
+            }
         }
+    }
+
+    /// Whether the client ID of a waiting login still has a connected user.
+    fn has_live_session(&self, link: LinkId) -> bool {
+        let Some(Client::Claiming { claim, .. }) = self.clients.get(&link) else {
+            return false;
+        };
+        self.replica.local(|state| {
+            let own = state.user_by_cid(&claim.cid);
+            own.is_some_and(|user| user.orphan_until().is_none())
+        })
     }
 
     pub(super) fn ended(&mut self, link: LinkId, departure: Departure) {
