@@ -160,4 +160,9 @@ fn a_bot_alone_reads_its_calls_until_its_token_is_revoked() {
     hears(&mut ann, &format!("IQUI {bot}"));
     assert_eq!([get(&sky).status, get(&other).status], [401, 200]);
     ask(&mut ann, "!weather Oslo", "There is no command");
+
+    // A new token leaves the bot's commands as they are.
+    group.succeed(&["tokens", "revoke", "bot-dice"]).unwrap();
+    group.succeed(&["adc", "bot", "add", "Dice"]).unwrap();
+    assert!(group.succeed(&["adc", "bot", "ls"]).unwrap().contains("!roll"));
 }

@@ -152,3 +152,18 @@ fn bans_in_uhubs_database_are_imported_once_and_an_empty_table_is_no_error() {
         assert!(refusal(group.adc_port(), &AdcIdentity::new(nick)).contains(status));
     }
 }
+
+#[test]
+fn import_in_two_commands_makes_no_banned_nick_an_owner() {
+    let group = start(json!({}));
+    let import = |line: &str| {
+        let file = group.scratch().join("users.conf");
+        fs::write(&file, line).unwrap();
+        group.succeed(&["adc", "import", &file.to_string_lossy()])
+    };
+    eventually("an import", DEADLINE, || import("ban_nick evil")).unwrap();
+    import("admin evil secret").unwrap_err();
+    assert!(refusal(group.adc_port(), &AdcIdentity::new("evil")).contains("ISTA 231"));
+    import("admin boss secret").unwrap();
+    import("ban_nick boss").unwrap_err();
+}

@@ -149,7 +149,23 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
         &format!("{} etcdctl get k", etcdctl("stranger")),
         "permission denied",
     )?;
-    check_monitoring(&group, &metrics)
+    check_monitoring(&group, &metrics)?;
+    check_changes(&group, &file("revoked.der"))
+}
+
+/// The allowed names can be applied, and a revocation list that cannot be used makes the group degraded.
+fn check_changes(group: &Group, revoked: &Path) -> anyhow::Result<()> {
+    let file = group.scratch().join("names.json");
+    let names = json!({"service": {"kind": "kv", "allowedClientHostnames": ["other.example", "127.0.0.1"]}});
+    fs::write(&file, names.to_string())?;
+    group.succeed(&["config", "apply", &file.to_string_lossy(), "--yes"])?;
+    fs::write(revoked, "no list")?;
+    eventually("the verdict names the list", DEADLINE, || {
+        let status = group.command(&["status", "--check"])?;
+        let said = String::from_utf8_lossy(&status.stdout);
+        ensure!(status.status.code() == Some(4) && said.contains("revoked.der"), "{said}");
+        Ok(())
+    })
 }
 
 /// Checks the plain ports of a group that has had one put.

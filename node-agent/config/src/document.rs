@@ -121,7 +121,7 @@ pub fn warnings(
     kind: ServiceKind,
     service_check: ServiceCheck,
 ) -> anyhow::Result<Vec<String>> {
-    let anywhere: MemberConfig = crate::file::typed(placeholder(kind))?;
+    let anywhere: MemberConfig = crate::file::typed(any_machine(kind))?;
     service_check(
         &Effective::of(&anywhere, Some(group), &Writers::default(), Part::Member)?,
         false,
@@ -129,9 +129,20 @@ pub fn warnings(
     .refuse_flaw()
 }
 
+/// A made-up member that has every setting of a machine that an option of the group may require. The real members check
+/// that they have it too.
+fn any_machine(kind: ServiceKind) -> Value {
+    let mut member = placeholder(kind);
+    if kind == ServiceKind::Kv {
+        member["service"]["tls"] = serde_json::json!({"certFile": "cert.pem", "keyFile": "key.pem"});
+        member["service"]["clientCaFile"] = "ca.pem".into();
+    }
+    member
+}
+
 /// Parses the group's options in `fields`, with made-up settings in place of the machine's.
 fn typed(fields: &Value, kind: ServiceKind) -> anyhow::Result<MemberConfig> {
-    let mut whole = placeholder(kind);
+    let mut whole = any_machine(kind);
     for (name, value) in fields.as_object().into_iter().flatten() {
         if name == "service" {
             for (name, value) in value.as_object().context("field service: it must be an object")? {

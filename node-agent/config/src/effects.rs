@@ -7,16 +7,18 @@ use serde_json::Value;
 
 use crate::writers::SOURCES;
 
-/// The options of a boot server that decide who may read a file.
-pub(super) const READ_RULES: [&str; 4] = [NAMES, MAP_FILE, USERS, "service.ignoreCase"];
+/// The options that decide who may read a file or a key. Edge caches inherit them.
+pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignoreCase", CLIENT_HOSTS];
 
 pub(super) const NAMES: &str = "service.names";
 const TOKENS: &str = "service.tokensFile";
 const USERS: &str = "service.usersFile";
+const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
 /// What happens when an option is no longer set.
-const WHEN_UNSET: [(&str, &str); 9] = [
+const WHEN_UNSET: [(&str, &str); 10] = [
+    (CLIENT_HOSTS, "admits every certificate of the client CA"),
     (
         "service.userTokenSeconds",
         "makes users' tokens without an expiry valid again",
@@ -38,7 +40,7 @@ pub(super) fn restricts_access(config: &GroupConfig) -> bool {
 
 /// Names each option and rule that keeps some clients from some data. Backups store these texts, so they must not change.
 pub(super) fn restrictions(config: &GroupConfig) -> BTreeSet<String> {
-    let options = [TOKENS, REGISTERED_ONLY, MAP_FILE]
+    let options = [TOKENS, REGISTERED_ONLY, MAP_FILE, CLIENT_HOSTS]
         .into_iter()
         .filter(|option| config.options.contains_key(*option));
     options
@@ -194,6 +196,7 @@ mod tests {
                 true,
                 "turns authentication by tokens off",
             ),
+            (CLIENT_HOSTS, json!(["a.example"]), true, "admits every certificate of the client CA"),
             (
                 "service.userTokenSeconds",
                 json!(60),

@@ -189,7 +189,7 @@ impl Port {
             Protocol::ProxyDhcp => (PROBE_MODE.to_owned(), PROBE_RESPONSE),
             Protocol::Http => http("OPTIONS *"),
             // A linearizable read.
-            Protocol::Store => http("GET /readyz"),
+            Protocol::Store => http("GET /readyz?exclude=group"),
             Protocol::Adc => ("HSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
             Protocol::ProxiedAdc => ("PROXY UNKNOWN\r\nHSUP ADBASE ADTIGR\n".to_owned(), "ISUP "),
         }

@@ -22,6 +22,8 @@ use super::{Inputs, Member, Started, serve, start_node};
 use gauges::Gauges;
 
 const TOKENS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The part of the member's health that the client ports' TLS files make up.
+const TLS_FILES: &str = "client TLS files";
 
 /// Starts the node and prepares the service.
 pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
@@ -56,7 +58,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let (state, member_address, limits) = (replica.clone(), kv.member_listen, live.clone());
     heap::give_large_blocks_back();
     let served = serve(Kv::serve_with(options, live, replica.clone(), member.until));
-    let (running, checked) = (shown.clone(), check_tokens_file(config.clone(), shown.clone()));
+    let (running, checked) = (shown.clone(), check_access_files(config.clone(), shown.clone()));
     let started = Started {
         node,
         config,
@@ -91,10 +93,14 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
 }
 
 /// Keeps the access alarm raised while the member's own tokens file is invalid. The group refuses to store such a file, so
-/// the service never sees it.
-async fn check_tokens_file(config: LiveConfig, shown: StatusHandle) -> Infallible {
+/// the service never sees it. Also shows in the verdict that a revocation list or a certificate is not in force.
+async fn check_access_files(config: LiveConfig, shown: StatusHandle) -> Infallible {
     loop {
         tokio::time::sleep(TOKENS_CHECK_INTERVAL).await;
+        match shown.certificate_alarm() {
+            Some(alarm) => config.node().health().trouble(TLS_FILES, alarm),
+            None => config.node().health().well(TLS_FILES),
+        }
         if let ServiceSettings::Kv(own) = &config.own().service {
             let file = own.tokens_file.clone();
             let check = move || load_tokens(file.as_deref().filter(|file| file.exists())?.into()).err();

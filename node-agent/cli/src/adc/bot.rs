@@ -21,7 +21,7 @@ pub(super) enum Command {
     Ls,
     /// Add a bot, and print its token. The token cannot be shown again.
     ///
-    /// If the token of an existing bot was revoked, this replaces the bot and prints a new one.
+    /// If the token of an existing bot was revoked, this prints a new one. Without options, the bot keeps its commands.
     Add(Profile),
     /// Replace a bot's description and commands. Its token stays.
     Set(Profile),
@@ -84,9 +84,8 @@ pub(super) async fn run(leader: &Leader, command: Command, json: bool) -> anyhow
 
 /// Creates the token last, so that a failure leaves no valid one behind, and the command can be repeated.
 async fn add(leader: &Leader, profile: Profile) -> anyhow::Result<String> {
-    let name = token_of(leader, &profile.nick)
-        .await?
-        .unwrap_or_else(|| token_name(&profile.nick));
+    let known = find(leader, &profile.nick).await?;
+    let name = known.as_ref().map_or_else(|| token_name(&profile.nick), |bot| bot.token.clone());
     let listed = leader
         .ask(|client, _| async move { client.tokens().await })
         .await?;
@@ -94,7 +93,9 @@ async fn add(leader: &Leader, profile: Profile) -> anyhow::Result<String> {
         listed.iter().all(|token| token.name != name),
         "the token {name} exists: change the bot with `adc bot set`, or run `tokens revoke {name}` first to get a new token"
     );
-    put(leader, &profile.with_token(name.clone())).await?;
+    if known.is_none() || !profile.commands.is_empty() || !profile.description.is_empty() {
+        put(leader, &profile.with_token(name.clone())).await?;
+    }
     Ok(format!(
         "{}\n",
         tokens::create(leader, name, TokenScope::Bot).await?
@@ -102,9 +103,9 @@ async fn add(leader: &Leader, profile: Profile) -> anyhow::Result<String> {
 }
 
 async fn set(leader: &Leader, profile: Profile) -> anyhow::Result<HubDone> {
-    let token = token_of(leader, &profile.nick).await?;
-    let token = token.with_context(|| format!("there is no bot {}", profile.nick))?;
-    put(leader, &profile.with_token(token)).await
+    let known = find(leader, &profile.nick).await?;
+    let known = known.with_context(|| format!("there is no bot {}", profile.nick))?;
+    put(leader, &profile.with_token(known.token)).await
 }
 
 async fn put(leader: &Leader, bot: &HubBot) -> anyhow::Result<HubDone> {
@@ -113,15 +114,13 @@ async fn put(leader: &Leader, bot: &HubBot) -> anyhow::Result<HubDone> {
         .await
 }
 
-/// The name of the token of an existing bot.
-async fn token_of(leader: &Leader, nick: &str) -> anyhow::Result<Option<String>> {
+async fn find(leader: &Leader, nick: &str) -> anyhow::Result<Option<HubBot>> {
     let bots: Vec<HubBot> = leader
         .ask(|client, _| async move { client.hub_list("bots").await })
         .await?;
     let mut bots = bots.into_iter();
     Ok(bots
-        .find(|bot| fold_nick(&bot.nick, false) == fold_nick(nick, false))
-        .map(|bot| bot.token))
+        .find(|bot| fold_nick(&bot.nick, false) == fold_nick(nick, false)))
 }
 
 /// The name for a new bot's token. A digest tells nicks apart whose other characters a name cannot have.

@@ -71,13 +71,13 @@ fn read_user(found: &mut Found, nick: &str, entry: &Table, levels: Levels) -> Re
     Ok(())
 }
 
-/// A ban lasts `time` seconds from `start`, or for ever if `time` is negative.
+/// A ban lasts `time` seconds from `start`, or for ever if it is marked `permanent` or `time` is negative.
 fn read_ban(found: &mut Found, entry: &Table) -> Result<(), String> {
     let (start, time) = entry
         .number("start")
         .zip(entry.number("time"))
         .ok_or("the ban has no time")?;
-    let until = (time >= 0).then(|| start.saturating_add(time));
+    let until = (time >= 0 && !entry.is_set("permanent")).then(|| start.saturating_add(time));
     let part = |name| entry.text(name).map(|text| text.filter(|text| !text.is_empty()));
     if let Some(nick) = part("nick")? {
         found.add_ban(format!("nick:{}", unescape(nick)), until);

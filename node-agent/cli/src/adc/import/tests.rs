@@ -109,6 +109,7 @@ fn luadchs_tables_give_accounts_by_level_and_bans_with_their_times() {
             [ 1 ] = { nick = "pest", cid = "", ip = "192.0.2.7", start = 900, time = -60 },
             [ 2 ] = { nick = "noisy", start = 900, time = 160.0 },
             [ 3 ] = { nick = "forgiven", start = 900, time = 60 },
+            [ 4 ] = { nick = "lasting", start = 900, time = 0, permanent = true },
         }
         return bans"#;
     check(
@@ -119,6 +120,7 @@ fn luadchs_tables_give_accounts_by_level_and_bans_with_their_times() {
             registered "ann" "1234"
             ban nick:pest
             ban 192.0.2.7
+            ban nick:lasting
             ban nick:noisy for 60 s
             left out: FILE, entry 1: dummy is Luadch's sample account, whose password is public
             left out: FILE, entry 2: Luadch uses a later entry for ann

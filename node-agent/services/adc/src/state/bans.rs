@@ -188,7 +188,7 @@ impl AdcState {
     }
 
     /// Whether a ban of this folded nick is stored.
-    pub(super) fn has_nick_ban(&self, folded: &str) -> bool {
+    pub(crate) fn has_nick_ban(&self, folded: &str) -> bool {
         self.bans.with(Key::Nick(folded.to_owned())).next().is_some()
     }
 

@@ -58,6 +58,10 @@ impl Upstream for EdgeCache {
         self.cache.id()
     }
 
+    fn is_connected(&self) -> bool {
+        self.cache.trouble().is_none()
+    }
+
     fn tokens(&self) -> Option<Arc<TokensCopy>> {
         self.tokens.get()
     }

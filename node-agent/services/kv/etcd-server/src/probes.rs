@@ -28,6 +28,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a health `Watch` makes a read.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
+const CUT_OFF: &str = "this edge cache does not reach its group";
+
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Whether a path is one for monitoring, over HTTP or gRPC. Its response holds none of the store's data.
@@ -179,7 +181,9 @@ async fn run_checks(service: &EtcdService, checks: &[Check], query: Query<'_>) -
         if query.has("exclude", name) {
             continue;
         }
+        // An edge cache exists to serve while it is cut off, so its own probe and its load balancer exclude that.
         let fault = check.fault(service).await;
+        let fault = fault.filter(|why| *why != CUT_OFF || !query.has("exclude", "group"));
         all_pass &= fault.is_none();
         list += &fault.map_or_else(
             || format!("[+]{name} ok\n"),
@@ -210,7 +214,7 @@ async fn read_fault(service: &EtcdService) -> Option<(&'static str, &'static str
         return Some(("NO ACCESS RULES", "no access rules"));
     }
     if service.handles.cluster.is_edge_cache() {
-        return None;
+        return service.handles.cluster.is_cut_off().then_some(("RAFT NO LEADER", CUT_OFF));
     }
     let read = service
         .handles

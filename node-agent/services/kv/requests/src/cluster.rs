@@ -3,7 +3,7 @@
 mod peer_server;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::access::Authenticator;
 use crate::peer::{self, PeerRequest, PeerResponse};
+use crate::upstream::Upstream;
 pub use peer_server::PeerServer;
 
 /// The etcd version that members report. Kubernetes uses it to detect features.
@@ -27,7 +28,8 @@ pub struct Cluster {
     replica: Replica<KvState>,
     authenticator: Authenticator,
     client_port: u16,
-    is_edge_cache: bool,
+    /// Only an edge cache has one.
+    upstream: Option<Arc<dyn Upstream>>,
     /// The endpoint that each current member has reported last.
     known: Mutex<BTreeMap<NodeId, ClientEndpoint>>,
 }
@@ -46,13 +48,13 @@ impl Cluster {
         replica: Replica<KvState>,
         authenticator: Authenticator,
         client_port: u16,
-        is_edge_cache: bool,
+        upstream: Option<Arc<dyn Upstream>>,
     ) -> Self {
         Self {
             replica,
             authenticator,
             client_port,
-            is_edge_cache,
+            upstream,
             known: Mutex::new(BTreeMap::new()),
         }
     }
@@ -66,7 +68,13 @@ impl Cluster {
     /// Whether this process is an edge cache and not a member.
     #[must_use]
     pub const fn is_edge_cache(&self) -> bool {
-        self.is_edge_cache
+        self.upstream.is_some()
+    }
+
+    /// Whether this process is an edge cache that does not reach its group.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.upstream.as_ref().is_some_and(|upstream| !upstream.is_connected())
     }
 
     /// The leader, if this member leads or is in contact with the one that does.

@@ -161,7 +161,7 @@ pub fn start(
         barrier.clone(),
         writes.clone(),
         authenticator.clone(),
-        upstream,
+        upstream.clone(),
     );
     let history = Arc::new(MvccHistory::new(
         barrier.clone(),
@@ -199,7 +199,7 @@ pub fn start(
             replica.clone(),
             authenticator.clone(),
             settings.client_port,
-            is_edge_cache,
+            upstream,
         ),
         writes,
         history,

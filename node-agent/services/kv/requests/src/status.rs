@@ -73,6 +73,12 @@ impl StatusHandle {
         }
     }
 
+    /// Why a changed certificate, client CA or revocation list is not in force; `None` if all are.
+    #[must_use]
+    pub fn certificate_alarm(&self) -> Option<String> {
+        self.authenticator()?.certificate_alarm()
+    }
+
     pub(crate) fn authenticator(&self) -> Option<&Authenticator> {
         self.0.get().map(|(_, authenticator)| authenticator)
     }

@@ -14,6 +14,9 @@ pub trait Upstream: Send + Sync {
     /// The ID under which the group tracks this edge cache's offline writes; 0 while it has none.
     fn cache_id(&self) -> NodeId;
 
+    /// Whether the feed from the group works.
+    fn is_connected(&self) -> bool;
+
     /// The cached copy of the group's tokens; `None` until a member has sent one.
     fn tokens(&self) -> Option<Arc<TokensCopy>>;
 

@@ -297,3 +297,17 @@ async fn own_tokens_file_of_a_cache_only_narrows_its_groups() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_of_a_cache_fails_while_it_is_cut_off() {
+    let (mut group, cache) = with_cache().await;
+    eventually("the cache is healthy", async || {
+        group.ask(cache, "GET", "/health", "").await.status == 200
+    })
+    .await;
+    stop_members(&mut group).await;
+    eventually("the cache is not healthy", async || {
+        group.ask(cache, "GET", "/health", "").await.status == 503
+    })
+    .await;
+}

@@ -84,6 +84,8 @@ impl HubAdmin {
                 "the hub has this account with another password or class".to_owned()
             } else if self.read(|state| state.bot(&user.nick).is_some()) {
                 "a bot has this nick".to_owned()
+            } else if user.class == Class::Owner && self.read(|state| state.has_nick_ban(&key)) {
+                "this nick is banned, and no ban would keep out an owner".to_owned()
             } else if accounts.len() == room {
                 "accountsMax is reached".to_owned()
             } else {
@@ -96,6 +98,10 @@ impl HubAdmin {
                 .push(format!("account {}: {conflict}", user.nick));
         }
         Ok(accounts)
+    }
+
+    fn is_owner(&self, folded_nick: &str) -> bool {
+        self.read(|state| state.account(folded_nick).is_some_and(|account| account.class == Class::Owner))
     }
 
     fn new_bans(&self, targets: &[String], imported: &mut Imported) -> Vec<BanTarget> {
@@ -120,6 +126,10 @@ impl HubAdmin {
             });
             match target {
                 Ok(target) if known.contains(&target) => imported.unchanged += 1,
+                Ok(BanTarget::Nick(nick)) if self.is_owner(&nick) => {
+                    let why = "this nick is an owner, whom no ban keeps out: remove the account first";
+                    imported.conflicts.push(format!("ban {text}: {why}"));
+                }
                 Ok(_) if bans.len() == room => {
                     imported.conflicts.push(format!("ban {text}: bansMax is reached"))
                 }

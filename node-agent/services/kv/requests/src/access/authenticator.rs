@@ -456,8 +456,12 @@ impl Authenticator {
     pub(crate) fn alarm(&self) -> Option<String> {
         let tokens = self.tokens.borrow().as_ref().and_then(Reloadable::alarm);
         let tokens = tokens.or_else(|| self.file_alarm.borrow().clone());
-        let own = tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm));
+        let own = tokens.or_else(|| self.certificate_alarm());
         own.or_else(|| self.upstream.as_ref()?.tokens_alarm())
+    }
+
+    pub(crate) fn certificate_alarm(&self) -> Option<String> {
+        self.certificate.as_ref().and_then(Certificate::alarm)
     }
 
     /// The section on tokens and TLS for the status page.

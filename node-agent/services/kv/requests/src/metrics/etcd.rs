@@ -284,12 +284,12 @@ fn gauges(handles: &Handles) -> [(&'static str, &'static str, u64); 11] {
         (
             "etcd_server_has_leader",
             "1 if the member has a leader.",
-            leader.is_some().into(),
+            (leader.is_some() && !handles.cluster.is_cut_off()).into(),
         ),
         (
             "etcd_server_is_leader",
             "1 if the member leads.",
-            (leader == Some(replica.id())).into(),
+            (leader == Some(replica.id()) && !handles.cluster.is_edge_cache()).into(),
         ),
         (
             "etcd_server_is_learner",
