@@ -73,6 +73,8 @@ fn issue(
     member.distinguished_name.push(DnType::CommonName, name);
     member.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     member.extended_key_usages = uses;
+    // Successive CAs have one name, and OpenSSL tells them apart only by this. Its strict mode requires it.
+    member.use_authority_key_identifier_extension = true;
     let end = rotation::end(&ca.certificate).unwrap_or(now);
     valid(&mut member, now, end.min(now.saturating_add(MEMBERS_SECONDS)));
     let key = KeyPair::generate()?;

@@ -548,14 +548,16 @@ fn hibernates(report: &Report<'_>) -> String {
 fn paused(report: &Report<'_>) -> ConditionValue {
     if report.group.is_paused {
         let pending = match report.plan.progress.pending() {
-            None => "nothing is pending".to_owned(),
+            None => "nothing is pending in its spec".to_owned(),
             Some((_, why)) => format!("pending: {why}"),
         };
         return ConditionValue::new(
             "Paused",
             true,
             "PausedByAnnotation",
-            format!("the operator changes nothing while quorate.dev/pause is \"true\"; {pending}"),
+            format!(
+                "the operator changes nothing while quorate.dev/pause is \"true\"; {pending}. Changes of its Secrets, users and devices wait too, even revocations"
+            ),
         );
     }
     ConditionValue::new(

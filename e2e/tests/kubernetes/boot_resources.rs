@@ -116,6 +116,38 @@ fn device_installs_again_only_when_its_number_is_raised() {
 }
 
 #[test]
+fn installation_is_disarmed_while_its_edit_is_held_back_or_its_profile_is_gone() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "held-back").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let (_racks, server) = racks(&space);
+    let await_disarmed = || {
+        eventually("the installation is disarmed", DEADLINE, || {
+            ensure!(Ticket::select(&server, MACHINE)?.is_none(), "it is armed");
+            Ok(())
+        })
+        .unwrap();
+    };
+    apply(&space, SAMPLE);
+    let mistyped = SAMPLE
+        .replace("34:56", "34:57")
+        .replace("profile: debian", "profile: debain");
+    space.apply(&mistyped).unwrap();
+    await_disarmed();
+
+    apply(&space, SAMPLE);
+    assert!(Ticket::select(&server, MACHINE).unwrap().is_some());
+    space.kubectl(&["delete", "bootprofile", "debian"]).unwrap();
+    await_disarmed();
+    space
+        .await_status("bootdevice", "web1", ("Ready", "False"), DEADLINE)
+        .unwrap();
+    apply(&space, SAMPLE);
+    install(&server);
+}
+
+#[test]
 fn commands_work_in_a_pod_and_resources_leave_their_records_alone() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();

@@ -41,6 +41,21 @@ fn await_refusal(pod: &ClientPod<'_>) {
     .unwrap();
 }
 
+/// Python's `ssl` verifies in this way.
+fn openssl_verifies_strictly(space: &Namespace<'_>) {
+    let place = tempfile::tempdir().unwrap();
+    for (secret, key) in [("shop", "ca.crt"), ("store-server-tls", "tls.crt")] {
+        let template = format!("-o=go-template={{{{index .data \"{key}\" | base64decode}}}}");
+        let pem = space.kubectl(&["get", "secret", secret, &template]).unwrap();
+        std::fs::write(place.path().join(key), pem).unwrap();
+    }
+    let mut openssl = std::process::Command::new("openssl");
+    openssl
+        .args(["verify", "-x509_strict", "-CAfile", "ca.crt", "tls.crt"])
+        .current_dir(place.path());
+    e2e::kubernetes::run(openssl, None).unwrap();
+}
+
 fn change(space: &Namespace<'_>, spec: &serde_json::Value) {
     let patch = json!({"spec": spec}).to_string();
     space
@@ -66,6 +81,7 @@ fn pod_with_a_users_secret_writes_under_its_prefix_until_the_user_is_deleted() {
     assert!(url.starts_with("https://store."), "{url}");
     assert_eq!(store.get().unwrap()["status"]["endpoints"][0]["url"], url);
 
+    openssl_verifies_strictly(&space);
     eventually("a write", DEADLINE, || put(&old, "/shop/a")).unwrap();
     let elsewhere = format!("{:#}", put(&old, "/bank/a").unwrap_err());
     assert!(elsewhere.contains("permission denied"), "{elsewhere}");

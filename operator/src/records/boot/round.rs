@@ -80,7 +80,8 @@ impl<'a> Round<'a> {
             return Ok(true);
         }
         let usable = self.profiles(profiles).await?;
-        self.devices(devices, &known, &usable).await?;
+        let described = BTreeSet::from_iter(profiles.iter().map(|profile| profile.name_any()));
+        self.devices(devices, &known, (&usable, &described)).await?;
         Ok(self.has_more)
     }
 
@@ -162,21 +163,26 @@ impl<'a> Round<'a> {
         Ok(boot::of_profile(progress))
     }
 
+    /// `described` has the profiles that have a resource, whether or not they are `usable`.
     async fn devices(
         &mut self,
         resources: &[Arc<Decoded<BootDevice>>],
         known: &BTreeMap<String, admin::BootDevice>,
-        usable: &BTreeSet<String>,
+        (usable, described): (&BTreeSet<String>, &BTreeSet<String>),
     ) -> Result<(), ClientError> {
         let (mut requests, mut updates) = (Vec::new(), Vec::new());
         for resource in resources {
             let (name, mut standing) = (resource.name_any(), whole(resource).err());
-            let record = known.get(&name);
+            let (record, mut is_in_force) = (known.get(&name), false);
             if let Some(device) = resource.whole() {
                 let declared = declared_device(device, &self.link.group_id);
-                let request = Request::Device(name, declared.digest.clone());
-                if let Some(record) = record.filter(|record| digest_of(record) == Some(&declared.digest)) {
-                    standing = Some(boot::of_device(record));
+                let request = Request::Device(name.clone(), declared.digest.clone());
+                let has_profile = usable.contains(&declared.profile) || described.contains(&declared.profile);
+                let is_current = |record: &&admin::BootDevice| {
+                    digest_of(record) == Some(&declared.digest) && (has_profile || !is_armed(record))
+                };
+                if let Some(record) = record.filter(is_current) {
+                    (standing, is_in_force) = (Some(boot::of_device(record)), true);
                 } else if !usable.contains(&declared.profile) {
                     standing = Some(Standing::Pending(
                         "WaitingForProfile",
@@ -188,12 +194,18 @@ impl<'a> Round<'a> {
                     requests.push((request, Some(declared)));
                 }
             }
+            // The record of an edit that is held back may name a machine that must not be installed. The installation
+            // can start again once the edit is in force.
+            if standing.is_some() && !is_in_force && record.is_some_and(is_armed) {
+                requests.push((Request::ReleaseDevice(name), None));
+            }
             if let Some(standing) = standing.filter(|_| updates.len() < CHANGES_MAX) {
                 updates.extend(Update::of(resource, standing, |status| {
                     boot::show(status, record)
                 }));
             }
         }
+        requests.retain(|(request, _)| !self.refusals.0.contains_key(request));
         self.has_more |= !requests.is_empty();
         self.send(requests).await?;
         let is_full = updates.len() == CHANGES_MAX;
@@ -232,6 +244,14 @@ impl<'a> Round<'a> {
 
 fn digest_of(device: &admin::BootDevice) -> Option<&String> {
     device.declaration.as_ref()?.digest.as_ref()
+}
+
+/// Whether a resource's installation would start if its machine booted now.
+fn is_armed(device: &admin::BootDevice) -> bool {
+    let assignment = device.assignment.as_ref();
+    digest_of(device).is_some()
+        && assignment.is_some_and(|own| own.once && own.started_unix_ms.is_none())
+        && device.progress().0 != "waiting"
 }
 
 /// Tells the refusal of one request from a failure that ends the round.

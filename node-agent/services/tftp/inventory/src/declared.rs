@@ -3,7 +3,7 @@
 //! The group remembers which installation each resource has asked for, also after the resource is gone. So the same
 //! manifests never install again, whatever Kubernetes has forgotten. Nothing that was made by hand is taken over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -16,6 +16,9 @@ use crate::{
 /// After a restore, the resources that arrive within this many milliseconds of the first one may be older than the
 /// disaster. Applying the log depends on it.
 const REAPPLIED_WITHIN_MS: u64 = 60 * 60 * 1000;
+
+/// Maximum number of identifiers in [`Declarations::retired`]. Applying the log depends on it.
+const RETIRED_MAX: usize = 100_000;
 
 /// A change of what resources own. It is stored on disk, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +64,8 @@ pub struct Declarations {
     pub(crate) profiles: BTreeMap<ProfileName, String>,
     /// [`Inventory::restored_at`] as a declaration last saw it, and the time of the first one that saw it.
     restore: (u64, u64),
+    /// The identifiers that edits have taken from installed devices. Their machines may still exist.
+    retired: BTreeSet<Device>,
 }
 
 /// What the group remembers of a device's resource.
@@ -88,6 +93,14 @@ enum Decision {
     Hold,
     /// The installation is used up, so the machine boots its disk.
     Local,
+}
+
+impl DeclaredDevice {
+    fn identifiers(&self) -> impl Iterator<Item = Device> {
+        let macs = self.macs.iter().copied().map(Device::Mac);
+        macs.chain(self.uuid.map(Device::Uuid))
+            .chain(self.serial.clone().map(Device::Serial))
+    }
 }
 
 impl Declarations {
@@ -189,8 +202,22 @@ impl Inventory {
         };
         let may_be_reapplied = known.changed < self.restored_at
             && (known.changed > 0 || at.unix_ms < restore.1.saturating_add(REAPPLIED_WITHIN_MS));
-        let decision = self.decide(&device, &known, record, may_be_reapplied);
         let is_once = matches!(device.target, Target::Once(_));
+        let is_pending = record
+            .and_then(|record| record.assignment.as_ref())
+            .is_some_and(crate::Assignment::is_pending);
+        let is_doubtful = is_once && self.gains_retired(&device, &known, record);
+        let decision = match self.decide(&device, &known, record, may_be_reapplied) {
+            Decision::Assign if is_doubtful => Decision::Hold,
+            Decision::Keep if is_doubtful && is_pending => Decision::Hold,
+            decision => decision,
+        };
+        let installed = record.filter(|record| record.last_start > 0);
+        let installed = Vec::from_iter(
+            installed
+                .iter()
+                .flat_map(|record| record.identifiers.keys().cloned()),
+        );
         if decision != Decision::Keep {
             known.withdrawn = if is_once {
                 None
@@ -205,6 +232,7 @@ impl Inventory {
         };
         let edit = edit(&device, former.clone(), record, action);
         let applied = self.edit(at.index, vec![edit], (at.index, false), files)?;
+        self.retire(installed);
         let assignment = self
             .devices
             .get_mut(&device.name)
@@ -222,6 +250,31 @@ impl Inventory {
         Ok(applied)
     }
 
+    /// Whether an installed device has had one of the identifiers, and no administrator has since asked to install it.
+    fn gains_retired(
+        &self,
+        device: &DeclaredDevice,
+        known: &Declaration,
+        record: Option<&DeviceRecord>,
+    ) -> bool {
+        device.identifiers().any(|identifier| {
+            let is_new = record.is_none_or(|record| record.origin(&identifier) != Some(Origin::Declared));
+            (is_new || known.installation == 0) && self.declarations.retired.contains(&identifier.canonical())
+        })
+    }
+
+    /// Remembers those of an installed device's former identifiers that no device has now.
+    fn retire(&mut self, identifiers: Vec<Device>) {
+        for identifier in identifiers {
+            if !identifier.is_placeholder() && self.holder(&identifier).is_none() {
+                if self.declarations.retired.len() == RETIRED_MAX {
+                    self.declarations.retired.pop_first();
+                }
+                self.declarations.retired.insert(identifier.canonical());
+            }
+        }
+    }
+
     /// The name that the device has now. A renamed resource continues the record of the deleted one, with its history.
     fn former_name(&self, device: &DeclaredDevice, files: &dyn StoredFiles) -> Result<DeviceName, Refusal> {
         let by_hand = |name: &DeviceName| Refusal::MadeByHand(format!("device {name}"));
@@ -229,13 +282,9 @@ impl Inventory {
         if self.devices.contains_key(&device.name) && !is_known {
             return Err(by_hand(&device.name));
         }
-        let macs = device.macs.iter().copied().map(Device::Mac);
-        let stated = macs
-            .chain(device.uuid.map(Device::Uuid))
-            .chain(device.serial.clone().map(Device::Serial));
         let default = (!device.name.is_given()).then_some(Device::Default);
         let mut former = device.name.clone();
-        for identifier in stated.chain(default) {
+        for identifier in device.identifiers().chain(default) {
             if identifier
                 .clone()
                 .spellings()

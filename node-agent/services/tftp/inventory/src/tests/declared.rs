@@ -77,6 +77,23 @@ fn same_resource_never_installs_again_and_a_raised_number_does() {
 }
 
 #[test]
+fn machine_whose_mac_was_edited_out_of_its_device_waits_under_another_name() {
+    let with_mac = |name, number| DeclaredDevice {
+        macs: vec![mac(number)],
+        ..resource(name, 1)
+    };
+    let mut group = Group::new();
+    assert!(group.declares(with_mac("web", 1)).installs(&server()));
+    group.declares(with_mac("web", 2));
+    let mut pending = group.clone();
+    pending.declares(with_mac("db", 3));
+    for group in [&mut group, &mut pending] {
+        assert!(!group.declares(with_mac("db", 1)).installs(&server()));
+        assert!(group.declares(resource("db", 2)).installs(&server()));
+    }
+}
+
+#[test]
 fn deleted_resource_cancels_its_installation_until_it_is_applied_again() {
     let mut group = Group::new();
     let ticket = group.declares(resource("web", 1)).select(&server()).unwrap();
@@ -199,6 +216,6 @@ fn declarations_keep_their_bytes() {
         070201700001046d656e7500000164
         0700000161016401525400000001000001046469736b03736461030664656269616e0200
         0701000161
-        0100016100020001050501017001640000"#]]
+        010001610002000105050101700164000000"#]]
     .assert_eq(&text);
 }
