@@ -118,18 +118,22 @@ impl Kv {
     ) -> BoxFuture<'static, Result<(), ServeError>> {
         Box::pin(async move {
             let tasks = TaskTracker::new();
-            // The borrow holds newer settings back until the handle through which their tokens take effect is filled.
-            let (limit, layers) = {
-                let first = live.borrow_and_update();
-                let layers = Layers::start(
-                    options.settings(first.clone()),
-                    options.cache.clone(),
-                    &replica,
-                    until.clone(),
-                    &tasks,
-                )?;
-                (ConnectionLimit::new(first.connections_max, 0), layers)
-            };
+            // The start reads the disk. A borrow that lasted through a stall would block the sender's thread.
+            let first = live.borrow_and_update().clone();
+            let limit = ConnectionLimit::new(first.connections_max, 0);
+            let layers = Layers::start(
+                options.settings(first),
+                options.cache.clone(),
+                &replica,
+                until.clone(),
+                &tasks,
+            )?;
+            // Tokens that were sent before the start had filled the status handle must be in force before a port opens.
+            if live.has_changed().unwrap_or_default() {
+                let newer = live.borrow_and_update();
+                limit.set(newer.connections_max, 0);
+                layers.handles.reconfigure(&newer, &tasks);
+            }
             let own = Listener::bind(options.member_listen)
                 .map_err(|error| ServeError(format!("binding {}: {error}", options.member_listen)))?;
             let metrics_listen = layers.handles.limits.etcd().metrics_listen;
