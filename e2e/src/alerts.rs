@@ -13,7 +13,9 @@ pub fn of_chart() -> anyhow::Result<Value> {
     let file = source_root().join("charts/quorate/files/alerts.yaml");
     let text = std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
     let mut rules: Value = serde_saphyr::from_str(&text)?;
-    let groups = rules["groups"].as_array_mut().context("the rules have no groups")?;
+    let groups = rules["groups"]
+        .as_array_mut()
+        .context("the rules have no groups")?;
     groups.retain(|group| group["name"] != "quorate-machines");
     Ok(rules)
 }

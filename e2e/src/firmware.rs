@@ -161,7 +161,11 @@ impl Switch {
 
     /// Like [`Switch::of_nodes`], with a DHCP server that hands out addresses and knows nothing of booting.
     pub fn of_nodes_without_boot_options(scratch: &Path) -> anyhow::Result<Self> {
-        Self::running("lab0", dhcp_server("lab0", "10.99.0.150,10.99.0.199", scratch)?, scratch)
+        Self::running(
+            "lab0",
+            dhcp_server("lab0", "10.99.0.150,10.99.0.199", scratch)?,
+            scratch,
+        )
     }
 
     /// Uses the bridge between [`crate::machines::Machines`]. Further machines boot from the address `server` on it.

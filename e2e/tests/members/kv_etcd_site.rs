@@ -163,7 +163,10 @@ fn check_changes(group: &Group, revoked: &Path) -> anyhow::Result<()> {
     eventually("the verdict names the list", DEADLINE, || {
         let status = group.command(&["status", "--check"])?;
         let said = String::from_utf8_lossy(&status.stdout);
-        ensure!(status.status.code() == Some(4) && said.contains("revoked.der"), "{said}");
+        ensure!(
+            status.status.code() == Some(4) && said.contains("revoked.der"),
+            "{said}"
+        );
         Ok(())
     })
 }

@@ -66,7 +66,10 @@ const WITHOUT_DATA: [(&str, &str); 11] = [
     ("local/src/trial.rs", "finds free ports"),
     ("admin/src/files_command_tests.rs", "is a test"),
     ("outbound/src/scripted.rs", "is a server for tests"),
-    ("services/kv/src/server/monitoring.rs", "serves metrics and probes"),
+    (
+        "services/kv/src/server/monitoring.rs",
+        "serves metrics and probes",
+    ),
     ("operator/src/metrics.rs", "serves the operator's metrics"),
 ];
 

@@ -196,7 +196,12 @@ mod tests {
                 true,
                 "turns authentication by tokens off",
             ),
-            (CLIENT_HOSTS, json!(["a.example"]), true, "admits every certificate of the client CA"),
+            (
+                CLIENT_HOSTS,
+                json!(["a.example"]),
+                true,
+                "admits every certificate of the client CA",
+            ),
             (
                 "service.userTokenSeconds",
                 json!(60),

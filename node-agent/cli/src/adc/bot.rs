@@ -85,7 +85,9 @@ pub(super) async fn run(leader: &Leader, command: Command, json: bool) -> anyhow
 /// Creates the token last, so that a failure leaves no valid one behind, and the command can be repeated.
 async fn add(leader: &Leader, profile: Profile) -> anyhow::Result<String> {
     let known = find(leader, &profile.nick).await?;
-    let name = known.as_ref().map_or_else(|| token_name(&profile.nick), |bot| bot.token.clone());
+    let name = known
+        .as_ref()
+        .map_or_else(|| token_name(&profile.nick), |bot| bot.token.clone());
     let listed = leader
         .ask(|client, _| async move { client.tokens().await })
         .await?;
@@ -119,8 +121,7 @@ async fn find(leader: &Leader, nick: &str) -> anyhow::Result<Option<HubBot>> {
         .ask(|client, _| async move { client.hub_list("bots").await })
         .await?;
     let mut bots = bots.into_iter();
-    Ok(bots
-        .find(|bot| fold_nick(&bot.nick, false) == fold_nick(nick, false)))
+    Ok(bots.find(|bot| fold_nick(&bot.nick, false) == fold_nick(nick, false)))
 }
 
 /// The name for a new bot's token. A digest tells nicks apart whose other characters a name cannot have.

@@ -217,7 +217,10 @@ impl AdcState {
         } else if self.is_listed(&key) {
             // A later removal from the file would miss the renamed account.
             Some("this account comes from usersFile: rename it there")
-        } else if [&key, &new_key].iter().any(|key| self.mutes.contains_key(*key) || self.has_nick_ban(key)) {
+        } else if [&key, &new_key]
+            .iter()
+            .any(|key| self.mutes.contains_key(*key) || self.has_nick_ban(key))
+        {
             Some("one of the nicks is banned or muted: lift that first")
         } else {
             None

@@ -214,7 +214,11 @@ async fn read_fault(service: &EtcdService) -> Option<(&'static str, &'static str
         return Some(("NO ACCESS RULES", "no access rules"));
     }
     if service.handles.cluster.is_edge_cache() {
-        return service.handles.cluster.is_cut_off().then_some(("RAFT NO LEADER", CUT_OFF));
+        return service
+            .handles
+            .cluster
+            .is_cut_off()
+            .then_some(("RAFT NO LEADER", CUT_OFF));
     }
     let read = service
         .handles

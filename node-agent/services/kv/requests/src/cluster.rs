@@ -74,7 +74,9 @@ impl Cluster {
     /// Whether this process is an edge cache that does not reach its group.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.upstream.as_ref().is_some_and(|upstream| !upstream.is_connected())
+        self.upstream
+            .as_ref()
+            .is_some_and(|upstream| !upstream.is_connected())
     }
 
     /// The leader, if this member leads or is in contact with the one that does.

@@ -101,7 +101,11 @@ impl HubAdmin {
     }
 
     fn is_owner(&self, folded_nick: &str) -> bool {
-        self.read(|state| state.account(folded_nick).is_some_and(|account| account.class == Class::Owner))
+        self.read(|state| {
+            state
+                .account(folded_nick)
+                .is_some_and(|account| account.class == Class::Owner)
+        })
     }
 
     fn new_bans(&self, targets: &[String], imported: &mut Imported) -> Vec<BanTarget> {
