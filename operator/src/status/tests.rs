@@ -355,7 +355,8 @@ fn paused_group_says_what_is_pending() {
         last.as_deref(),
         Some(
             "Paused True PausedByAnnotation: the operator changes nothing while quorate.dev/pause is \"true\"; \
-             pending: boot-0 is replaced"
+             pending: boot-0 is replaced. \
+             Changes of its Secrets, users and devices wait too, even revocations"
         )
     );
 }
