@@ -256,7 +256,10 @@ mod tests {
         let (near, far) = tokio::io::duplex(1 << 16);
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         let served = server.serve_connection(TokioIo::new(far), service);
-        let pieces = vec![Bytes::from(vec![0; bytes / 4]); 4].into_iter();
+        // A gRPC body may not exceed the length that its message states.
+        let mut message = vec![0; bytes];
+        message[1..HEAD_BYTES].copy_from_slice(&u32::try_from(bytes - HEAD_BYTES).unwrap().to_be_bytes());
+        let pieces = Vec::from_iter(message.chunks(bytes / 4).map(Bytes::copy_from_slice)).into_iter();
         let pieces = stream::iter(pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece))));
         let request = Request::post("http://x/").header("grpc-encoding", encoding);
         let kind = if encoding == "gzip" {
