@@ -634,7 +634,7 @@ spec:
                     pattern: ^https?://
                     type: string
                   allowedClientHostnames:
-                    description: Host names or IP addresses, at most 64. If there are any, a client's certificate must be valid for one of them. Requires mTLS, and applies to new connections. Like etcd's `--client-cert-allowed-hostname`.
+                    description: Host names or IP addresses, at most 64. If there are any, a client's certificate must be valid for one of them. Requires mTLS, and applies to new requests. Like etcd's `--client-cert-allowed-hostname`.
                     items:
                       maxLength: 253
                       minLength: 1

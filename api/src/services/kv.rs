@@ -94,7 +94,7 @@ options! {
         user_token_seconds: Option<std::num::NonZeroU32> = None;
 
         /// Host names or IP addresses, at most 64. If there are any, a client's certificate must be valid for one of
-        /// them. Requires mTLS, and applies to new connections. Like etcd's `--client-cert-allowed-hostname`.
+        /// them. Requires mTLS, and applies to new requests. Like etcd's `--client-cert-allowed-hostname`.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 64), inner(length(min = 1, max = 253)), extend("x-kubernetes-list-type" = "set")))]
         [live]

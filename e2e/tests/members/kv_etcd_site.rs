@@ -8,6 +8,8 @@ use std::process::Command;
 use anyhow::ensure;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::etcd::programs;
+use e2e::machines::Machines;
+use e2e::namespace::isolated;
 use e2e::process::Process;
 use e2e::program::stock;
 use e2e::{Group, GroupOptions};
@@ -150,15 +152,32 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
         "permission denied",
     )?;
     check_monitoring(&group, &metrics)?;
-    check_changes(&group, &file("revoked.der"))
+    check_open_connection(&group, place.path())?;
+    check_revocation_alarm(&group, &file("revoked.der"))
 }
 
-/// The allowed names can be applied, and a revocation list that cannot be used makes the group degraded.
-fn check_changes(group: &Group, revoked: &Path) -> anyhow::Result<()> {
-    let file = group.scratch().join("names.json");
-    let names = json!({"service": {"kind": "kv", "allowedClientHostnames": ["other.example", "127.0.0.1"]}});
+/// Newly applied host names also refuse the requests of a connection that is already open.
+fn check_open_connection(group: &Group, place: &Path) -> anyhow::Result<()> {
+    let url = format!("https://127.0.0.1:{}", group.kv_member_ports()[0]);
+    let script =
+        "exec curl -sN --rate 10/s --cacert ca.crt --cert root.crt --key root.key \"$URL/version?[1-1200]\"";
+    let client = Process::start("curl", shell(place, &url, script)?, place.join("curl.log"))?;
+    let gets = |part| {
+        eventually(part, DEADLINE, || {
+            ensure!(client.output().contains(part), "{}", client.output());
+            Ok(())
+        })
+    };
+    gets("etcdserver")?;
+    let file = place.join("names.json");
+    let names = json!({"service": {"kind": "kv", "allowedClientHostnames": ["other.example"]}});
     fs::write(&file, names.to_string())?;
     group.succeed(&["config", "apply", &file.to_string_lossy(), "--yes"])?;
+    gets("valid for none of allowedClientHostnames")
+}
+
+/// A revocation list that cannot be used makes the group degraded.
+fn check_revocation_alarm(group: &Group, revoked: &Path) -> anyhow::Result<()> {
     fs::write(revoked, "no list")?;
     eventually("the verdict names the list", DEADLINE, || {
         let status = group.command(&["status", "--check"])?;
@@ -192,6 +211,41 @@ fn check_monitoring(group: &Group, metrics: &str) -> anyhow::Result<()> {
         prints(group.scratch(), "", &format!("curl -s '{port}/{path}'"), part)?;
     }
     Ok(())
+}
+
+#[test]
+fn edge_cache_admits_only_its_groups_client_hostnames_at_the_port_that_status_shows() -> anyhow::Result<()> {
+    let name =
+        "kv_etcd_site::edge_cache_admits_only_its_groups_client_hostnames_at_the_port_that_status_shows";
+    isolated(name, || {
+        let place = TempDir::new()?;
+        let file = |name| place.path().join(name);
+        let prints = |script: &str, part: &str| prints(place.path(), "https://10.0.0.2:2379", script, part);
+        prints(
+            &format!("SAN=IP:10.0.0.1,IP:10.0.0.2 {CERTIFY} echo certified"),
+            "certified",
+        )?;
+        let mut machines = Machines::connect(2, place.path())?;
+        let tls = json!({"certFile": file("store.crt"), "keyFile": file("store.key")});
+        let mut member = json!({"seeds": ["10.0.0.1"], "service": {"kind": "kv", "tls": tls, "clientCaFile": file("ca.crt")}});
+        let mut cache = member.clone();
+        member["service"]["allowedClientHostnames"] = json!(["10.0.0.1"]);
+        (cache["role"], cache["service"]["listen"]) = (json!("cache"), json!("0.0.0.0:2379"));
+        for (number, fields) in [(1, member), (2, cache)] {
+            machines.configure(number, &fields)?;
+            machines.start_configured(number)?;
+        }
+        let put = |name| {
+            format!(
+                "curl -s -w '[%{{http_code}}]' --cacert ca.crt --cert {name}.crt --key {name}.key -X PUT -d v $URL/v1/kv/k"
+            )
+        };
+        eventually("the cache serves", DEADLINE, || prints(&put("root"), "[200]"))?;
+        prints(&put("other-host"), "[000]")?;
+        let status = machines.outcome(2, &["status"])?.1;
+        ensure!(status.contains("10.0.0.2:2379"), "{status}");
+        Ok(())
+    })
 }
 
 #[test]

@@ -238,7 +238,7 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
         "peerTls": keys.peer_tls(),
         "logFormat": "text",
         "runsOn": Deployment::Machine,
-        "clientAddress": cache.as_ref().map(|_| place.at(kind.service_port())),
+        "clientAddress": cache.as_ref().map(|_| place.at(service.listen().port())),
         "cache": cache,
         "addresses": options.addresses,
         "interface": options.interface,

@@ -225,12 +225,16 @@ impl SignatureVerificationAlgorithm for OfOriginal<'_> {
     }
 }
 
-/// Whether a certificate's subject alternative names cover one of these host names or IP addresses.
+/// Whether a certificate's subject alternative names cover one of these host names or IP addresses. As in etcd, a host
+/// with a wildcard matches only a certificate that has the same wildcard.
 #[must_use]
 pub fn is_valid_for_any(certificate: &CertificateDer<'_>, hosts: &[String]) -> bool {
     EndEntityCert::try_from(certificate).is_ok_and(|certificate| {
         let mut names = hosts.iter().filter_map(|host| ServerName::try_from(&**host).ok());
         names.any(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok())
+            || certificate
+                .valid_dns_names()
+                .any(|own| own.starts_with('*') && hosts.iter().any(|host| host.eq_ignore_ascii_case(own)))
     })
 }
 
@@ -371,8 +375,15 @@ mod tests {
         let certificate = issue(&ca("ca"), |_| ());
         let is_valid = |host: &str| is_valid_for_any(&certificate, &["?".to_owned(), host.to_owned()]);
         assert_eq!(
-            ["a.example.com", "example.com", "10.0.0.1"].map(is_valid),
-            [true, false, false]
+            [
+                "a.example.com",
+                "example.com",
+                "10.0.0.1",
+                "*.example.com",
+                "*.com"
+            ]
+            .map(is_valid),
+            [true, false, false, true, false]
         );
     }
 }

@@ -52,9 +52,12 @@ impl StatusHandle {
             .unwrap_or_default()
     }
 
-    /// Puts the tokens of `live` into force before this call returns. The service adopts its other options on its own
-    /// thread, a moment later.
+    /// Puts the tokens, allowed host names and request limits of `live` into force before this call returns. The service
+    /// adopts its other options on its own thread, a moment later.
     pub fn enforce_tokens(&self, live: &crate::LiveSettings) {
+        if let Some(handles) = self.handles() {
+            handles.limits.set(live);
+        }
         if let Some(authenticator) = self.authenticator() {
             authenticator.replace_tokens(live);
         }

@@ -22,6 +22,7 @@ use kv_transport::http::{ConnectionSignals, HttpResponse, without_body};
 use replication::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::{TlsAcceptor, rustls};
 use tracing::debug;
 
@@ -57,6 +58,7 @@ pub(super) struct ClientConnection {
     pub(super) is_full: bool,
     /// The common name of the client's certificate; empty if it has none, and `None` without a certificate.
     name: Option<Arc<str>>,
+    certificate: Option<Arc<CertificateDer<'static>>>,
     /// The client's IP address, for the audit log.
     address: HeaderValue,
 }
@@ -73,6 +75,7 @@ impl ClientConnection {
             },
             is_full: false,
             name: None,
+            certificate: None,
             address: HeaderValue::from_static(""),
         }
     }
@@ -101,11 +104,33 @@ impl ClientConnection {
         {
             return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()));
         }
+        // The handshake may be older than the rules, for example on a member that was still joining.
+        if let Err(why) = self.check_hostname() {
+            return Err(refuse(StatusCode::FORBIDDEN, &why));
+        }
         self.handles
             .authenticator
             .identify(self.name.as_deref(), request.headers_mut());
         request.headers_mut().insert(CLIENT_ADDRESS, self.address.clone());
         Ok(Admitted(request))
+    }
+
+    /// Checks the client's certificate against `allowedClientHostnames`.
+    fn check_hostname(&self) -> Result<(), String> {
+        let settings = self.handles.limits.etcd();
+        let allowed = &settings.allowed_client_hostnames;
+        if allowed.is_empty()
+            || self
+                .certificate
+                .as_ref()
+                .is_some_and(|own| is_valid_for_any(own, allowed))
+        {
+            return Ok(());
+        }
+        let name = self.name.as_deref().unwrap_or_default();
+        Err(format!(
+            "the certificate of `{name}` is valid for none of allowedClientHostnames"
+        ))
     }
 
     /// Logs why a TLS client is refused, with its address. The client itself often reports only a timeout.
@@ -181,15 +206,14 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
             let session = stream.get_ref().1;
             let own = session.peer_certificates().and_then(<[_]>::first);
             let name = own.map(|own| Arc::<str>::from(common_name(own).unwrap_or_default()));
-            let settings = client.handles.limits.etcd();
-            let allowed = &settings.allowed_client_hostnames;
-            if !allowed.is_empty() && !own.is_some_and(|own| is_valid_for_any(own, allowed)) {
-                let name = name.unwrap_or_default();
-                return client.log_refusal(&format!(
-                    "the certificate of `{name}` is valid for none of allowedClientHostnames"
-                ));
+            let client = ClientConnection {
+                name,
+                certificate: own.cloned().map(Arc::new),
+                ..client
+            };
+            if let Err(why) = client.check_hostname() {
+                return client.log_refusal(&why);
             }
-            let client = ClientConnection { name, ..client };
             match session.alpn_protocol() {
                 Some(b"h2") => http2::serve(stream, client).await,
                 _ => serve_http1(stream, client).await,
