@@ -197,7 +197,7 @@ fn refused(status: &Status) -> Answer {
         _ if says(Error::Compacted) => Answer::Compacted,
         _ if says(Error::FutureRev) => Answer::Future,
         // docs/reference/etcd-api.md guarantees that these errors mean no effect.
-        _ if says(Error::NoLeader) || says(Error::NoSpace) => Answer::Never,
+        _ if says(Error::NoLeader) || says(Error::Timeout) || says(Error::NoSpace) => Answer::Never,
         // A member that lags behind the first login does not know the token yet.
         _ if says(Error::InvalidAuthToken) => Answer::Never,
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown => Answer::Unknown,

@@ -14,7 +14,7 @@ use kv_requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, ended_by};
 use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::deadline::Deadline;
 use kv_requests::history::HistoryError;
-use kv_requests::{Handles, Requester};
+use kv_requests::{Handles, RequestError, Requester};
 use kv_store::{Change, KvState, Outcome};
 use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
@@ -57,6 +57,8 @@ pub(crate) struct EtcdCaller {
     terms: RequestOptions,
     pub(crate) grant: Grant,
     pub(crate) deadline: Deadline,
+    /// The error of a request that had no effect by its deadline.
+    timeout_error: Error,
 }
 
 impl EtcdCaller {
@@ -151,6 +153,7 @@ impl EtcdService {
             terms: RequestOptions::default(),
             grant: Grant::EVERYTHING,
             deadline: self.deadline(metadata.as_ref()),
+            timeout_error: timeout_error(metadata.as_ref()),
         })
     }
 
@@ -163,7 +166,7 @@ impl EtcdService {
         };
         match self.handles.history.enable(caller.deadline).await {
             Ok(()) => Ok(caller),
-            Err(HistoryError::Late) => Err(Error::NoLeader.into()),
+            Err(HistoryError::Late) => Err(caller.timeout_error.into()),
             Err(HistoryError::Outdated(member)) => Err(Status::unavailable(format!(
                 "member {member} runs a version that does not support etcd's API: upgrade it"
             ))),
@@ -204,7 +207,10 @@ impl EtcdService {
             .writes
             .submit(change, caller.requester())
             .await
-            .map_err(status)
+            .map_err(|error| match error {
+                RequestError::Timeout => caller.timeout_error.into(),
+                error => status(error),
+            })
     }
 
     /// Looks up the client's rights. Its token is in etcd's `token` metadata or in the `Authorization` header.
@@ -336,6 +342,14 @@ fn needs_leader(headers: &HeaderMap) -> bool {
     headers.get(NEEDS_LEADER).is_some_and(|needs| needs == "true")
 }
 
+/// etcd's clients expect a timeout when their own deadline ends a request, unless they require a leader.
+fn timeout_error(headers: &HeaderMap) -> Error {
+    match headers.get("grpc-timeout").and_then(timeout) {
+        Some(given) if given <= TIMEOUT && !needs_leader(headers) => Error::Timeout,
+        _ => Error::NoLeader,
+    }
+}
+
 /// etcd's cluster ID: the upper half of the group's UUID.
 fn cluster_id(group: u128) -> u64 {
     u64::try_from(group >> 64).unwrap_or_default()
@@ -380,5 +394,18 @@ mod tests {
         assert_eq!(read("7"), None);
         assert_eq!(read(""), None);
         assert_eq!(read("-1S"), None);
+    }
+
+    #[test]
+    fn clients_own_deadline_ends_a_request_with_a_timeout_unless_it_requires_a_leader() {
+        let error = |timeout, needs_leader| {
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", HeaderValue::from_static(timeout));
+            headers.insert(NEEDS_LEADER, HeaderValue::from_static(needs_leader));
+            timeout_error(&headers)
+        };
+        assert_eq!(error("1S", "false"), Error::Timeout);
+        assert_eq!(error("1S", "true"), Error::NoLeader);
+        assert_eq!(error("1M", "false"), Error::NoLeader);
     }
 }
