@@ -166,3 +166,26 @@ fn a_bot_alone_reads_its_calls_until_its_token_is_revoked() {
     group.succeed(&["adc", "bot", "add", "Dice"]).unwrap();
     assert!(group.succeed(&["adc", "bot", "ls"]).unwrap().contains("!roll"));
 }
+
+#[test]
+fn read_token_with_the_name_of_a_bots_revoked_token_gets_none_of_its_calls() {
+    let group = start(json!({}));
+    let add = || group.succeed(&["adc", "bot", "add", "Dice", "--command", "roll"]);
+    let own = eventually("a new bot", DEADLINE, add).unwrap();
+    let mut ann = log_in(group.adc_member_ports()[0], &AdcIdentity::new("ann"));
+    ann.say("!roll secretly").unwrap();
+    ask(&mut ann, "done", "done");
+    let events = |token: &str| {
+        request(&group, token.trim(), "events?from=0&waitSeconds=0", None)
+            .unwrap()
+            .body
+    };
+    assert!(events(&own).contains("secretly"));
+    group.succeed(&["tokens", "revoke", "bot-dice"]).unwrap();
+    let seen = events(
+        &group
+            .succeed(&["tokens", "create", "bot-dice", "--scope", "read"])
+            .unwrap(),
+    );
+    assert!(seen.contains("done") && !seen.contains("secretly"), "{seen}");
+}

@@ -460,3 +460,28 @@ fn a_hub_moves_in_with_its_users_bans_and_old_certificate() {
         assert!(refusal(port, &banned).contains("ISTA 231"));
     }
 }
+
+#[test]
+fn plain_login_that_began_before_the_tls_rule_is_sent_to_tls() {
+    let group = start(json!({}));
+    let (port, who) = (group.adc_member_ports()[0], AdcIdentity::new("ann"));
+    order(
+        &group,
+        &json!({"order": "putAccount", "nick": "ann", "class": "registered", "password": "secret"}),
+    );
+    let mut boss = registered(&group, port, "boss", "owner");
+    let mut ann = AdcUser::connect(port, who.address).unwrap();
+    ann.greet().unwrap();
+    ann.identify(&who).unwrap();
+    let challenge = hears(&mut ann, "IGPA ");
+    ask(&mut boss, "+set tlsClassMin registered", "Changed");
+    ask(&mut boss, "+set motd 42", "Changed");
+    eventually("the last change is in force", DEADLINE, || {
+        ensure!(ask(&mut boss, "+motd", "IMSG") == "IMSG 42");
+        Ok(())
+    })
+    .unwrap();
+    ann.answer_challenge(&challenge, "secret").unwrap();
+    let refusal = ann.wait_until_in().unwrap_err().to_string();
+    assert!(refusal.contains("ISTA 262"), "{refusal}");
+}

@@ -139,7 +139,9 @@ async fn events(
             .unwrap_or(WAIT_SECONDS_MAX)
             .min(WAIT_SECONDS_MAX),
     );
-    let name = scoped.as_ref().map(|token| token.name.clone());
+    // A token of another scope may have taken the name of a bot's revoked one.
+    let of_bot = scoped.as_ref().filter(|token| token.scope == TokenScope::Bot);
+    let name = of_bot.map(|token| token.name.clone());
     let events = admin.hub()?.events(name, query.from, wait).await;
     // The token may have been revoked during the wait.
     if let Some(token) = scoped

@@ -114,7 +114,11 @@ pub(super) enum ToHub {
     /// The client gave a wrong password for the requested nick.
     WrongPassword { link: LinkId },
     /// The client has identified itself and wants to log in.
-    Claim { link: LinkId, login: Box<Login> },
+    Claim {
+        link: LinkId,
+        login: Box<Login>,
+        plain: Option<Plain>,
+    },
     /// A connection validates the second IP address of a user of this or another member.
     Prove { link: LinkId, proof: Proof },
     /// A user action that goes through the Raft log.

@@ -236,11 +236,12 @@ pub fn help_with(class: Class, offers: Offers) -> String {
     lines.join("\n")
 }
 
-/// Whether the hub itself has a command of this name, which is in lower case and has no prefix.
+/// Whether the hub itself responds to a command of this name, which is in lower case and has no prefix.
 pub(crate) fn is_builtin(name: &str) -> bool {
-    COMMANDS
-        .iter()
-        .any(|(usage, ..)| usage[1..].split(' ').next() == Some(name))
+    foreign::takes_password(name)
+        || COMMANDS
+            .iter()
+            .any(|(usage, ..)| usage[1..].split(' ').next() == Some(name))
 }
 
 /// The name and the arguments of a command that a bot may have. The name is in lower case and has no prefix.
@@ -297,9 +298,7 @@ pub fn parse(text: &str) -> Result<Request, String> {
             })
         }
         "+kick" | "+ban" | "+mute" | "+unmute" | "+redirect" | "+tell" | "+reg" | "+unreg" | "+rename" => {
-            if command != "+tell" {
-                foreign::check(&command, rest)?;
-            }
+            foreign::check(&command, rest)?;
             let (who, rest) = take(rest)?;
             let who = some(&who).ok_or_else(usage)?;
             about(&command, who, rest)?.ok_or_else(usage)

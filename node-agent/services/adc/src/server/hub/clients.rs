@@ -36,7 +36,12 @@ impl Hub {
                     }
                 }
                 ToHub::WrongPassword { link } => self.wrong_password(link),
-                ToHub::Claim { link, login } => self.claim(link, *login),
+                ToHub::Claim { link, login, plain } => {
+                    // The TLS rule or the account's class may have changed since the look-up.
+                    if !plain.is_some_and(|plain| self.sends_to_tls(link, &login.nick, plain)) {
+                        self.claim(link, *login);
+                    }
+                }
                 ToHub::Event(event) => self.event(event),
                 ToHub::Command { link, text, is_tls } => self.command(link, &text, is_tls),
                 ToHub::Relay { link, reach, line } => self.relay(link, reach, line),

@@ -293,13 +293,14 @@ impl Connection {
                 nick,
                 cid,
                 address: self.session.address(),
-                plain: (!self.wire.is_tls()).then(|| Plain {
-                    sid: self.real_sid(),
-                    hub: self.stream.local_addr().ok(),
-                }),
+                plain: self.plain(),
             }),
             Output::WrongPassword => to_hub.push(ToHub::WrongPassword { link }),
-            Output::Claim(login) => to_hub.push(ToHub::Claim { link, login }),
+            Output::Claim(login) => to_hub.push(ToHub::Claim {
+                link,
+                login,
+                plain: self.plain(),
+            }),
             Output::Prove { token, udp_port } => {
                 let address = self.session.address();
                 let proof = Proof {
@@ -332,6 +333,14 @@ impl Connection {
                 to_hub.push(ToHub::Ended { link, departure });
             }
         }
+    }
+
+    /// What the hub needs to redirect the client to TLS; `None` if it uses TLS.
+    fn plain(&self) -> Option<Plain> {
+        (!self.wire.is_tls()).then(|| Plain {
+            sid: self.real_sid(),
+            hub: self.stream.local_addr().ok(),
+        })
     }
 
     /// The SID that others know the client by.

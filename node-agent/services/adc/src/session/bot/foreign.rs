@@ -56,9 +56,16 @@ pub(super) fn counterpart(command: &str) -> Option<&'static str> {
     Some(usage(own))
 }
 
+/// Whether users type a password into another hub's command of this name, which has no prefix. No bot may read those.
+pub(super) fn takes_password(name: &str) -> bool {
+    COUNTERPARTS
+        .iter()
+        .any(|(foreign, own)| foreign[1..] == *name && matches!(*own, "+passwd" | "+reg"))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::{Request, parse};
+    use super::super::{Request, for_bot, is_builtin, parse};
 
     #[test]
     fn luadchs_syntax_names_no_bystander() {
@@ -76,6 +83,7 @@ mod tests {
             "+reg nick owner 20",
             "+unreg nick bob",
             "+rename nick bob",
+            "+tell nick bob hello",
         ] {
             assert!(
                 parse(text).unwrap_err().contains("syntax of another hub"),
@@ -93,5 +101,12 @@ mod tests {
         }
         assert!(parse("+unreg John Doe").unwrap_err().contains("quotes"));
         assert!(parse("+gag mute bob").unwrap_err().contains("+mute NICK [30m]"));
+    }
+
+    #[test]
+    fn no_bot_gets_another_hubs_command_with_a_password() {
+        assert!(is_builtin("setpass"));
+        assert_eq!(for_bot("!password Hunter2"), None);
+        assert!(for_bot("!userinfo bob").is_some());
     }
 }
