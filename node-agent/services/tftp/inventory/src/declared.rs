@@ -78,6 +78,7 @@ pub struct Declaration {
     /// What its last version said; `None` since it was deleted.
     target: Option<Target>,
     /// The log index at which the resource itself withdrew that installation, which could have started until then.
+    /// It is 0 if the installation was waiting, so that it waits again when the resource returns.
     withdrawn: Option<u64>,
     /// The log index of its last version.
     changed: u64,
@@ -367,7 +368,7 @@ impl Inventory {
         let (record, own) = record.and_then(|record| Some((record, record.assignment.as_ref()?)))?;
         match known.target.as_ref() {
             Some(target) if own.is_pending() && own.target == *target => {
-                self.hold(record).is_none().then_some(index)
+                Some(if self.hold(record).is_none() { index } else { 0 })
             }
             _ => known.withdrawn.filter(|_| own.generation <= known.changed),
         }

@@ -162,6 +162,17 @@ fn installation_that_a_lost_log_may_have_started_waits() {
 }
 
 #[test]
+fn waiting_installation_still_waits_after_its_resource_is_deleted_and_applied() {
+    let mut group = Group::new();
+    group.declares(DeclaredDevice {
+        may_have_run: true,
+        ..resource("web", 1)
+    });
+    group.releases("web").declares(resource("web", 1));
+    assert_eq!(group.choice(&server()), Choice::Held(Hold::Installed));
+}
+
+#[test]
 fn resources_leave_alone_what_was_made_by_hand() {
     for by_hand in [
         Edit::of(port(1), Action::Assign(Target::Local)),
