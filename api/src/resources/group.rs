@@ -188,16 +188,18 @@ impl From<SecretKeyRef> for LocalName {
 }
 
 /// Resource requests and limits of each pod.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// Resources that the scheduler reserves for each pod: `cpu`, `memory`.
+    /// Resources that the scheduler reserves for each pod: `cpu`, `memory`. Write half a CPU as `500m` or `"0.5"`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     pub requests: BTreeMap<String, Quantity>,
     /// Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
+    #[x_kube(validation = Rule::new("!('memory' in self) || !string(self['memory']).matches('^[1-9][0-9]{0,5}m?$')")
+        .message("the `memory` limit is under 1 MB, so no pod could start: write megabytes as `512Mi`"))]
     pub limits: BTreeMap<String, Quantity>,
 }
 

@@ -375,13 +375,16 @@ spec:
                         description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
                         maxProperties: 16
                         type: object
+                        x-kubernetes-validations:
+                        - message: 'the `memory` limit is under 1 MB, so no pod could start: write megabytes as `512Mi`'
+                          rule: '!(''memory'' in self) || !string(self[''memory'']).matches(''^[1-9][0-9]{0,5}m?$'')'
                       requests:
                         additionalProperties:
                           maxLength: 32
                           minimum: 0
                           pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                           x-kubernetes-int-or-string: true
-                        description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`.'
+                        description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`. Write half a CPU as `500m` or `"0.5"`.'
                         maxProperties: 16
                         type: object
                     type: object
@@ -1122,13 +1125,16 @@ spec:
                     description: 'Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.'
                     maxProperties: 16
                     type: object
+                    x-kubernetes-validations:
+                    - message: 'the `memory` limit is under 1 MB, so no pod could start: write megabytes as `512Mi`'
+                      rule: '!(''memory'' in self) || !string(self[''memory'']).matches(''^[1-9][0-9]{0,5}m?$'')'
                   requests:
                     additionalProperties:
                       maxLength: 32
                       minimum: 0
                       pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
                       x-kubernetes-int-or-string: true
-                    description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`.'
+                    description: 'Resources that the scheduler reserves for each pod: `cpu`, `memory`. Write half a CPU as `500m` or `"0.5"`.'
                     maxProperties: 16
                     type: object
                 type: object
