@@ -22,12 +22,13 @@ pub(crate) struct InForce<K> {
 }
 
 /// The spec in force, or why the resource has none. `refusal` is set if the API server refuses an object of the
-/// resource's own spec.
+/// resource's own spec. `copy` keeps the record of the last valid spec while that is in force, in case it is deleted.
 pub(crate) async fn in_force<K: Group>(
     client: &Client,
     settings: &Settings,
     watched: &Decoded<K>,
     refusal: Option<String>,
+    copy: &mut Option<ConfigMap>,
 ) -> kube::Result<Result<InForce<K>, String>> {
     let own = match watched {
         Decoded::Whole(resource) => admit(resource, settings)
@@ -40,12 +41,25 @@ pub(crate) async fn in_force<K: Group>(
         Decoded::Partly(object) => Err(object.why.clone()),
     };
     let Some(why) = own.as_ref().err().cloned().or(refusal) else {
+        *copy = None;
         return Ok(own);
     };
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &watched.namespace().unwrap_or_default());
     let record = api.get_opt(&accepted_config_map(&watched.name_any())).await?;
-    let last = record.and_then(|record| last_valid(watched, &record, settings, &why));
-    Ok(last.map_or(own, Ok))
+    *copy = record.or_else(|| copy.take());
+    if let Some(last) = copy
+        .as_ref()
+        .and_then(|record| last_valid(watched, record, settings, &why))
+    {
+        return Ok(Ok(last));
+    }
+    let has_run = watched
+        .reported()
+        .is_some_and(|status| status.group.selector.is_some());
+    Ok(own.map_err(|why| match has_run {
+        true => format!("{why}. No last valid spec is recorded, so backups, revocations and repairs wait for the correction"),
+        false => why,
+    }))
 }
 
 fn last_valid<K: Group>(

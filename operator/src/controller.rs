@@ -125,10 +125,16 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
             }
             std::future::ready(())
         });
+    let exists = |key: &GroupKey| !*context.is_filled.borrow() || has(&resources, key);
     let records = async {
         match K::SERVICE {
-            ServiceKind::Tftp => context.boot.run(&watching, namespace.as_deref(), &metrics).await,
-            ServiceKind::Kv => report_unobserved(&context.shared.client, &context.users).await,
+            ServiceKind::Tftp => {
+                context
+                    .boot
+                    .run(&watching, namespace.as_deref(), &metrics, exists)
+                    .await
+            }
+            ServiceKind::Kv => report_unobserved(&context.shared.client, &context.users, exists).await,
             ServiceKind::Adc => std::future::pending().await,
         }
     };
@@ -150,13 +156,14 @@ async fn tidy<K: Group>(context: &Context, resources: &Store<Decoded<K>>) {
         let uids: std::collections::BTreeSet<_> =
             there.iter().filter_map(|resource| resource.uid()).collect();
         context.memories.keep(|uid| uids.contains(uid));
-        let is_there = |key: &GroupKey| {
-            resources
-                .get(&ObjectRef::new(&key.name).within(&key.namespace))
-                .is_some()
-        };
-        context.boot.keep(is_there);
+        context.boot.keep(|key| has(resources, key));
     }
+}
+
+fn has<K: Group>(resources: &Store<Decoded<K>>, key: &GroupKey) -> bool {
+    resources
+        .get(&ObjectRef::new(&key.name).within(&key.namespace))
+        .is_some()
 }
 
 /// A failed reconcile. It is retried with exponential backoff.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::runtime::watcher;
 use kube::{Resource, ResourceExt};
 use operator_api::membership::{Initialization, Offer};
@@ -48,6 +49,8 @@ pub(crate) struct ResourceState {
     pub secret_read: Option<Instant>,
     /// The object of the spec that the API server refuses.
     pub refusal: Option<Refusal>,
+    /// The record of the last valid spec, while the resource's own spec is held back.
+    pub accepted: Option<ConfigMap>,
     /// The CA bundle for a store's clients, if there is one, and when its Secret was last read.
     pub server_ca: Option<(Option<String>, Instant)>,
     /// The generation for which it was read.

@@ -146,17 +146,27 @@ pub(crate) async fn write<R: Record>(client: &Client, updates: Vec<Update<R>>) -
 }
 
 /// Says in the status of each record whose group has not been observed that its state is unknown. Never returns.
-pub(crate) async fn report_unobserved<R: Record>(client: &Client, index: &Index<R>) {
+pub(crate) async fn report_unobserved<R: Record>(
+    client: &Client,
+    index: &Index<R>,
+    exists: impl Fn(&GroupKey) -> bool,
+) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
-        for (key, silence) in index.unobserved(NEW_UNKNOWN_AFTER) {
+        for (key, silence) in index.unobserved(SWEEP_INTERVAL) {
+            let is_gone = !exists(&key);
+            if !is_gone && silence.lasts < NEW_UNKNOWN_AFTER {
+                continue;
+            }
             let (GroupKey { name, .. }, kind) = (&key, R::GROUP);
-            let why = silence
-                .error
-                .unwrap_or_else(|| "it does not exist, has no leader, or is paused".to_owned());
+            let why = match &silence.error {
+                _ if is_gone => "it does not exist",
+                Some(error) => error,
+                None => "it has no leader, or is paused",
+            };
             let is_due = |resource: &&Arc<Decoded<R>>| {
                 let is_new = R::conditions(&mut status_of(resource)).conditions.is_empty();
-                is_new || silence.lasts >= UNKNOWN_AFTER
+                is_gone || is_new || silence.lasts >= UNKNOWN_AFTER
             };
             let unknown = Standing::Unknown(format!("the operator cannot use the {kind} {name}: {why}"));
             let resources = index.of(&key).unwrap_or_default();

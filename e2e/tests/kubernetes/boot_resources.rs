@@ -113,6 +113,15 @@ fn device_installs_again_only_when_its_number_is_raised() {
     // A revert in Git.
     apply(&space, SAMPLE);
     assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
+
+    space.kubectl(&["delete", "tftpcluster", "racks"]).unwrap();
+    let ready = space
+        .await_status("bootdevice", "web1", ("Ready", "Unknown"), DEADLINE)
+        .unwrap();
+    assert_eq!(
+        ready["message"],
+        "the operator cannot use the TftpCluster racks: it does not exist"
+    );
 }
 
 #[test]

@@ -80,6 +80,12 @@ fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() {
 
     keep_tokens(&space, &[KEPT]);
     await_status(&client, REMOVED, "401");
+    space
+        .kubectl(&["delete", "configmap", "saved-config-accepted"])
+        .unwrap();
+    space
+        .await_object("configmap", "saved-config-accepted", DEADLINE, |_| Ok(()))
+        .unwrap();
     super::scheduled_backups::ask_for_backup(&space, "despite-the-typo");
     super::scheduled_backups::await_state(&space, "despite-the-typo", "Done");
 
@@ -93,6 +99,16 @@ fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() {
     saved.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
     saved.change(&json!({"scheduling": {"affinity": null}})).unwrap();
     saved.await_ready().unwrap();
+
+    saved
+        .change(&json!({"tokens": {"secretRef": {"name": "acces"}}}))
+        .unwrap();
+    let why = saved
+        .await_reason("Progressing", "MissingFile", DEADLINE)
+        .unwrap();
+    assert!(why.contains("Secret acces "), "{why}");
+    await_status(&client, KEPT, "200");
+    await_status(&client, REMOVED, "401");
 }
 
 #[test]

@@ -182,7 +182,7 @@ impl BackupReconciler<'_> {
         };
         let shared = &self.context.shared;
         let InForce { resource, group, .. } =
-            match in_force(&shared.client, &shared.settings, &watched, None).await? {
+            match in_force(&shared.client, &shared.settings, &watched, None, &mut None).await? {
                 Ok(spec) => spec,
                 Err(why) => return Ok(Err(format!("the {kind} {name}: {why}"))),
             };

@@ -49,7 +49,8 @@ pub(super) async fn reconcile<K: Group>(
 ) -> Result<Duration, Apply> {
     let shared = &context.shared;
     let refusal = preflight::refusal(watched, context, memory).await;
-    let spec = in_force(&shared.client, &shared.settings, watched, refusal).await;
+    let copy = &mut memory.accepted;
+    let spec = in_force(&shared.client, &shared.settings, watched, refusal, copy).await;
     let spec = spec.map_err(|source| Apply::Api {
         what: "reading the last valid spec".to_owned(),
         source,

@@ -53,8 +53,14 @@ impl BootRecords {
         })
     }
 
-    /// Watches the resources. Never returns.
-    pub(crate) async fn run(&self, watching: &Client, namespace: Option<&str>, metrics: &Metrics) {
+    /// Watches the resources. `exists` says whether a group has its resource. Never returns.
+    pub(crate) async fn run(
+        &self,
+        watching: &Client,
+        namespace: Option<&str>,
+        metrics: &Metrics,
+        exists: impl Fn(&GroupKey) -> bool + Copy,
+    ) {
         let profiles = self.profiles.follow(api_in(watching, namespace), metrics.clone());
         let devices = self.devices.follow(api_in(watching, namespace), metrics.clone());
         let changes = futures::stream::select(profiles, devices).for_each(|key| {
@@ -65,8 +71,8 @@ impl BootRecords {
         });
         tokio::join!(
             changes,
-            report_unobserved(&self.client, &self.profiles),
-            report_unobserved(&self.client, &self.devices)
+            report_unobserved(&self.client, &self.profiles, exists),
+            report_unobserved(&self.client, &self.devices, exists)
         );
     }
 

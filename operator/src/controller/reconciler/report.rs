@@ -16,7 +16,7 @@ use crate::decoded::Decoded;
 use crate::kinds::{Group, Invalid};
 use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret, now};
-use crate::plan::{Progress, placement, requeue};
+use crate::plan::{Action, Progress, placement, requeue};
 use crate::status::{self, Obstacle, Report, endpoints, events};
 
 impl<K: Group> GroupReconciler<'_, K> {
@@ -35,6 +35,13 @@ impl<K: Group> GroupReconciler<'_, K> {
         memory.secret = outcome
             .is_ok()
             .then(|| (secret.token, secret.initialization.clone()));
+        if let (Err(missing @ Apply::MissingFile { .. }), Action::Replace { .. }) =
+            (&outcome, &self.plan.action)
+        {
+            self.plan.upgrading = None;
+            self.plan.progress =
+                Progress::Deferred("MissingFile", format!("no pod is replaced, because {missing}"));
+        }
         let stands = lasting(&mut memory.progress, self.plan.progress.clone(), Instant::now());
         if requeue::is_stalled(&self.plan.progress, stands) {
             // A Secret may have been deleted, so the next reconcile rereads the token and the certificates.
