@@ -252,7 +252,8 @@ async fn start_member(
         peer_listen: peer,
         peer_advertise: peer.to_string(),
         admin_advertise: peer.to_string(),
-        timing: Timing::Lan,
+        // The clients follow only planned transfers. With `Lan`, a pause of 0.2 s on a busy machine ends the lease.
+        timing: Timing::Edge,
         durability: Durability::Strict,
         tls: None,
         restore: None,
