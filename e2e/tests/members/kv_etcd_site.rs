@@ -213,39 +213,73 @@ fn check_monitoring(group: &Group, metrics: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Starts a member with mTLS and these allowed host names. Then starts an edge cache with mTLS, and one without TLS.
+fn start_with_caches(place: &Path, hostnames: &[&str]) -> anyhow::Result<Machines> {
+    prints(
+        place,
+        "",
+        &format!("SAN=IP:10.0.0.1,IP:10.0.0.2 {CERTIFY} echo certified"),
+        "certified",
+    )?;
+    let mut machines = Machines::connect(3, place)?;
+    let tls = json!({"certFile": place.join("store.crt"), "keyFile": place.join("store.key")});
+    let service =
+        json!({"kind": "kv", "listen": "0.0.0.0:2379", "tls": tls, "clientCaFile": place.join("ca.crt")});
+    let cache = |service| json!({"seeds": ["10.0.0.1"], "role": "cache", "service": service});
+    let mut member = json!({"seeds": ["10.0.0.1"], "service": service});
+    member["service"]["allowedClientHostnames"] = json!(hostnames);
+    for (number, fields) in (1..).zip([member, cache(service), cache(json!({"kind": "kv"}))]) {
+        machines.configure(number, &fields)?;
+        machines.start_configured(number)?;
+    }
+    Ok(machines)
+}
+
+/// Checks the HTTP status of a put with the certificate `name`. The status of a closed connection is `000`.
+fn put_gets(place: &Path, url: &str, name: &str, status: &str) -> anyhow::Result<()> {
+    let put = format!(
+        "curl -s -w '[%{{http_code}}]' --cacert ca.crt --cert {name}.crt --key {name}.key -X PUT -d v $URL/v1/kv/k"
+    );
+    prints(place, url, &put, &format!("[{status}]"))
+}
+
 #[test]
-fn edge_cache_admits_only_its_groups_client_hostnames_at_the_port_that_status_shows() -> anyhow::Result<()> {
-    let name =
-        "kv_etcd_site::edge_cache_admits_only_its_groups_client_hostnames_at_the_port_that_status_shows";
-    isolated(name, || {
-        let place = TempDir::new()?;
-        let file = |name| place.path().join(name);
-        let prints = |script: &str, part: &str| prints(place.path(), "https://10.0.0.2:2379", script, part);
-        prints(
-            &format!("SAN=IP:10.0.0.1,IP:10.0.0.2 {CERTIFY} echo certified"),
-            "certified",
-        )?;
-        let mut machines = Machines::connect(2, place.path())?;
-        let tls = json!({"certFile": file("store.crt"), "keyFile": file("store.key")});
-        let mut member = json!({"seeds": ["10.0.0.1"], "service": {"kind": "kv", "tls": tls, "clientCaFile": file("ca.crt")}});
-        let mut cache = member.clone();
-        member["service"]["allowedClientHostnames"] = json!(["10.0.0.1"]);
-        (cache["role"], cache["service"]["listen"]) = (json!("cache"), json!("0.0.0.0:2379"));
-        for (number, fields) in [(1, member), (2, cache)] {
-            machines.configure(number, &fields)?;
-            machines.start_configured(number)?;
-        }
-        let put = |name| {
-            format!(
-                "curl -s -w '[%{{http_code}}]' --cacert ca.crt --cert {name}.crt --key {name}.key -X PUT -d v $URL/v1/kv/k"
-            )
-        };
-        eventually("the cache serves", DEADLINE, || prints(&put("root"), "[200]"))?;
-        prints(&put("other-host"), "[000]")?;
-        let status = machines.outcome(2, &["status"])?.1;
-        ensure!(status.contains("10.0.0.2:2379"), "{status}");
-        Ok(())
-    })
+fn new_edge_cache_admits_only_its_groups_client_hostnames() -> anyhow::Result<()> {
+    isolated(
+        "kv_etcd_site::new_edge_cache_admits_only_its_groups_client_hostnames",
+        || {
+            let place = TempDir::new()?;
+            let machines = start_with_caches(place.path(), &["10.0.0.1"])?;
+            let put_gets = |url, name, status| put_gets(place.path(), url, name, status);
+            eventually("the cache serves", DEADLINE, || {
+                put_gets("https://10.0.0.2:2379", "root", "200")
+            })?;
+            put_gets("https://10.0.0.2:2379", "other-host", "000")?;
+            eventually("the cache without a client CA gives up", DEADLINE, || {
+                let status = machines.outcome(3, &["status"])?.1;
+                ensure!(status.contains("serves no client"), "{status}");
+                Ok(())
+            })?;
+            put_gets("http://10.0.0.3:2391", "root", "503")
+        },
+    )
+}
+
+#[test]
+fn edge_cache_of_a_group_without_rules_serves_at_the_port_that_status_shows() -> anyhow::Result<()> {
+    isolated(
+        "kv_etcd_site::edge_cache_of_a_group_without_rules_serves_at_the_port_that_status_shows",
+        || {
+            let place = TempDir::new()?;
+            let machines = start_with_caches(place.path(), &[])?;
+            eventually("the cache serves", DEADLINE, || {
+                put_gets(place.path(), "https://10.0.0.2:2379", "other-host", "200")
+            })?;
+            let status = machines.outcome(2, &["status"])?.1;
+            ensure!(status.contains("10.0.0.2:2379"), "{status}");
+            Ok(())
+        },
+    )
 }
 
 #[test]

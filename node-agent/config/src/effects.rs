@@ -13,7 +13,7 @@ pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignor
 pub(super) const NAMES: &str = "service.names";
 const TOKENS: &str = "service.tokensFile";
 const USERS: &str = "service.usersFile";
-const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
+pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
 /// What happens when an option is no longer set.

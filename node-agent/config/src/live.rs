@@ -9,8 +9,8 @@ use base::blocking;
 use jiff::Timestamp;
 use keys::Keys;
 use operator_api::admin::config::ConfigStatus;
-use operator_api::config::Deployment;
 use operator_api::config::group::differing_options;
+use operator_api::config::{Deployment, ServiceSettings};
 use operator_api::{MemberConfig, ServiceKind};
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use tokio::sync::watch;
@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
+use super::effects::CLIENT_HOSTS;
 use super::restore::{export, keeps_config};
 use super::startup::Hints;
 use super::version::Version;
@@ -87,6 +88,8 @@ pub(super) struct State {
     awaits_edits: bool,
     /// Whether it has started without data.
     is_new: bool,
+    /// Whether this is a store's edge cache whose rules decide about client certificates.
+    checks_certificates: bool,
     is_reloaded: bool,
     /// Whether the file's settings for finding the group and for leading have changed since the start.
     has_new_machine_settings: bool,
@@ -125,6 +128,7 @@ impl LiveConfig {
             Ok(wanted)
         });
         let mut first = wanted.unwrap_or_else(|_| Effective::closed(&setup.own));
+        live.notice_certificate_rules(newest.as_ref());
         live.set_rules(Err(NoRules::Pending));
         first.config.timing = timing;
         live.0.effective.send_replace(Arc::new(first));
@@ -246,7 +250,11 @@ impl LiveConfig {
     /// Applies the newest version, and reports a failure. Returns whether it is in force.
     fn try_apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> bool {
         let health = self.0.node.health();
+        self.notice_certificate_rules(newest);
         let Err(error) = self.apply(newest, reconfigure) else {
+            if self.0.state.borrow().checks_certificates && self.0.node.awaits_upstream_config() {
+                return false;
+            }
             if self.0.state.borrow().awaits_edits {
                 self.compare_own_files();
                 if self.has_urgent_edits() || self.0.state.borrow().is_new && !self.is_of_group() {
@@ -279,9 +287,27 @@ impl LiveConfig {
         false
     }
 
+    fn is_kv_cache(&self) -> bool {
+        self.0.part == Part::Cache && self.0.own.borrow().service.kind() == ServiceKind::Kv
+    }
+
+    /// Makes a store's edge cache depend on its rules from now on, if it has a client CA or its group allows only some
+    /// host names. The members never see the certificates of a cache's clients, so only the cache can refuse them.
+    fn notice_certificate_rules(&self, newest: Option<&ConfigVersion>) {
+        if !self.is_kv_cache() || self.0.state.borrow().checks_certificates {
+            return;
+        }
+        let has_ca = matches!(&self.own().service, ServiceSettings::Kv(kv) if kv.client_ca_file.is_some());
+        let group = newest.and_then(|newest| self.open(newest).ok()?.config);
+        if has_ca || group.is_some_and(|group| group.options.contains_key(CLIENT_HOSTS)) {
+            self.0.state.send_modify(|state| state.checks_certificates = true);
+            self.set_rules(Err(NoRules::Pending));
+        }
+    }
+
     fn set_rules(&self, in_force: Result<Option<&ConfigVersion>, NoRules>) {
         // A store's edge cache gets the group's tokens apart from the configuration, and forwards requests without them.
-        if self.0.part != Part::Cache || self.0.own.borrow().service.kind() != ServiceKind::Kv {
+        if !self.is_kv_cache() || self.0.state.borrow().checks_certificates {
             self.0.node.set_rules(in_force);
             self.0.state.send_modify(|state| state.no_rules = in_force.err());
         }

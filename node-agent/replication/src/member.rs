@@ -144,6 +144,8 @@ pub(crate) struct Hooks {
     pub(crate) export_config: OnceLock<ExportConfig>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.
     pub(crate) rules: watch::Sender<Option<RulesState>>,
+    /// Whether this is a new edge cache whose group may have a configuration.
+    pub(crate) expects_config: watch::Sender<bool>,
     /// Where the service expects to be notified before a leadership transfer.
     pub(crate) transfer_notices: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
 }

@@ -253,7 +253,11 @@ impl UpstreamLink {
         };
         let started = timeout(RESPONSE_TIMEOUT, client.watch_config(watch)).await;
         let started = started.map_err(|_| late())?.map_err(|status| why(&status))?;
-        Ok(ConfigStream(started.into_inner()))
+        let stated = started.metadata().get(proto::HAS_CONFIG);
+        Ok(ConfigStream {
+            has_config: stated.map_or(Some(false), |stated| stated.to_str().ok()?.parse().ok()),
+            versions: started.into_inner(),
+        })
     }
 
     /// Sends this cache's health report to the member that it follows, or else to any other. Returns within 10 s whether
@@ -359,11 +363,15 @@ impl UpstreamLink {
 }
 
 /// The versions of the configuration that a member sends to an edge cache.
-pub(crate) struct ConfigStream(tonic::Streaming<proto::ConfigVersion>);
+pub(crate) struct ConfigStream {
+    /// Whether the group had a configuration for edge caches at the start; `None` if the member did not know.
+    pub(crate) has_config: Option<bool>,
+    versions: tonic::Streaming<proto::ConfigVersion>,
+}
 
 impl ConfigStream {
     pub(crate) async fn next(&mut self) -> Result<ConfigVersion, String> {
-        let next = self.0.message().await.map_err(|status| why(&status))?;
+        let next = self.versions.message().await.map_err(|status| why(&status))?;
         let next = next.ok_or("the member has ended the watch")?;
         Ok(ConfigVersion {
             version: next.version,

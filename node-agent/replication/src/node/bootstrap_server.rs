@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 use tracing::info;
 use uuid::Uuid;
 
-use crate::contract::config::ExportTo;
+use crate::contract::config::{ConfigVersion, ExportTo};
 use crate::contract::errors::MembershipError;
 use crate::contract::group::NodeId;
 use crate::member::Member;
@@ -203,6 +204,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
                 "the edge cache holds another group's data",
             ));
         }
+        let has_config = MetadataValue::from_static(has_config(&member));
         let versions = futures::stream::try_unfold((asked.version, asked.unix_ms), move |known| {
             let member = member.clone();
             async move {
@@ -211,7 +213,22 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
                 Ok(Some((next, known)))
             }
         });
-        Ok(Response::new(Box::pin(versions)))
+        let mut response = Response::<Self::WatchConfigStream>::new(Box::pin(versions));
+        response.metadata_mut().insert(proto::HAS_CONFIG, has_config);
+        Ok(response)
+    }
+}
+
+/// The value of [`proto::HAS_CONFIG`].
+fn has_config(member: &Member) -> &'static str {
+    // A member without rules may be about to store the first version.
+    let is_current = member.is_caught_up() && member.rules().is_ok();
+    let newest = member.applied.config().borrow().newest().cloned();
+    let exported = newest.map(|newest| member.exported(&newest, ExportTo::EdgeCache));
+    match exported.unwrap_or_else(|| Some(ConfigVersion::default())) {
+        Some(exported) if exported.version > 0 => "true",
+        Some(_) if is_current => "false",
+        _ => "unknown",
     }
 }
 

@@ -146,6 +146,12 @@ impl Node {
         })
     }
 
+    /// Whether this is a new edge cache that has neither copied its group's configuration nor heard that there is none.
+    #[must_use]
+    pub fn awaits_upstream_config(&self) -> bool {
+        *self.member.hooks.expects_config.borrow() && self.config().borrow().newest().is_none()
+    }
+
     async fn copy_config_from(&self, upstream: &UpstreamLink, attempt: usize) -> Result<Infallible, String> {
         let known = self.config().borrow().newest().cloned();
         // A version that was stored under a former token must be fetched again.
@@ -153,6 +159,12 @@ impl Node {
             .and_then(|known| self.member.exported(&known, ExportTo::EdgeCache))
             .unwrap_or_default();
         let mut versions = upstream.watch_config(&known, attempt).await?;
+        if self.awaits_upstream_config() {
+            let has_config = versions
+                .has_config
+                .ok_or("the member does not know the configuration yet")?;
+            self.member.hooks.expects_config.send_replace(has_config);
+        }
         loop {
             let next = versions.next().await?;
             let follows = self.config().borrow().version();

@@ -52,6 +52,7 @@ pub(crate) async fn follow(
         health: member.health.clone(),
     };
     let followed = member.data.followed_group().unwrap_or_default();
+    member.hooks.expects_config.send_replace(followed.is_none());
     Ok(UpstreamLink::new(
         cache,
         seeds.addresses().to_vec(),

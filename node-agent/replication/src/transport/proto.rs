@@ -28,6 +28,10 @@ mod generated {
     include!("../../proto/peer.rs");
 }
 
+/// Response metadata of `WatchConfig`: whether the group has a configuration for edge caches. Its value is `true`, `false`
+/// or `unknown`. Members of 693aa96 omit it.
+pub(crate) const HAS_CONFIG: &str = "quorate-has-config";
+
 pub(crate) use generated::*;
 
 /// The result of an append: all entries were stored, a prefix of them was stored, or the reason why none was.
