@@ -252,8 +252,7 @@ async fn start_member(
         peer_listen: peer,
         peer_advertise: peer.to_string(),
         admin_advertise: peer.to_string(),
-        // The clients follow only planned transfers. With `Lan`, a pause of 0.2 s on a busy machine ends the lease.
-        timing: Timing::Edge,
+        timing: Timing::Lan,
         durability: Durability::Strict,
         tls: None,
         restore: None,
