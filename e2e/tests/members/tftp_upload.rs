@@ -333,3 +333,57 @@ fn restart_with_another_directory_only_adds_files_until_it_is_accepted() -> anyh
     group.succeed(&["files", "accept", "local --tftp-root"])?;
     has(&group, &[("a", "new"), ("c", "new")])
 }
+
+#[test]
+fn upload_after_a_regained_lease_is_not_taken_for_an_earlier_one() -> anyhow::Result<()> {
+    let group = Group::start_with(GroupOptions {
+        tftp_uploads: Some("up/"),
+        ..GroupOptions::default()
+    })?;
+    let server = ("127.0.0.1", group.tftp_port());
+    let request = |name: &str| {
+        let (socket, mut response) = (std::net::UdpSocket::bind("127.0.0.1:0")?, [0; 4]);
+        socket.set_read_timeout(Some(Duration::from_secs(1)))?;
+        eventually("the server responds", DEADLINE, || {
+            socket.send_to(format!("\0\x02up/{name}\0octet\0").as_bytes(), server)?;
+            Ok(socket.recv(&mut response)?)
+        })?;
+        ensure!(
+            response == [0, 4, 0, 0],
+            "the request for {name} got {response:?}"
+        );
+        Ok(socket)
+    };
+    // An aborted upload uses up the first number, so that counting again would reach that of the running one.
+    request("aborted")?.send_to(b"\0\x05\0\0\0", server)?;
+    let running = request("running")?;
+    eventually("the first block is acknowledged", DEADLINE, || {
+        let mut response = [0; 4];
+        running.send_to(&[&[0, 3, 0, 1][..], &[7; 512]].concat(), server)?;
+        running.recv(&mut response)?;
+        ensure!(response == [0, 4, 0, 1]);
+        Ok(())
+    })?;
+    let (leader, members) = (group.leader()?.admin_address, group.statuses());
+    let signal_followers = |signal| {
+        let mut followers = members
+            .iter()
+            .flatten()
+            .filter(|member| member.admin_address != leader);
+        followers.try_for_each(|member| e2e::process::signal(e2e::group::pid(member)?, signal))
+    };
+    signal_followers(rustix::process::Signal::STOP)?;
+    let lost = eventually("the lease ends", DEADLINE, || {
+        ensure!(!e2e::group::detail(&group.admin().status_at(&leader)?)?.serving);
+        Ok(())
+    });
+    signal_followers(rustix::process::Signal::CONT).and(lost)?;
+    group.all_ready()?;
+    let _later = [request("next")?, request("last")?];
+    let stored = eventually("the running upload ends", DEADLINE, || {
+        running.send_to(&[0, 3, 0, 2, 7], server)?;
+        group.get("up/running")
+    })?;
+    assert_eq!(stored, [7; 513]);
+    Ok(())
+}

@@ -35,7 +35,7 @@ mod trash;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::error_chain;
@@ -116,6 +116,8 @@ struct Inner<G: Group> {
     partials: Mutex<BTreeMap<UploadId, Arc<PartialUpload>>>,
     /// Notified when a partial upload is added to `partials`.
     upload_started: Notify,
+    /// The number of the next upload. It starts at the time in microseconds, because a leader can restart within its term.
+    next_upload: AtomicU64,
     received: Semaphore,
     puts: Semaphore,
     urgent: Semaphore,
@@ -199,6 +201,7 @@ impl<G: Group> FilesOf<G> {
             flights: Mutex::default(),
             partials: Mutex::default(),
             upload_started: Notify::new(),
+            next_upload: (trash::unix_ms() * 1000).into(),
             received: Semaphore::new(RECEIVED_MAX),
             puts: Semaphore::new(PUTS_MAX),
             urgent: Semaphore::new(URGENT_FETCHES_MAX),

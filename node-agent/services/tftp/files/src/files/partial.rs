@@ -43,7 +43,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 pub struct UploadId {
     /// The term of the leader that accepted the upload.
     pub term: u64,
-    /// Counts the uploads of that term.
+    /// Grows with each upload of that term.
     pub number: u64,
 }
 
@@ -268,6 +268,18 @@ impl PartialUpload {
 }
 
 impl<G: Group> FilesOf<G> {
+    /// Starts an upload under an ID that no other has, even if this leader has lost and regained its lease in `term`.
+    ///
+    /// # Errors
+    /// As [`Self::partial_upload`].
+    pub fn begin_upload(&self, term: u64, spec: &UploadSpec) -> Result<Arc<PartialUpload>, String> {
+        let number = self
+            .inner
+            .next_upload
+            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        self.partial_upload(UploadId { term, number }, spec)
+    }
+
     /// Returns this member's partial upload with this `id`, creating it if needed.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::error_chain;
 use futures::FutureExt as _;
 use tftp_files::content::ContentError;
-use tftp_files::files::{PartialUpload, PutError, UploadId, UploadSpec};
+use tftp_files::files::{PartialUpload, PutError, UploadSpec};
 use tftp_files::state::{FileVersion, SessionKey};
 use tftp_protocol::packet::{self, ErrorCode, Request};
 use tftp_protocol::refusal::Refusal;
@@ -157,11 +157,7 @@ impl Leader {
             oack: wanted.oack,
             leader_only: wanted.leader_only,
         };
-        let id = UploadId {
-            term: self.term,
-            number: self.incoming.last_id + 1,
-        };
-        match self.context.options.files.partial_upload(id, &spec) {
+        match self.context.options.files.begin_upload(self.term, &spec) {
             Ok(partial) => {
                 self.context.options.metrics.request("upload_opened");
                 self.context.replica.expect_commit();
