@@ -345,17 +345,26 @@ fn samples(space: &Namespace<'_>) -> Vec<String> {
 }
 
 fn samples_become_ready(space: &Namespace<'_>) {
-    let samples = samples(space);
+    let mut samples = samples(space);
+    // The boot device needs the group `racks` of another sample.
+    samples.sort_by_key(|sample| !sample.contains("name: racks"));
     assert!(!samples.is_empty());
-    for sample in &samples {
-        space.apply(sample).unwrap();
-    }
-    for sample in &samples {
-        // The last document of a sample depends on the others.
-        let group = sample.rsplit("\n---\n").next().unwrap();
-        await_ready(space, &serde_saphyr::from_str(group).unwrap());
+    for samples in samples.chunks(SAMPLES_AT_ONCE) {
+        for sample in samples {
+            space.apply(sample).unwrap();
+        }
+        for sample in samples {
+            // The last document of a sample depends on the others.
+            let group = sample.rsplit("\n---\n").next().unwrap();
+            await_ready(space, &serde_saphyr::from_str(group).unwrap());
+        }
+        let delete = ["delete", "tftpclusters,kvclusters,adchubs", "--all"];
+        e2e::kubernetes::until_certain(|_| space.kubectl(&delete)).unwrap();
     }
 }
+
+/// All samples together have over 40 members, which starve each other of heartbeats on two cores.
+const SAMPLES_AT_ONCE: usize = 3;
 
 fn await_ready(space: &Namespace<'_>, group: &Value) {
     let [kind, name] = [&group["kind"], &group["metadata"]["name"]].map(|text| text.as_str().unwrap());
