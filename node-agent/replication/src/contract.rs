@@ -10,6 +10,7 @@ pub(crate) mod lineage;
 pub(crate) mod messages;
 pub(crate) mod observer;
 pub(crate) mod options;
+pub(crate) mod recoverable;
 pub(crate) mod repairs;
 pub(crate) mod rules;
 pub(crate) mod shutdown;

@@ -18,6 +18,7 @@ pub(crate) mod status;
 pub(crate) mod succession;
 pub(crate) mod take_backup;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
 use crate::raft::volatile;
 use crate::storage::backup::{BackupHook, BackupSource};
+use crate::storage::compaction::CompactionStep;
 use crate::storage::data_dir::DataDir;
 use crate::storage::progress::Progress;
 use crate::storage::types::MemberNode;
@@ -139,6 +141,8 @@ pub(crate) struct Hooks {
     request_handler: OnceLock<RequestHandler>,
     backup_hook: OnceLock<Arc<dyn BackupHook>>,
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
+    /// The first log index that continuous backup still needs; 0 if it is off.
+    pub(crate) first_unarchived: AtomicU64,
     pub(crate) keeps_config: OnceLock<KeepsConfig>,
     pub(crate) check_in: OnceLock<HearCheckIn>,
     pub(crate) export_config: OnceLock<ExportConfig>,
@@ -240,6 +244,19 @@ impl Member {
 
     pub(crate) fn running(&self) -> Option<&Running> {
         self.running.get()
+    }
+
+    /// Makes a purge spare the entries that continuous backup has not archived yet.
+    pub(crate) fn spare_unarchived(&self, step: CompactionStep, wal: &wal::Wal) -> CompactionStep {
+        match (step, self.hooks.first_unarchived.load(Ordering::Relaxed)) {
+            (CompactionStep::Purge { upto, .. }, first @ 1..) if wal.space() == wal::Space::Ok => {
+                // In this order, an entry that is appended between the two reads only makes the purge keep more.
+                let later = wal.bytes_after(upto);
+                let unarchived = wal.bytes_after(first - 1).saturating_sub(later);
+                step.sparing(unarchived, self.platform.free_bytes(&self.options.data_dir))
+            }
+            _ => step,
+        }
     }
 
     pub(crate) fn request_handler(&self) -> Option<&RequestHandler> {

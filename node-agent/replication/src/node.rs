@@ -7,6 +7,7 @@ mod config;
 mod edge_cache;
 mod integrity;
 mod lifecycle;
+pub(crate) mod log_export;
 mod peer_server;
 mod repair_server;
 pub(crate) mod replica;
@@ -38,7 +39,7 @@ use crate::member::options::NodeOptions;
 use crate::member::recent::{RecentEntry, recent};
 use crate::member::remains::Cause;
 use crate::member::status::status;
-use crate::member::take_backup::backup;
+use crate::member::take_backup::{BackupUse, backup};
 use crate::membership::bootstrap::{end_when_removed, find_group, request_promotion};
 use crate::membership::changes::{add_learner, promote, record, remove};
 use crate::membership::initialize::initialize;
@@ -401,7 +402,12 @@ impl Node {
         service: &'a str,
         at_least: u64,
     ) -> BoxFuture<'a, Result<TakenBackup, MembershipError>> {
-        Box::pin(backup(&self.member, service.to_owned(), at_least))
+        Box::pin(backup(
+            &self.member,
+            service.to_owned(),
+            at_least,
+            BackupUse::Alone,
+        ))
     }
 
     /// Summarises the newest entries of this member's log, newest first: at most `entries_max`, and fewer if they are

@@ -10,6 +10,7 @@ pub(crate) mod inventory;
 pub(crate) mod log_store;
 pub(crate) mod progress;
 pub(crate) mod replacement;
+pub(crate) mod replay;
 pub(crate) mod snapshot;
 pub(crate) mod space;
 pub(crate) mod types;

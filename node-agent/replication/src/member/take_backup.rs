@@ -15,11 +15,23 @@ use crate::storage::envelope::STATE_BYTES_MAX;
 /// How long a backup waits for this member to apply the requested index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(crate) const UNDECRYPTABLE: &str =
+    "this member cannot decrypt the group's configuration: see its alarm, or try another member";
+
+/// How a backup will be restored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BackupUse {
+    Alone,
+    /// Later log entries are replayed on it, so its state must not be converted.
+    Replay,
+}
+
 /// Takes a backup of this member's state, once everything up to `at_least` is applied.
 pub(crate) async fn backup(
     member: &Arc<Member>,
     service: String,
     at_least: u64,
+    used: BackupUse,
 ) -> Result<TakenBackup, MembershipError> {
     let Some(running) = member.running() else {
         return Err(MembershipError::Invalid(
@@ -51,6 +63,10 @@ pub(crate) async fn backup(
         let view = member.applied.view();
         let config = exported(&member, &view.config).map_err(std::io::Error::other)?;
         let (state, secret) = match member.backup_hook() {
+            Some(hook) if used == BackupUse::Replay => {
+                let secrets = hook.secrets_of(&view.state).map_err(std::io::Error::other)?;
+                (view.state, secrets)
+            }
             Some(hook) => hook.export(view.state).map_err(std::io::Error::other)?,
             None => (view.state, None),
         };
@@ -78,15 +94,13 @@ pub(crate) async fn backup(
 }
 
 /// The configuration for a backup. The data keys stay behind, so a backup opens nothing that the group writes later.
-fn exported(member: &Member, config: &ConfigHistory) -> Result<ConfigHistory, &'static str> {
+pub(crate) fn exported(member: &Member, config: &ConfigHistory) -> Result<ConfigHistory, &'static str> {
     if !config.keys().is_empty()
         && config
             .newest()
             .is_some_and(|newest| member.exported(newest, ExportTo::Backup).is_none())
     {
-        return Err(
-            "this member cannot decrypt the group's configuration: see its alarm, or try another member",
-        );
+        return Err(UNDECRYPTABLE);
     }
     let versions = config.versions().iter().map(|version| {
         member

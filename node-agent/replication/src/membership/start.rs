@@ -328,7 +328,7 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
             Compaction::new(seen.snapshot, snapshot.bytes(), found).with_limits(member.platform.log_limits())
         });
         if let Some(step) = compaction.step(seen, || snapshot.bytes()) {
-            running.compact(step).await;
+            running.compact(member.spare_unarchived(step, &running.wal)).await;
         }
         member.changed.send_replace(());
         tokio::select! {

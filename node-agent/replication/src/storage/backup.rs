@@ -68,6 +68,15 @@ pub trait BackupHook: Send + Sync {
     fn export(&self, state: Frozen) -> Result<(Frozen, Option<String>), String> {
         Ok((state, self.secret()))
     }
+
+    /// The secrets that a captured state needs if it is not exported, separated by commas. [`BackupHook::adopt`] gets
+    /// such a list after a replay.
+    ///
+    /// # Errors
+    /// As [`BackupHook::export`].
+    fn secrets_of(&self, _state: &Frozen) -> Result<Option<String>, String> {
+        Ok(self.secret())
+    }
 }
 
 impl BackupHeader {

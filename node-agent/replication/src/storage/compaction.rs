@@ -21,6 +21,8 @@ const SNAPSHOT_BYTES_PER_LOG_ENTRY: u64 = 16 << 10;
 const TIGHT_LOG_BYTES: u64 = 1 << 20;
 /// Replaces [`CompactionLimits::keep_bytes`] when the disk has no room for another segment.
 const TIGHT_KEEP_BYTES: u64 = 256 << 10;
+/// Maximum bytes that stay in the log for an archive that lags. Each entry also costs memory.
+const UNARCHIVED_BYTES_MAX: u64 = 256 << 20;
 
 /// The next compaction action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,16 @@ pub(crate) enum CompactionStep {
         /// Bytes of the newest entries up to `upto` that stay in the log.
         keep: u64,
     },
+}
+
+impl CompactionStep {
+    /// Makes a purge keep `unarchived` bytes, as far as the limit and a quarter of the disk's `free` bytes allow.
+    pub(crate) fn sparing(mut self, unarchived: u64, free: u64) -> Self {
+        if let Self::Purge { keep, .. } = &mut self {
+            *keep = unarchived.min(UNARCHIVED_BYTES_MAX).min(free / 4).max(*keep);
+        }
+        self
+    }
 }
 
 /// The current positions of a member's log and snapshot: the input of [`Compaction`].
@@ -209,5 +221,18 @@ mod tests {
     fn no_snapshot_is_taken_without_new_entries() {
         let mut log = Compaction::new(5, 0, 99 * PART);
         assert_eq!(step(&mut log, seen(5, 5, 1)), None);
+    }
+
+    #[test]
+    fn purge_spares_unarchived_entries_up_to_the_limit_and_a_share_of_the_disk() {
+        let purge = |keep| CompactionStep::Purge { upto: 9, keep };
+        for (unarchived, free, kept) in [
+            (0, 1000, 10),
+            (50, 1000, 50),
+            (900, 1000, 250),
+            (u64::MAX, u64::MAX, UNARCHIVED_BYTES_MAX),
+        ] {
+            assert_eq!(purge(10).sparing(unarchived, free), purge(kept));
+        }
     }
 }

@@ -22,6 +22,7 @@ mod notices;
 mod orders;
 mod persons;
 mod records;
+mod recoverable;
 mod redirects;
 mod rights;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Encrypts the passwords in each backup with a key of that backup, and with the new hub's key on restore.
 //!
 //! The key must be in the backup because a disaster may also destroy the Secret that holds the hub's. It opens nothing
-//! on the disks of either hub.
+//! on the disks of either hub. Continuous backup must replay the log unchanged, so it stores the hub's data keys instead.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use replication::{Frozen, State as _};
 
 use super::PasswordKey;
-use crate::state::AdcState;
-use crate::vault::Vault;
+use crate::state::{AdcState, SealedPassword};
+use crate::vault::{Vault, VaultKeys};
 
 /// Re-encrypts a hub's passwords for a backup, and on restore.
 pub struct BackupKey {
@@ -31,10 +31,45 @@ impl BackupKey {
         Self { key: None, vault }
     }
 
+    /// A copy of a backup's state with plaintexts in place of all ciphertexts, only for comparing two states. A password
+    /// that `secrets` cannot decrypt is empty.
+    ///
+    /// # Errors
+    /// When `secrets` is no list of keys.
+    pub fn decrypted(state: &AdcState, secrets: Option<&str>) -> Result<AdcState, String> {
+        let mut state = AdcState::restore(&state.snapshot()).map_err(|error| error.to_string())?;
+        if let Some(vault) = secrets.map(vault_of).transpose()? {
+            state.reseal_some(|name, sealed| {
+                Some(SealedPassword(
+                    vault.open(name, sealed).unwrap_or_default().into(),
+                ))
+            });
+        }
+        Ok(state)
+    }
+
     fn vault(&self) -> Option<Arc<Vault>> {
         let fixed = self.key.as_ref().map(|key| Arc::new(Vault::new(&key.0)));
         fixed.or_else(|| self.vault.clone())
     }
+}
+
+const UNDECRYPTABLE: &str = "this member cannot decrypt the passwords: give it the secret or passwordKeyFile that they were stored with";
+
+/// A vault with the keys in a backup's header, which are separated by commas.
+fn vault_of(secrets: &str) -> Result<Vault, &'static str> {
+    let keys = secrets
+        .split(',')
+        .map(|text| HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok());
+    let keys: Vec<_> = keys
+        .collect::<Option<_>>()
+        .ok_or("the key of its passwords does not have 64 hexadecimal digits")?;
+    let keys = VaultKeys {
+        current: keys[0],
+        others: keys[1..].into(),
+        is_locked: false,
+    };
+    Ok(Vault::with_keys(move || keys.clone()))
 }
 
 /// Moves what `from` can decrypt to the key of `to`. Returns the number of accounts whose passwords it cannot.
@@ -61,9 +96,32 @@ impl replication::BackupHook for BackupKey {
         let mut state = AdcState::restore(&bytes).map_err(|error| error.to_string())?;
         let unreadable = reseal(&mut state, own, &Vault::new(&key));
         if own.keys().is_locked || (unreadable > 0 && unreadable == state.accounts().len()) {
-            return Err("this member cannot decrypt the passwords: give it the secret or passwordKeyFile that they were stored with".to_owned());
+            return Err(UNDECRYPTABLE.to_owned());
         }
         Ok((state.freeze(), Some(HEXLOWER.encode(&key))))
+    }
+
+    fn secrets_of(&self, state: &Frozen) -> Result<Option<String>, String> {
+        let keys = match self.vault().map(|vault| vault.keys()) {
+            None => return Ok(None),
+            Some(keys) if keys.is_locked => return Err(UNDECRYPTABLE.to_owned()),
+            Some(keys) => keys,
+        };
+        let mut bytes = Vec::new();
+        state(&mut bytes).map_err(|error| error.to_string())?;
+        let state = AdcState::restore(&bytes).map_err(|error| error.to_string())?;
+        let in_use = keys.others.iter().filter(|key| {
+            let vault = Vault::new(key);
+            **key != keys.current
+                && state
+                    .sealed()
+                    .any(|(name, sealed)| vault.open(name, sealed).is_ok())
+        });
+        let all = [&keys.current]
+            .into_iter()
+            .chain(in_use)
+            .map(|key| HEXLOWER.encode(key));
+        Ok(Some(Vec::from_iter(all).join(",")))
     }
 
     fn adopt(&self, bytes: bytes::Bytes, secret: Option<&str>) -> Result<bytes::Bytes, String> {
@@ -80,14 +138,10 @@ impl replication::BackupHook for BackupKey {
             ));
         };
         let old = match secret {
-            None => own.keys().current,
-            Some(text) => HEXLOWER_PERMISSIVE
-                .decode(text.as_bytes())
-                .ok()
-                .and_then(|bytes| bytes.try_into().ok())
-                .ok_or("the key of its passwords does not have 64 hexadecimal digits")?,
+            None => Vault::new(&own.keys().current),
+            Some(secrets) => vault_of(secrets)?,
         };
-        match (reseal(&mut state, &Vault::new(&old), own), secret) {
+        match (reseal(&mut state, &old, own), secret) {
             (0, _) => {}
             // Earlier versions lost passwords when the secret changed. That must not keep the rest from being restored.
             (unreadable, _) if unreadable < accounts => {

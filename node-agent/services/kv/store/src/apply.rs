@@ -1,6 +1,6 @@
 //! Applies one request of a log entry: deduplicates it by its session, then dispatches its change.
 
-use replication::LogTime;
+use replication::{LogTime, StateChange};
 
 use crate::auth::AuthError;
 use crate::session::{Admission, Attempt};
@@ -98,10 +98,7 @@ impl KvState {
             Change::KeepPast { bytes_max } => self.enable_mvcc(bytes_max),
             Change::Compact { revision } => self.compact(revision),
             Change::Append { journal, value } => self.append(at, journal, value),
-            Change::RemoveJournal { journal } => match self.journals.remove(&journal) {
-                true => self.done(),
-                false => Outcome::differs(None),
-            },
+            Change::RemoveJournal { journal } => self.remove_journal(&journal),
             Change::Extract { server, digests } => self.logs.extract(&server, &digests),
             Change::Open { member } => Outcome::Opened {
                 session: self.sessions.open(member, owner, at.unix_ms),
@@ -124,6 +121,14 @@ impl KvState {
                 false => Outcome::Declined(Declined::ForeignLease),
             },
         }
+    }
+
+    fn remove_journal(&mut self, journal: &str) -> Outcome {
+        if !self.journals.remove(journal) {
+            return Outcome::differs(None);
+        }
+        self.note_change(|| StateChange::Other(format!("removed the journal {journal}")));
+        self.done()
     }
 
     fn grant_as(&mut self, at: LogTime, owner: Owner, lease: u64, ttl_ms: u64) -> Outcome {

@@ -15,6 +15,7 @@
 //! - `offline`, `mirror`: queued offline writes, and an edge cache's copy of its upstream group
 //! - `journal`, `logs`: append-only journals, and exactly-once extraction of log lines
 //! - `snapshot`: the snapshot format
+//! - `recoverable`: what point-in-time recovery needs
 
 mod alarms;
 mod apply;
@@ -40,6 +41,7 @@ pub mod planted;
 mod quota;
 mod range;
 mod read_limits;
+mod recoverable;
 mod session;
 mod snapshot;
 mod span;
@@ -117,6 +119,8 @@ pub struct KvState {
     counts: WriteCounts,
     /// The events that the last command has compacted away; see [`State::take_garbage`].
     garbage: Vec<Arc<history::Chunk>>,
+    /// The effects of the current command, only while an archived log is being listed.
+    described: Option<Vec<replication::StateChange>>,
 }
 
 impl KvState {

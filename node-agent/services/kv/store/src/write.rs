@@ -2,7 +2,7 @@
 //!
 //! Each assigns a revision and updates the keyspace, the key's expiry and the history together.
 
-use replication::{LogTime, NodeId};
+use replication::{LogTime, NodeId, StateChange};
 
 use crate::{Event, Item, Key, KvState, Lifetime, Lineage, Trace, Value};
 
@@ -53,6 +53,7 @@ impl KvState {
         origin: WriteOrigin,
     ) -> u64 {
         self.counts.puts += 1;
+        self.note_change(|| StateChange::Stored(String::from_utf8_lossy(&key).into()));
         let previous_lease = self.leases.lease_of(&key);
         if let Some(lifetime) = lifetime {
             self.leases.bind(&key, lifetime, origin.unix_ms);
@@ -94,6 +95,7 @@ impl KvState {
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<u64> {
         let (key, item) = self.keyspace.remove(key)?;
         self.counts.deletes += 1;
+        self.note_change(|| StateChange::Deleted(String::from_utf8_lossy(&key).into()));
         let trace = self.history.is_mvcc().then(|| Trace {
             created: 0,
             version: 0,

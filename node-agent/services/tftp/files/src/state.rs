@@ -11,6 +11,7 @@ mod describe;
 mod folded;
 mod hash;
 mod origin;
+mod recoverable;
 mod session;
 mod snapshot;
 mod source_record;
@@ -22,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-use replication::{EntrySummary, LogTime, RestoreError, State};
+use replication::{EntrySummary, LogTime, RestoreError, State, StateChange};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::Inventory;
 
@@ -63,6 +64,8 @@ pub struct TftpState {
     is_extended: bool,
     /// Set only while a [`Command::By`] is being applied.
     actor: Option<Actor>,
+    /// The effects of the current command, only while an archived log is being listed.
+    described: Option<Vec<StateChange>>,
     /// Derived from `files` and `sessions`, as are all fields below except `content_changed` and `files_changed`.
     contents: BTreeMap<ContentHash, Content>,
     content_bytes: u64,
@@ -224,6 +227,7 @@ impl TftpState {
                 modified_unix_ms: at.unix_ms,
             };
             self.folded.insert(&path);
+            self.note_change(|| StateChange::Stored(path.as_str().to_owned()));
             if let Some(old) = self.files.insert(path.clone(), version) {
                 self.discard(at, &path, old);
                 self.release(at.index, &old.content, Holder::File);
@@ -245,6 +249,7 @@ impl TftpState {
         self.discard(at, path, old);
         self.origins.forget(path);
         self.folded.remove(path);
+        self.note_change(|| StateChange::Deleted(path.as_str().to_owned()));
         self.release(at.index, &old.content, Holder::File);
         Outcome::Removed
     }

@@ -1,0 +1,171 @@
+//! Gives continuous backup the committed entries, and keeps them in the log until they are archived.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures::future::BoxFuture;
+use openraft::EntryPayload;
+
+use super::Node;
+use crate::contract::config::{ConfigVersion, ExportTo, KeyChange};
+use crate::contract::errors::MembershipError;
+use crate::member::Member;
+use crate::member::take_backup::{BackupUse, UNDECRYPTABLE, backup, exported};
+use crate::storage::backup::TakenBackup;
+use crate::storage::codec;
+use crate::storage::replay::{ArchivedChange, ArchivedEntry};
+
+/// A range of the committed log.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ExportedLog {
+    /// The last index of the range.
+    pub last: u64,
+    /// The entries that matter to a restore. Raft's own entries and write probes do not.
+    pub entries: Vec<ArchivedEntry>,
+    /// The secret that the commands need; see [`BackupHook::secret`](crate::BackupHook::secret).
+    pub secret: Option<String>,
+}
+
+/// Why entries cannot be exported.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ExportError {
+    /// This member no longer has the entry with this index.
+    #[error("log entry {0} was compacted before it was archived")]
+    Compacted(u64),
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
+impl Node {
+    /// Reads the applied entries after the index `after`, until they exceed `bytes_max`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// When an entry is gone, damaged, or cannot be decrypted.
+    pub fn export_log(&self, after: u64, bytes_max: usize) -> Result<ExportedLog, ExportError> {
+        let (member, applied) = (&self.member, *self.member.applied.index().borrow());
+        let mut log = ExportedLog {
+            last: after,
+            entries: Vec::new(),
+            secret: member.backup_hook().and_then(|hook| hook.secret()),
+        };
+        let Some(running) = member.running().filter(|_| applied > after) else {
+            return Ok(log);
+        };
+        let entries = running
+            .wal
+            .entries(after + 1..applied + 1, bytes_max)
+            .map_err(|error| {
+                // The scrub replaces damaged entries by a snapshot.
+                running.damage.notify_one();
+                unreadable(error)
+            })?;
+        if entries
+            .first()
+            .is_none_or(|first| first.position.index != after + 1)
+        {
+            return Err(ExportError::Compacted(after + 1));
+        }
+        for entry in &entries {
+            log.entries.extend(export(member, entry)?);
+            log.last = entry.position.index;
+        }
+        Ok(log)
+    }
+
+    /// Makes compaction keep the entries after this index: up to 256 MiB, and at most a quarter of the free disk space.
+    /// `None` ends that.
+    pub fn keep_log_after(&self, index: Option<u64>) {
+        self.member
+            .hooks
+            .first_unarchived
+            .store(index.map_or(0, |index| index + 1), Relaxed);
+    }
+
+    /// The size in bytes of this member's log after `index`.
+    #[must_use]
+    pub fn log_bytes_after(&self, index: u64) -> u64 {
+        self.member
+            .running()
+            .map_or(0, |running| running.wal.bytes_after(index))
+    }
+
+    /// The size in bytes of this member's last snapshot; 0 without one.
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.member
+            .running()
+            .map_or(0, |running| running.snapshots.bytes())
+    }
+
+    /// Like [`Node::backup`], with the state exactly as the members hold it, so that later entries apply to it.
+    ///
+    /// # Errors
+    /// As [`Node::backup`].
+    pub fn base_backup(&self) -> BoxFuture<'_, Result<TakenBackup, MembershipError>> {
+        Box::pin(backup(
+            &self.member,
+            self.member.service.to_owned(),
+            0,
+            BackupUse::Replay,
+        ))
+    }
+}
+
+fn export(member: &Member, entry: &wal::Entry) -> Result<Option<ArchivedEntry>, ExportError> {
+    let EntryPayload::Normal(proposal) = codec::decode(&entry.payload).map_err(unreadable)? else {
+        return Ok(None);
+    };
+    let index = entry.position.index;
+    let (unix_ms, change) = match (
+        codec::decode_config(&proposal).map_err(unreadable)?,
+        codec::decode_keys(&proposal).map_err(unreadable)?,
+    ) {
+        (Some((codec::PROBE_FOLLOWS, _)), _) | (_, Some(KeyChange::Version(_))) => return Ok(None),
+        (Some((_, next)), _) => match export_config(member, index, &next)? {
+            Some(version) => (next.unix_ms, ArchivedChange::Config(version)),
+            None => return Ok(None),
+        },
+        (_, Some(KeyChange::Keys { .. })) => {
+            let history = member.applied.config().borrow().clone();
+            let history = exported(member, &history).map_err(unreadable)?;
+            (0, ArchivedChange::Reencrypted(history.versions().to_vec()))
+        }
+        (None, None) => {
+            let (unix_ms, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
+            (unix_ms, ArchivedChange::Command(command))
+        }
+    };
+    Ok(Some(ArchivedEntry {
+        index,
+        unix_ms,
+        change,
+    }))
+}
+
+/// Takes the version from the applied history, because the entry's own copy may have a data key that is gone. `None` if
+/// the entry lost against a concurrent change.
+fn export_config(
+    member: &Member,
+    index: u64,
+    proposed: &ConfigVersion,
+) -> Result<Option<ConfigVersion>, ExportError> {
+    let history = member.applied.config().borrow().clone();
+    match history
+        .versions()
+        .iter()
+        .find(|stored| stored.version == proposed.version)
+    {
+        Some(stored) if stored.unix_ms == proposed.unix_ms => member
+            .exported(stored, ExportTo::Backup)
+            .map(Some)
+            .ok_or_else(|| unreadable(UNDECRYPTABLE)),
+        None if proposed.version < history.version() => Err(ExportError::Compacted(index)),
+        _ => Ok(None),
+    }
+}
+
+fn unreadable(error: impl ToString) -> ExportError {
+    ExportError::Unreadable(error.to_string())
+}

@@ -1,0 +1,238 @@
+//! Replays archived log entries on the state of a backup. No clock runs, so a lease expires at the same entry as it did
+//! in the group.
+
+use std::any::Any;
+use std::io;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::contract::config::{ConfigHistory, ConfigVersion};
+use crate::contract::recoverable::{Credentials, Recoverable, StateChange};
+use crate::contract::state::{Frozen, LogTime, RestoreError, State};
+use crate::storage::backup::{Backup, BackupHeader, TakenBackup};
+
+/// A committed log entry that matters to a restore. Archives store it with postcard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivedEntry {
+    /// The entry's log index.
+    pub index: u64,
+    /// The leader's timestamp in milliseconds since the Unix epoch; 0 if the entry has none.
+    pub unix_ms: u64,
+    /// What the entry does.
+    pub change: ArchivedChange,
+}
+
+/// The payload of an [`ArchivedEntry`]. It is stored, so only append variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ArchivedChange {
+    /// A service's encoded command.
+    Command(Bytes),
+    /// A new version of the configuration, encrypted as in a backup. Version 0 means that backups hold none.
+    Config(ConfigVersion),
+    /// Versions of the configuration, encrypted with a rotated secret.
+    Reencrypted(Vec<ConfigVersion>),
+}
+
+impl ArchivedEntry {
+    /// Decodes the entry's command; `None` for another kind of entry.
+    ///
+    /// # Errors
+    /// When the command belongs to another service or a newer version.
+    pub fn command<S: State>(&self) -> Result<Option<S::Command>, RestoreError> {
+        let ArchivedChange::Command(bytes) = &self.change else {
+            return Ok(None);
+        };
+        postcard::from_bytes(bytes)
+            .map(Some)
+            .map_err(|error| RestoreError {
+                reason: format!(
+                    "log entry {}, which a newer version may have written: {error}",
+                    self.index
+                ),
+            })
+    }
+}
+
+/// The state of a backup, with later entries applied. The caller supplies each entry once, in log order.
+pub struct Replay {
+    header: BackupHeader,
+    config: ConfigHistory,
+    state: Box<dyn AnyState>,
+    mode: Mode,
+}
+
+#[derive(Clone, Copy)]
+enum Mode {
+    Apply,
+    Describe,
+    UpTo(u64),
+}
+
+impl Replay {
+    /// Decodes the state of a backup.
+    ///
+    /// # Errors
+    /// When it is no state of `S`.
+    pub fn of<S: Recoverable>(backup: &Backup) -> Result<Self, RestoreError> {
+        Ok(Self {
+            header: backup.header.clone(),
+            config: backup.state.config.clone(),
+            state: Box::new(S::read(&mut *backup.state.open())?),
+            mode: Mode::Apply,
+        })
+    }
+
+    /// Makes [`Replay::apply`] return the changes.
+    pub const fn describe_changes(&mut self) {
+        self.mode = Mode::Describe;
+    }
+
+    /// Makes [`Replay::apply`] stop within the entry that reaches `revision`.
+    pub const fn stop_at_revision(&mut self, revision: u64) {
+        self.mode = Mode::UpTo(revision);
+    }
+
+    /// Applies the next entry.
+    ///
+    /// # Errors
+    /// When its command cannot be decoded. The state is then unchanged.
+    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<Vec<StateChange>, RestoreError> {
+        let words = match &entry.change {
+            ArchivedChange::Command(_) => {
+                let at = LogTime {
+                    unix_ms: self.header.unix_ms.max(entry.unix_ms),
+                    index: entry.index,
+                };
+                let changes = self.state.replay(at, entry, self.mode)?;
+                (self.header.unix_ms, self.header.index) = (at.unix_ms, at.index);
+                return Ok(changes);
+            }
+            ArchivedChange::Config(next) => {
+                let changed = self.config.with(self.config.version(), next.clone());
+                self.config = changed.ok().filter(|_| next.version > 0).unwrap_or_default();
+                "changed the configuration"
+            }
+            ArchivedChange::Reencrypted(versions) => {
+                self.reencrypt(versions);
+                "changed the group's encryption keys"
+            }
+        };
+        self.header.index = entry.index;
+        Ok(vec![StateChange::Other(words.to_owned())])
+    }
+
+    /// Replaces each version of the configuration by the one in `versions` with the same number and time, if there is one.
+    pub fn reencrypt(&mut self, versions: &[ConfigVersion]) {
+        let replaced = self.config.versions().iter().map(|own| {
+            versions
+                .iter()
+                .find(|new| (new.version, new.unix_ms) == (own.version, own.unix_ms))
+                .unwrap_or(own)
+                .clone()
+        });
+        self.config = ConfigHistory::new(replaced.collect(), &[]);
+    }
+
+    /// Adds a secret that later entries need. The header separates its secrets by commas.
+    pub fn add_secret(&mut self, secret: &str) {
+        match &mut self.header.secret {
+            Some(known) if known.split(',').any(|one| one == secret) => {}
+            Some(known) => *known = format!("{secret},{known}"),
+            None => self.header.secret = Some(secret.to_owned()),
+        }
+    }
+
+    /// The backup's header, with the index of the last applied entry and the timestamp of the last command.
+    #[must_use]
+    pub const fn header(&self) -> &BackupHeader {
+        &self.header
+    }
+
+    /// The group's configuration, encrypted as in a backup.
+    #[must_use]
+    pub const fn config(&self) -> &ConfigHistory {
+        &self.config
+    }
+
+    /// The state; `None` if it belongs to another service.
+    #[must_use]
+    pub fn state<S: State>(&self) -> Option<&S> {
+        (&*self.state as &dyn Any).downcast_ref()
+    }
+
+    /// See [`Recoverable::client_revision`].
+    #[must_use]
+    pub fn revision(&self) -> Option<u64> {
+        self.state.revision()
+    }
+
+    /// See [`Recoverable::credentials`].
+    #[must_use]
+    pub fn credentials(&self) -> Credentials {
+        self.state.access()
+    }
+
+    /// See [`State::freeze`].
+    #[must_use]
+    pub fn freeze(&self) -> Frozen {
+        self.state.frozen()
+    }
+
+    /// A backup of the current state, which is restored like any other.
+    ///
+    /// # Errors
+    /// When serialising the state fails.
+    pub fn to_backup(&self) -> io::Result<TakenBackup> {
+        let header = BackupHeader {
+            format: BackupHeader::FORMAT,
+            ..self.header.clone()
+        };
+        TakenBackup::with_config(header, self.config.clone(), self.freeze())
+    }
+}
+
+/// A [`Recoverable`] without its type, so that a replay's callers are compiled once for all services.
+trait AnyState: Any + Send + Sync {
+    fn replay(
+        &mut self,
+        at: LogTime,
+        entry: &ArchivedEntry,
+        mode: Mode,
+    ) -> Result<Vec<StateChange>, RestoreError>;
+    fn revision(&self) -> Option<u64>;
+    fn access(&self) -> Credentials;
+    fn frozen(&self) -> Frozen;
+}
+
+impl<S: Recoverable> AnyState for S {
+    fn replay(
+        &mut self,
+        at: LogTime,
+        entry: &ArchivedEntry,
+        mode: Mode,
+    ) -> Result<Vec<StateChange>, RestoreError> {
+        let mut changes = Vec::new();
+        match (entry.command::<S>()?, mode) {
+            (None, _) => {}
+            (Some(command), Mode::Apply) => drop(self.apply(at, command)),
+            (Some(command), Mode::Describe) => changes = self.apply_and_describe(at, command),
+            (Some(command), Mode::UpTo(revision)) => self.apply_up_to(at, command, revision),
+        }
+        drop(self.take_garbage());
+        Ok(changes)
+    }
+
+    fn revision(&self) -> Option<u64> {
+        self.client_revision()
+    }
+
+    fn access(&self) -> Credentials {
+        self.credentials()
+    }
+
+    fn frozen(&self) -> Frozen {
+        self.freeze()
+    }
+}

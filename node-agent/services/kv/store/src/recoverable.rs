@@ -1,0 +1,69 @@
+//! The store's part of point-in-time recovery.
+
+use replication::{Credentials, LogTime, Recoverable, State, StateChange};
+
+use crate::{Command, KvState};
+
+impl KvState {
+    /// Records a change if [`Recoverable::apply_and_describe`] is running.
+    pub(crate) fn note_change(&mut self, change: impl FnOnce() -> StateChange) {
+        if let Some(changes) = &mut self.described {
+            changes.push(change());
+        }
+    }
+
+    /// Whether the key has a TTL or a lease.
+    #[must_use]
+    pub fn expires(&self, key: &[u8]) -> bool {
+        self.leases.lease_of(key) != 0 || self.leases.ends(key).is_some()
+    }
+}
+
+impl Recoverable for KvState {
+    fn apply_and_describe(&mut self, at: LogTime, command: Command) -> Vec<StateChange> {
+        let auth = (self.auth.revision, self.auth.is_enabled);
+        self.described = Some(Vec::new());
+        self.apply(at, command);
+        if auth != (self.auth.revision, self.auth.is_enabled) {
+            self.note_change(|| StateChange::Other("changed users, roles or authentication".to_owned()));
+        }
+        self.described.take().unwrap_or_default()
+    }
+
+    fn client_revision(&self) -> Option<u64> {
+        Some(self.revision)
+    }
+
+    fn apply_up_to(&mut self, at: LogTime, Command::Batch(requests): Command, revision: u64) {
+        self.expire(at);
+        for request in requests {
+            if self.revision < revision {
+                self.apply_request(at, request);
+            }
+        }
+    }
+
+    fn credentials(&self) -> Credentials {
+        let users = self.auth.users.iter().map(|(name, user)| {
+            (
+                format!("the user {name}"),
+                postcard::to_allocvec(&(&user.password, &user.roles)),
+            )
+        });
+        let roles = self
+            .auth
+            .roles
+            .iter()
+            .map(|(name, role)| (format!("the role {name}"), postcard::to_allocvec(role)));
+        let named = users
+            .chain(roles)
+            .map(|(name, bytes)| (name, bytes.unwrap_or_default()));
+        named
+            .chain(
+                self.auth
+                    .is_enabled
+                    .then(|| ("authentication of users".to_owned(), Vec::new())),
+            )
+            .collect()
+    }
+}
