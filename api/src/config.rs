@@ -1,7 +1,7 @@
 //! The agent's configuration: what the operator or the `local` command writes and `quorate-agent run` reads
 //! (JSON).
 
-mod archive;
+pub(crate) mod archive;
 mod declaration;
 pub mod group;
 mod kubernetes;
@@ -29,7 +29,7 @@ pub use crate::services::tftp::sources::{FileSource, LOCAL_ROOT};
 pub use crate::services::tftp::uploads::UploadRule;
 pub use crate::services::tftp::{TftpOptions, TftpSettings};
 pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
-pub use archive::{ArchiveConfig, ArchivedBackup};
+pub use archive::{ArchiveConfig, ArchivedBackup, ContinuousBackup};
 pub use declaration::Declaration;
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 
@@ -133,6 +133,15 @@ settings! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
         pub restore_archived: Option<ArchivedBackup>,
+        /// With `restoreArchived`: the moment to restore, as a time (RFC 3339), `index:N` or `revision:N`. Default: the
+        /// last archived change.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [machine]
+        pub restore_to: Option<String>,
+        /// Streams every change to an archive, for point-in-time recovery.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        [live, members_only, of_pod]
+        pub continuous_backup: Option<ContinuousBackup>,
         /// The service this member runs, with its options.
         [machine]
         pub service: ServiceSettings,
@@ -173,6 +182,8 @@ impl MemberConfig {
             restore_from: None,
             accepts_backup: false,
             restore_archived: None,
+            restore_to: None,
+            continuous_backup: None,
             service,
         }
     }

@@ -27,8 +27,8 @@ mod upgrade;
 
 pub use crate::compat::resources::{
     AdcHub, AdcHubSpec, AdcRegisteredUsers, Affinity, BackupArchive, BackupSpec, GroupSpec, KvCache,
-    KvCluster, KvClusterSpec, KvTokens, PodSecurityContext, PodSpec, Scheduling, TftpCache, TftpCluster,
-    TftpClusterSpec, TftpHttp, TopologySpreadConstraint, VolumeMount,
+    KvCluster, KvClusterSpec, KvTokens, PodSecurityContext, PodSpec, RestoreFrom, Scheduling, TftpCache,
+    TftpCluster, TftpClusterSpec, TftpHttp, TopologySpreadConstraint, VolumeMount,
 };
 pub use crate::config::{Durability, LogFormat, Timing};
 pub use crate::services::KINDS;
@@ -41,7 +41,8 @@ pub use crate::services::tftp::resource::{
 pub(crate) use backup::archive_is_named;
 pub use backup::{
     ArchiveSpec, ArchiveType, BackupKeep, BackupOf, BackupOptions, BackupState, BackupStatus, BackupTrial,
-    GroupKind, QuorateBackup, QuorateBackupSpec, S3Archive, VolumeArchive, WebIdentity,
+    ContinuousSpec, GroupKind, QuorateBackup, QuorateBackupSpec, RecoverablePeriod, S3Archive, VolumeArchive,
+    WebIdentity,
 };
 pub use boot::{
     BootDevice, BootDeviceSpec, BootDeviceStatus, BootDownload, BootFile, BootProfile, BootProfileSpec,
@@ -59,7 +60,7 @@ pub use pods::{
 pub use quantity::Quantity;
 pub use record::RecordStatus;
 pub(crate) use restore::restore_from_stays;
-pub use restore::{BackupSecret, BackupVolume, FromArchive, RestoreFrom, RestoreType};
+pub use restore::{BackupSecret, BackupVolume, FromArchive, RestoreSpec, RestoreType};
 pub use scheduling::{
     SchedulingSpec, Spread, SpreadConstraint, Toleration, TolerationEffect, TolerationOperator,
     WhenUnsatisfiable,

@@ -4,6 +4,7 @@
 //! Members fetch each other's [`MemberReport`]s over the peer port. The leader judges the group from them, and the others
 //! repeat its verdict. A member that knows no leader judges by itself.
 
+mod continuous;
 mod judge;
 mod placement;
 mod report;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{MemberStatus, Role};
 use crate::membership::recovery::{Quorum, quorum};
+pub use continuous::ContinuousStatus;
 pub use placement::Placement;
 pub use report::{BackupRecord, MemberReport, SeenMember};
 

@@ -8,6 +8,8 @@ metadata:
 spec:
   replicas: 3
   backup:
+    # Also streams every change, so that any moment of the last 7 days can be restored.
+    continuous: {}
     schedule: "15 * * * *"
     keep: {last: 744, days: 31}
     archive:

@@ -43,6 +43,7 @@ kubernetes_tests() {
             begin_losses
         fi
         # `up` fails if the cluster runs on an etcd.
+        e2e/cluster up --store quorate >/dev/null 2>&1 || selected="($selected) - $(named lab_archive::continuous::namespace)"
         if [[ ${api_server_began:-} ]] || ! e2e/cluster up --store quorate >/dev/null 2>&1; then
             echo "the test of one datastore failover is left out: it needs an undisturbed Quorate store"
             selected="($selected) - $(named lab_control_plane::datastore)"
@@ -161,6 +162,10 @@ s3_server() {
             "github.com/versity/versitygw/cmd/versitygw@$version" >&2
     fi
     echo "$place/versitygw"
+}
+
+install_s3_server() {
+    PATH=$PATH:$(dirname "$(s3_server)")
 }
 
 # pack NAME ENTRYPOINT FILES...

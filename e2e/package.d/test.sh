@@ -45,7 +45,7 @@ installing_starts_nothing() {
 
 completions_and_manual_follow_the_program() {
     local complete=/usr/libexec/quorate-agent/complete manual options option
-    [[ $(inside $complete '' files | cut -f 1 | tr '\n' ' ') == "put get ls export explain rm import history undelete purge accept keep help " ]]
+    [[ $(inside $complete '' files | cut -f 1 | tr '\n' ' ') == "put get ls export explain rm import restore history undelete purge accept keep help " ]]
     [[ $(inside $complete '' local --timing) == $'lan\nedge' ]]
     options=$(inside $complete - run tftp)
     manual=$(inside zcat /usr/share/man/man1/quorate-agent.1.gz)

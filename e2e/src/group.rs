@@ -48,6 +48,8 @@ pub struct GroupOptions {
     pub restore: Option<PathBuf>,
     /// An archive that the group is restored from at its first start, and the file with its key.
     pub restore_encrypted: Option<(PathBuf, PathBuf)>,
+    /// Further options of that restore, such as `--to`.
+    pub restore_options: Vec<String>,
     /// Options of the hub, as in the agent's configuration.
     pub adc_options: Option<Value>,
     /// Options of the TFTP server, as in the agent's configuration.
@@ -75,6 +77,7 @@ impl Default for GroupOptions {
             tftp_root: None,
             restore: None,
             restore_encrypted: None,
+            restore_options: Vec::new(),
             adc_options: None,
             tftp_options: None,
             kv_options: None,
@@ -169,7 +172,8 @@ impl Group {
                     .arg("--archive")
                     .arg(archive)
                     .arg("--archive-key")
-                    .arg(key);
+                    .arg(key)
+                    .args(&self.options.restore_options);
                 command
             }
         };

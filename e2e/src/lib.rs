@@ -8,6 +8,7 @@ pub mod adc;
 pub mod adc_user;
 pub mod admin;
 pub mod alerts;
+pub mod archive;
 pub mod boot_site;
 pub mod client;
 pub mod clock;

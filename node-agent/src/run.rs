@@ -6,6 +6,7 @@
 pub(crate) mod addresses;
 mod background;
 mod config_changes;
+mod continuous_backup;
 mod data_dir;
 mod read_only;
 mod reload;
@@ -170,7 +171,7 @@ impl Member {
         let started = started
             .await
             .with_context(|| format!("starting the {kind} service"))?;
-        let archived = archived(config, &started.node, machine.is_some());
+        let archived = archived(config, &started.node, machine.is_some())?;
         let reloads = reload::follow(hangups, args, machine.as_ref(), &started);
         let mut background = BackgroundTasks::start(Start {
             setup: &setup,
@@ -291,6 +292,7 @@ impl Member {
                 ),
             }
             self.service.shutdown().await;
+            self.background.finish_backup().await;
             if tokio::time::timeout(NODE_STOP_TIMEOUT, self.node.stop())
                 .await
                 .is_err()
@@ -352,11 +354,19 @@ fn admin_of(
 }
 
 /// Makes the node fetch a backup from an archive when it bootstraps the group, if the configuration names one.
-fn archived(config: &MemberConfig, node: &Node, has_seeds: bool) -> Option<Arc<Archived>> {
-    let from = config.restore_archived.clone()?;
-    let archived = Arc::new(Archived::new(from, config.restore_from.clone()?, has_seeds));
+fn archived(config: &MemberConfig, node: &Node, has_seeds: bool) -> anyhow::Result<Option<Arc<Archived>>> {
+    let Some((from, file)) = config.restore_archived.clone().zip(config.restore_from.clone()) else {
+        return Ok(None);
+    };
+    let to = config
+        .restore_to
+        .as_deref()
+        .map(str::parse)
+        .transpose()
+        .map_err(|why| anyhow::anyhow!("field restoreTo: {why}"))?;
+    let archived = Arc::new(Archived::new(from, file, has_seeds).up_to(to));
     node.fetch_backup_with(archived.clone());
-    Some(archived)
+    Ok(Some(archived))
 }
 
 /// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.

@@ -174,6 +174,8 @@ pub(crate) struct Started {
     pub files: Option<Arc<dyn FileStore>>,
     /// `None` when the service has no files.
     pub devices: Option<DeviceHistory>,
+    /// `None` when the service has no files.
+    pub contents: Option<Arc<dyn backup::ContentSource>>,
     /// `None` when the service is not a hub.
     pub hub: Option<Arc<dyn HubControl>>,
 }

@@ -18,7 +18,7 @@ use kube::{CustomResourceExt, Resource};
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, Protocol, ServerTls, ServiceSettings};
 use operator_api::resources::{
-    AdcResource, CommonSpec, GroupStatus, KvResource, LocalName, ResourceStatus, RestoreFrom, SchedulingSpec,
+    AdcResource, CommonSpec, GroupStatus, KvResource, LocalName, ResourceStatus, RestoreSpec, SchedulingSpec,
     SecretKeyRef, ServiceSpec, StorageSpec, TftpResource,
 };
 use serde::Serialize;
@@ -100,7 +100,7 @@ pub(crate) trait Group:
     }
 
     /// The backup to restore the group from, if any.
-    fn restore_from(&self) -> Option<&RestoreFrom> {
+    fn restore_from(&self) -> Option<&RestoreSpec> {
         None
     }
 

@@ -227,7 +227,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         port_offset: spec.service.port_offset.unwrap_or_default(),
     };
     let mut pod = pod::pod_shape(spec, settings)?;
-    if let Some((backup, _)) = archived(resource) {
+    if let Some((backup, _)) = archive_access(resource) {
         archive::add_identity(backup, &mut pod.env);
     }
     let storage = storage(spec)?;
@@ -303,17 +303,26 @@ fn backup_schedule(spec: &CommonSpec) -> Result<Option<Schedule>, Invalid> {
     read.transpose()
 }
 
-/// The volumes that members of this kind mount, including the archive if they may have to restore from it.
+/// The volumes that members of this kind mount, including the archive if they need it.
 fn mounts<K: Group>(resource: &K) -> Vec<Mount> {
     let mut mounts = resource.mounts();
-    if let Some((backup, _)) = archived(resource) {
-        mounts.extend(archive::mounts(backup, false));
+    if let Some((backup, access)) = archive_access(resource) {
+        mounts.extend(archive::mounts(backup, access));
     }
     mounts
 }
 
+/// The archive, if the members need it.
+fn archive_access<K: Group>(resource: &K) -> Option<(&api::ArchiveSpec, archive::Access)> {
+    let backup = resource.group().backup.as_ref()?;
+    match backup.continuous {
+        Some(_) => Some((&backup.archive, archive::Access::Continuous)),
+        None => archived(resource).map(|(archive, _)| (archive, archive::Access::Restore)),
+    }
+}
+
 /// The archive to restore from, and the selection of the backup in it.
-fn archived<K: Group>(resource: &K) -> Option<(&api::ArchiveSpec, &api::RestoreFrom)> {
+fn archived<K: Group>(resource: &K) -> Option<(&api::ArchiveSpec, &api::RestoreSpec)> {
     let from = resource
         .restore_from()
         .filter(|from| from.type_ == RestoreType::Archive)?;
@@ -373,6 +382,11 @@ fn agent_config<K: Group>(
         .restore_from()
         .is_some_and(|from| from.type_ == RestoreType::Upload);
     config.restore_archived = archived(resource).map(|(archive, from)| archive::backup(archive, from, names));
+    config.restore_to = archived(resource).and_then(|(_, from)| from.to.clone());
+    config.continuous_backup = spec
+        .backup
+        .as_ref()
+        .and_then(|backup| archive::continuous(backup, names));
     Ok(config)
 }
 

@@ -223,6 +223,15 @@ impl AdminClient {
         self.within(self.timeouts.membership, response).await.map(drop)
     }
 
+    /// `GET /v1/backup/continuous`: the progress of continuous backup; `None` if it is off. Older members respond with 404.
+    pub async fn continuous_backup(
+        &self,
+    ) -> Result<Option<operator_api::verdict::ContinuousStatus>, ClientError> {
+        let request = self.request(Method::GET, &["v1", "backup", "continuous"])?;
+        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
+            .await
+    }
+
     /// `GET /v1/files`: lists the files. The flag is true if the request had no valid token, so that access rules may
     /// have hidden some files.
     pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {

@@ -95,6 +95,15 @@ released! {
 }
 
 released! {
+    RestoreFrom => RestoreSpec, with_defaults(r#"{"type": "Upload"}"#);
+    type_: RestoreType,
+    secret: Option<BackupSecret>,
+    persistent_volume_claim: Option<BackupVolume>,
+    archive: Option<FromArchive>,
+    optional: bool,
+}
+
+released! {
     BackupSpec => BackupOptions, with_defaults(r#"{"archive": {"type": "S3"}}"#);
     schedule: Option<String>,
     keep: BackupKeep,
@@ -180,7 +189,7 @@ released! {
     http: Option<TftpHttp> [map],
     proxy_dhcp: Option<ProxyDhcp>,
     caches: Vec<TftpCache> [each],
-    restore_from: Option<RestoreFrom>,
+    restore_from: Option<RestoreFrom> [map],
 }
 
 released! {
@@ -190,7 +199,7 @@ released! {
     conflicts: Vec<KvConflicts>,
     tokens: Option<KvTokens> [map],
     client_tls: Option<KvClientTls> [map],
-    restore_from: Option<RestoreFrom>,
+    restore_from: Option<RestoreFrom> [map],
     caches: Vec<KvCache> [each],
 }
 
@@ -203,7 +212,7 @@ released! {
     client_tls: Option<ClientTls>,
     frontends: AdcFrontends,
     limits: AdcLimits,
-    restore_from: Option<RestoreFrom>,
+    restore_from: Option<RestoreFrom> [map],
 }
 
 /// Gives released types the schemas of their successors.
@@ -233,6 +242,7 @@ schemas! {
     KvTokens => KvTokensSpec,
     KvClientTls => KvTlsSpec,
     AdcRegisteredUsers => AdcUsersSpec,
+    RestoreFrom => RestoreSpec,
     BackupSpec => BackupOptions,
     BackupArchive => ArchiveSpec,
     TftpLimits => TftpOptions,

@@ -43,3 +43,61 @@ pub struct ArchivedBackup {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }
+
+/// Continuous backup: the leader streams the log to an archive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ContinuousBackup {
+    /// The archive. Every member must reach the same one.
+    pub archive: ArchiveConfig,
+    /// How many seconds of changes a disaster may lose (the RPO), 1 to 3600. Default: 5.
+    #[serde(default = "loss_seconds_max")]
+    pub loss_seconds_max: u32,
+    /// For how many days every moment stays restorable, 1 to 35. Default: 7.
+    #[serde(default = "keep_days")]
+    pub keep_days: u32,
+    /// Write even if the archive holds backups of another group. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopt_archive: bool,
+}
+
+impl ContinuousBackup {
+    /// Continuous backup to this archive, with the default options.
+    #[must_use]
+    pub const fn new(archive: ArchiveConfig) -> Self {
+        Self {
+            archive,
+            loss_seconds_max: loss_seconds_max(),
+            keep_days: keep_days(),
+            adopt_archive: false,
+        }
+    }
+
+    /// Checks the options.
+    ///
+    /// # Errors
+    /// When one is out of range. The message starts with its name.
+    pub fn validate(&self) -> Result<(), String> {
+        for (name, value, max) in [
+            ("lossSecondsMax", self.loss_seconds_max, 3600),
+            ("keepDays", self.keep_days, 35),
+        ] {
+            if !(1..=max).contains(&value) {
+                return Err(format!("{name} is {value}: it must be 1 to {max}"));
+            }
+        }
+        match self.archive.place.starts_with('/') || self.archive.place.starts_with("s3://") {
+            true => Ok(()),
+            false => Err("archive.place must be an absolute path, or s3://BUCKET/PREFIX".to_owned()),
+        }
+    }
+}
+
+pub(crate) const fn loss_seconds_max() -> u32 {
+    5
+}
+
+pub(crate) const fn keep_days() -> u32 {
+    7
+}

@@ -39,6 +39,43 @@ pub struct BackupOptions {
     /// Resource requests and limits of the backup pod. Default: the same as a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
+    /// Streams every change to the archive, for point-in-time recovery. `{}` turns it on. An archive on a volume must be
+    /// `ReadWriteMany`. Default: off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<ContinuousSpec>,
+}
+
+/// The options of continuous backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ContinuousSpec {
+    /// How many seconds of changes a disaster may lose (the RPO), 1 to 3600. Default: 5.
+    #[serde(default = "loss_seconds_max")]
+    #[schemars(range(min = 1, max = 3600))]
+    pub loss_seconds_max: i32,
+    /// For how many days every moment stays restorable, 1 to 35. Default: 7.
+    #[serde(default = "keep_days")]
+    #[schemars(range(min = 1, max = 35))]
+    pub keep_days: i32,
+}
+
+/// The progress of continuous backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RecoverablePeriod {
+    /// The first moment since which the archive has no gap, in RFC 3339. Unset until the first base backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 40))]
+    pub from: Option<String>,
+    /// The last moment that can be restored, in RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 40))]
+    pub until: Option<String>,
+    /// The age of the oldest change that is not archived. Unset while no leader reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_seconds: Option<i64>,
 }
 
 /// Retention of scheduled backups. The newest backup is always kept.
@@ -145,7 +182,7 @@ pub struct WebIdentity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeArchive {
-    /// Name of the PersistentVolumeClaim. One pod at a time writes there.
+    /// Name of the PersistentVolumeClaim.
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
     /// Path of a folder on the volume, without a leading slash. Default: the volume's root.
@@ -300,6 +337,14 @@ impl Default for BackupKeep {
             days: None,
         }
     }
+}
+
+const fn loss_seconds_max() -> i32 {
+    crate::config::archive::loss_seconds_max().cast_signed()
+}
+
+const fn keep_days() -> i32 {
+    crate::config::archive::keep_days().cast_signed()
 }
 
 const fn kept() -> i32 {

@@ -18,9 +18,12 @@ use serde::{Deserialize, Serialize};
     validation = Rule::new("self.type == 'Archive' || !has(self.archive)")
         .message("`archive` may be set with type 'Archive' only"),
     validation = Rule::new("self.type == 'Archive' || !has(self.optional) || !self.optional")
-        .message("`optional` may be true with type 'Archive' only")
+        .message("`optional` may be true with type 'Archive' only"),
+    validation = Rule::new("!has(self.to) || self.type == 'Archive' && !(has(self.archive) && has(self.archive.before))")
+        .message("`to` may be set with type 'Archive' only, and not with `archive.before`")
 )]
-pub struct RestoreFrom {
+#[non_exhaustive]
+pub struct RestoreSpec {
     /// Where the backup is. `Secret` or `PersistentVolumeClaim`: in such an object of this namespace.
     /// `Upload`: the group waits until `kubectl quorate restore NAME FILE` sends it. `Archive`: in the archive that
     /// `backup.archive` names.
@@ -41,6 +44,16 @@ pub struct RestoreFrom {
     /// first deployment and disaster recovery. An unreadable archive never counts as empty. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
+    /// With type `Archive` and continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`,
+    /// `index:N`, or a store's `revision:N`. Default: the last archived change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 40),
+        regex(
+            pattern = r"^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$"
+        )
+    )]
+    pub to: Option<String>,
 }
 
 /// Selects a backup in an archive.

@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::backup::BackupTrial;
+use super::backup::{BackupTrial, RecoverablePeriod};
 use crate::admin::Role;
 use crate::membership::Initialization;
 
@@ -96,6 +96,9 @@ pub struct ResourceStatus {
     /// The newest version of the group's configuration whose sources were imported, and that every edge cache has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reconciled_config_version: Option<i64>,
+    /// The recoverable period and the lag of continuous backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous_backup: Option<RecoverablePeriod>,
 }
 
 impl From<GroupStatus> for ResourceStatus {

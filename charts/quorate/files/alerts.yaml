@@ -64,6 +64,17 @@ groups:
         annotations:
           summary: "a certificate of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.member }} expires soon and has not been renewed"
           description: "It is presented to {{ $labels.shown_to }}, which reject it once it expires. {{ $value | humanizePercentage }} of its validity period is left."
+      - alert: QuorateContinuousBackupFails
+        expr: >-
+          max by (job, namespace, group, service, reason) (label_replace(
+          quorate_group_findings{reason=~"BackupLagging|BackupGap"}, "group", "$1", "member", "(.+)-[0-9]+")) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ if $labels.namespace }}{{ $labels.namespace }}/{{ $labels.group }}{{ else }}the {{ $labels.service }} group of
+            {{ $labels.job }}{{ end }} reports {{ $labels.reason }}
+          description: The archive lags, or has a gap. The group's status has the cause and the recoverable period.
       - alert: QuorateCacheDisconnected
         expr: quorate_cache_connected == 0
         for: 15m

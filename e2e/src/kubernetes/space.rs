@@ -32,7 +32,11 @@ pub struct Namespace<'a> {
 impl<'a> Namespace<'a> {
     /// A new namespace, in which only pods of the security standard `restricted` are admitted.
     pub fn new(cluster: &'a Cluster, test: &str) -> anyhow::Result<Self> {
-        let name = format!("e2e-{test}-{:04x}", rand::random::<u16>());
+        Self::named(cluster, format!("e2e-{test}-{:04x}", rand::random::<u16>()))
+    }
+
+    /// Like [`Self::new`], with exactly this name.
+    pub fn named(cluster: &'a Cluster, name: String) -> anyhow::Result<Self> {
         cluster.apply(
             &serde_json::json!({
                 "apiVersion": "v1",

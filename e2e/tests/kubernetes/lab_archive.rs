@@ -2,6 +2,8 @@
 //! them.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
+mod continuous;
+
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
@@ -52,8 +54,14 @@ struct Site<'a> {
 
 impl<'a> Site<'a> {
     fn new(cluster: &'a Cluster, test: &str, s3: &Namespace<'_>, disk: &'a str) -> Self {
+        let site = Self::without_volume(Namespace::new(cluster, test).unwrap(), s3, disk);
+        site.claim_disk();
+        site
+    }
+
+    fn without_volume(space: Namespace<'a>, s3: &Namespace<'_>, disk: &'a str) -> Self {
         let site = Self {
-            space: Namespace::new(cluster, test).unwrap(),
+            space,
             disk,
             endpoint: format!("http://s3.{}.svc:7070", s3.name()),
         };
@@ -69,7 +77,6 @@ impl<'a> Site<'a> {
             ],
         );
         secret("key", &["--from-literal=key=0123456789abcdef0123456789abcdef"]);
-        site.claim_disk();
         site
     }
 

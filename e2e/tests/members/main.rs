@@ -19,6 +19,7 @@ mod boot_networks;
 mod boot_records;
 mod caches;
 mod command_line;
+mod continuous_backup;
 mod damage;
 mod disaster_recovery;
 mod earlier_inputs;

@@ -301,6 +301,14 @@ fn oversight_cases() -> Vec<Case> {
         ),
         changed("a recovery", &[(of("quorate_term", 1, ""), "7x180 1008x20")], &[]),
         changed(
+            "an archive that lags",
+            &[(
+                of("quorate_group_findings", 1, ", reason=\"BackupLagging\""),
+                "1x200",
+            )],
+            &["QuorateContinuousBackupFails"],
+        ),
+        changed(
             "a cache that is cut off",
             &[(cache("connected"), "0x200")],
             &["QuorateCacheDisconnected"],
@@ -530,12 +538,13 @@ fn every_alert_has_a_case() {
 type MachineCase = (Vec<(String, &'static str)>, &'static [&'static str]);
 
 /// The series of a healthy group on machines, and the cases.
-fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 11]) {
+fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 12]) {
     let of = |metric: &str, member: usize, labels: &str| {
         format!("{metric}{{job=\"quorate-boot\", instance=\"m{member}\", service=\"tftp\"{labels}}}")
     };
     let health = |member, health: &str| of("quorate_group_health", member, &format!(", health=\"{health}\""));
     let finding = |member| of("quorate_group_findings", member, ", reason=\"MemberAlarm\"");
+    let gap = of("quorate_group_findings", 1, ", reason=\"BackupGap\"");
     let up = |member| of("up", member, "");
     let (yes, no) = ("1x200", "0x200");
     let healthy = [1, 2].map(|member| {
@@ -545,7 +554,7 @@ fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 11]) {
             (health(member, "degraded"), no),
         ]
     });
-    let cases: [MachineCase; 11] = [
+    let cases: [MachineCase; 12] = [
         (vec![], &[]),
         (vec![(health(1, "down"), yes), (finding(1), yes)], &[]),
         (
@@ -556,6 +565,7 @@ fn machine_cases() -> (Vec<(String, &'static str)>, [MachineCase; 11]) {
             vec![(health(1, "degraded"), yes), (finding(1), yes)],
             &["QuorateGroupDegraded"],
         ),
+        (vec![(gap, yes)], &["QuorateContinuousBackupFails"]),
         (vec![(up(1), no)], &["QuorateMemberDown"]),
         (vec![(up(1), no), (up(2), no)], &["QuorateAllMembersDown"]),
         (

@@ -109,7 +109,7 @@ const ARROWS: &str = "
     tftp-proxy-dhcp: replication tftp-boot tftp-files tftp-protocol tftp-requests;
     tftp: replication tftp-boot tftp-files tftp-http tftp-protocol tftp-proxy-dhcp tftp-requests tftp-rules
         tftp-server tftp-sources;
-    backup: adc admin-client etcd-snapshot kv operator-api outbound replication tftp;
+    backup: adc admin-client etcd-snapshot keys kv operator-api outbound replication tftp;
     keys: gossip operator-api replication;
     member-config: address keys operator-api replication;
     health: gossip keys member-config operator-api replication tftp-protocol;

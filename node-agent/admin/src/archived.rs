@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use backup::{Purpose, discard};
+use backup::{Purpose, RecoveryTarget, discard};
 use futures::future::BoxFuture;
 use operator_api::config::ArchivedBackup;
 use replication::{BackupSource, Fetched};
@@ -18,6 +18,7 @@ use super::{Admin, ErrorResponse};
 /// The archived backup that a new group is restored from, and the state of its download.
 pub struct Archived {
     from: ArchivedBackup,
+    to: Option<RecoveryTarget>,
     /// Where the downloaded backup is kept until the group exists.
     file: PathBuf,
     /// Whether a missing archive directory is an error rather than an empty archive. It is an error on a plain machine,
@@ -42,10 +43,17 @@ impl Archived {
     pub fn new(from: ArchivedBackup, file: PathBuf, must_exist: bool) -> Self {
         Self {
             from,
+            to: None,
             file,
             must_exist,
             download: Mutex::default(),
         }
+    }
+
+    /// Selects the moment up to which the archived log is replayed.
+    #[must_use]
+    pub fn up_to(self, to: Option<RecoveryTarget>) -> Self {
+        Self { to, ..self }
     }
 
     /// Succeeds once the download is complete. After an error, the caller retries.
@@ -74,10 +82,10 @@ impl Archived {
                     "the directory {place} does not exist: mount or create it"
                 )));
             }
-            let (from, file) = (self.from.clone(), self.file.clone());
+            let (from, to, file) = (self.from.clone(), self.to, self.file.clone());
             download
                 .task
-                .spawn(async move { backup::fetch(&from, &file, Purpose::Restore).await });
+                .spawn(async move { backup::fetch_moment(&from, to, &file, Purpose::Restore).await });
         }
         let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
             return Err(ErrorResponse::new(

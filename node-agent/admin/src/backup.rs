@@ -1,7 +1,7 @@
 //! `/v1/backup`: streams a backup of this member's state as one file. Also accepts such a file, from which this member
 //! restores a new group.
 
-use std::io::{self, BufWriter, Write as _};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use base::atomic::{FileMode, Fsync, StagedFile};
-use bytes::Bytes;
-use futures::{Stream, StreamExt};
-use replication::{STATE_BYTES_MAX, TakenBackup};
+use futures::StreamExt;
+use replication::STATE_BYTES_MAX;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tracing::debug;
 
 use super::body::{ByteStream, timed};
 use operator_api::admin::RecordBackup;
+use operator_api::verdict::ContinuousStatus;
 
 use super::membership::Body as JsonBody;
 use super::{Admin, Authorized, ErrorResponse, Shared};
@@ -35,8 +31,18 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/backup", get(backup).put(receive))
         .route("/v1/backup/record", axum::routing::post(record))
+        .route("/v1/backup/continuous", get(continuous))
         // The size is limited while the body is written ([`STATE_BYTES_MAX`]).
         .layer(axum::extract::DefaultBodyLimit::disable())
+}
+
+async fn continuous(State(admin): Shared) -> axum::Json<Option<ContinuousStatus>> {
+    axum::Json(
+        admin
+            .monitor
+            .as_ref()
+            .and_then(|monitor| monitor.backups().continuous().borrow().clone()),
+    )
 }
 
 async fn record(
@@ -97,41 +103,7 @@ async fn backup(
         (header::CONTENT_LENGTH, backup.length().to_string()),
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
-    Ok((headers, Body::from_stream(chunks(backup))).into_response())
-}
-
-/// Streams a backup from a dedicated thread, with backpressure. It aborts if the client reads nothing for
-/// [`READER_IDLE_MAX`].
-fn chunks(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    let runtime = Handle::current();
-    tokio::task::spawn_blocking(move || {
-        let mut to = BufWriter::with_capacity(CHUNK_BYTES, BodyWriter { sender, runtime });
-        let written = backup.write(&mut to).and_then(|()| to.flush());
-        if let Err(error) = written {
-            debug!(%error, "a backup download ended before the whole backup was sent");
-        }
-    });
-    ReceiverStream::new(receiver).map(Ok)
-}
-
-/// A writer that sends its bytes into a response body.
-struct BodyWriter {
-    sender: mpsc::Sender<Bytes>,
-    runtime: Handle,
-}
-
-impl io::Write for BodyWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = Bytes::copy_from_slice(bytes);
-        let sent = self.sender.send_timeout(chunk, READER_IDLE_MAX);
-        self.runtime.block_on(sent).map_err(io::Error::other)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    Ok((headers, Body::from_stream(backup::stream_of(backup))).into_response())
 }
 
 /// Receives the backup from which this member will restore its group. It is validated and on disk before the response
@@ -253,20 +225,13 @@ fn unwritten(file: &Path, error: &io::Error) -> ErrorResponse {
 /// How long the body of a refused upload is drained, so that the client sees the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Size of the chunks in which a backup is streamed.
-const CHUNK_BYTES: usize = 256 << 10;
-
-/// Maximum number of chunks buffered for the client.
-const CHUNKS_MAX: usize = 4;
-
-/// Idle timeout for a client that downloads a backup.
-const READER_IDLE_MAX: Duration = Duration::from_secs(120);
-
 #[cfg(test)]
 mod tests {
     use axum::http::Request;
+    use bytes::Bytes;
     use operator_api::ServiceKind;
     use replication::BackupHeader;
+    use replication::TakenBackup;
     use tower::ServiceExt;
     use uuid::Uuid;
 

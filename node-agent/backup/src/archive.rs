@@ -5,6 +5,8 @@
 //! 20261221T093615.250Z_before-upgrade.backup   the same, with a name that the user gave it
 //! content/<64 hex digits>                      the bytes of a TFTP group's files, each content once, by its SHA-256
 //! content-<8 hex digits>/<64 hex digits>       the same, encrypted with the key that has this fingerprint
+//! log/<group UUID>/*.log                       the group's log, with continuous backup (`continuous.rs`)
+//! timelines/<group UUID>                       how far that log has reached
 //! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
 //! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```
@@ -21,6 +23,7 @@ use operator_api::config::{ArchiveConfig, ArchivedBackup};
 
 use super::chunks::{ChunkStream, counted, peek};
 use super::contents::ContentDigest;
+use super::continuous::timeline::RecoveryTarget;
 use super::encryption::{self, ArchiveKey, Fingerprint, OpenError};
 use super::lock::{Lock, LockTimers};
 use super::names::BackupName;
@@ -37,7 +40,7 @@ pub struct ArchiveArgs {
 }
 
 /// The command-line options that select the backup to restore from an archive.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct BackupSelection {
     #[command(flatten)]
     place: ArchiveArgs,
@@ -48,9 +51,19 @@ pub struct BackupSelection {
     #[arg(long, alias = "restore-before", value_name = "TIME", requires = "archive")]
     #[arg(value_parser = |text: &str| parse::time(text, Some(Timestamp::now())))]
     before: Option<Timestamp>,
+    /// With continuous backup, restore this moment: a time, `2h` ago, `index:N`, a store's `revision:N`, or `latest`.
+    ///
+    /// --backup then only selects the timeline, if several groups wrote to the archive at that time.
+    #[arg(long, value_name = "MOMENT", requires = "archive", conflicts_with = "before")]
+    to: Option<RecoveryTarget>,
 }
 
 impl BackupSelection {
+    /// The moment of `--to`.
+    pub const fn target(&self) -> Option<RecoveryTarget> {
+        self.to
+    }
+
     /// The selected backup; `None` without `--archive`. With `optional`, the archive may have none.
     pub fn config(&self, optional: bool) -> Option<ArchivedBackup> {
         Some(ArchivedBackup {
@@ -175,8 +188,12 @@ impl Archive {
 
     /// Opens a backup, encrypted or not; its magic bytes show which. The error may be an [`OpenError`].
     pub(super) async fn inspect(&self, name: &BackupName) -> anyhow::Result<(KeyId, ChunkStream)> {
-        let file = format!("{name}{BACKUP}");
-        let chunks = counted(self.storage.read(&file).await?);
+        self.open_file(&format!("{name}{BACKUP}")).await
+    }
+
+    /// Like [`Self::inspect`], for any file that starts with magic bytes.
+    pub(super) async fn open_file(&self, file: &str) -> anyhow::Result<(KeyId, ChunkStream)> {
+        let chunks = counted(self.storage.read(file).await?);
         let opened = async {
             let (head, chunks) = peek(chunks, encryption::MAGIC.len())
                 .await
@@ -184,10 +201,10 @@ impl Archive {
             if !head.starts_with(encryption::MAGIC) {
                 return Ok::<_, OpenError>((None, chunks));
             }
-            let (key, chunks) = encryption::open(&self.keys, &file, chunks).await?;
+            let (key, chunks) = encryption::open(&self.keys, file, chunks).await?;
             Ok((Some(key), chunks))
         };
-        opened.await.with_context(|| self.storage.reading(&file))
+        opened.await.with_context(|| self.storage.reading(file))
     }
 
     pub(super) async fn put_backup(&self, name: &BackupName, chunks: ChunkStream) -> anyhow::Result<()> {
@@ -235,7 +252,7 @@ impl Archive {
         self.storage.remove(&format!("{}/{hash}", folder(key))).await
     }
 
-    fn sealed(&self, file: &str, chunks: ChunkStream) -> ChunkStream {
+    pub(super) fn sealed(&self, file: &str, chunks: ChunkStream) -> ChunkStream {
         match self.keys.first() {
             Some(key) => encryption::seal(key, file, chunks),
             None => chunks,

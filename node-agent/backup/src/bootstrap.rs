@@ -12,7 +12,7 @@ use super::archive::BackupSelection;
 #[command(next_help_heading = "Restore from a backup")]
 pub struct BootstrapArgs {
     /// Restore a new group from this backup or etcd snapshot, or else from an --archive. Only the first seed reads it.
-    #[arg(long, value_name = "FILE", conflicts_with = "archive")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "to"])]
     restore: Option<PathBuf>,
     #[command(flatten)]
     archived: BackupSelection,
@@ -35,6 +35,7 @@ impl BootstrapArgs {
         } else {
             return;
         }
+        config.restore_to = self.archived.target().map(|to| to.to_string());
         // Disable backup uploads: an upload to the admin port would overwrite the user's restore file, which would then
         // be deleted after the restore.
         config.accepts_backup = false;

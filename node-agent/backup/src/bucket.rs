@@ -60,8 +60,9 @@ impl Bucket {
         })
     }
 
-    /// Lists the names in a folder, in no order. An empty `folder` is the top level.
-    pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+    /// Lists the names in a folder, in no order. An empty `folder` is the top level. The server may leave out the
+    /// names that sort before `after`.
+    pub(super) async fn list(&self, folder: &str, after: &str) -> anyhow::Result<Vec<String>> {
         let prefix = match folder {
             "" => self.prefix.clone(),
             folder => format!("{}{folder}/", self.prefix),
@@ -76,6 +77,8 @@ impl Bucket {
                 .expecting("ListBucketResult");
             if let Some(token) = &next {
                 call = call.query("continuation-token", token);
+            } else if !after.is_empty() {
+                call = call.query("start-after", &format!("{prefix}{after}"));
             }
             let response = self.server.call(&call).await?;
             let page: xml::ListPage =

@@ -1,17 +1,23 @@
 //! Byte streams, and adapters that split, collect and verify them.
 
-use std::io;
+use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::Context;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use replication::{BackupCheck, BackupHeader};
+use replication::{BackupCheck, BackupHeader, TakenBackup};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use uuid::Uuid;
 
 /// A stream of byte chunks. An error means that the stream is incomplete.
-pub(super) type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
+pub(super) type ChunkStream = Chunks<'static>;
+
+/// A [`ChunkStream`] that borrows its source.
+pub(super) type Chunks<'a> = BoxStream<'a, io::Result<Bytes>>;
 
 /// Splits a stream into chunks of `length` bytes. The last chunk may be shorter, and is marked with `true`. An empty
 /// stream yields one empty chunk.
@@ -51,7 +57,7 @@ pub(super) async fn read_to_end(mut chunks: ChunkStream, bytes_max: usize) -> io
 }
 
 /// Reads a stream to its end and discards the bytes, to see whether it fails.
-pub(super) async fn drain(chunks: ChunkStream) -> io::Result<()> {
+pub(super) async fn drain(chunks: Chunks<'_>) -> io::Result<()> {
     chunks.try_for_each(|_| std::future::ready(Ok(()))).await
 }
 
@@ -108,6 +114,48 @@ pub(super) fn checked(chunks: ChunkStream, group: Uuid) -> (ChunkStream, Verifie
     });
     (chunks.boxed(), verified)
 }
+
+/// Streams a backup from a blocking thread, with backpressure. The stream ends early if it is not read for two minutes.
+pub fn stream_of(backup: TakenBackup) -> BoxStream<'static, io::Result<Bytes>> {
+    let ((sender, mut receiver), runtime) = (mpsc::channel(CHUNKS_MAX), Handle::current());
+    tokio::task::spawn_blocking(move || {
+        let mut to = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { sender, runtime });
+        if let Err(error) = backup.write(&mut to).and_then(|()| to.flush()) {
+            tracing::debug!(%error, "a backup's reader left before the whole backup was sent");
+        }
+    });
+    stream::poll_fn(move |context| receiver.poll_recv(context))
+        .map(Ok)
+        .boxed()
+}
+
+struct ChunkWriter {
+    sender: mpsc::Sender<Bytes>,
+    runtime: Handle,
+}
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self
+            .sender
+            .send_timeout(Bytes::copy_from_slice(bytes), READER_IDLE_MAX);
+        self.runtime.block_on(sent).map_err(io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Size of the chunks in which a backup is streamed.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Maximum number of chunks buffered for the reader of a backup.
+const CHUNKS_MAX: usize = 4;
+
+/// Idle timeout for the reader of a backup.
+const READER_IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// Counts the chunks for the command's progress line.
 pub(super) fn counted(chunks: ChunkStream) -> ChunkStream {

@@ -10,7 +10,7 @@ use operator_api::ServiceKind;
 use replication::Backup;
 use sha2::{Digest, Sha256};
 
-use super::chunks::{ChunkStream, drain};
+use super::chunks::{Chunks, drain};
 use super::services::tftp_contents;
 use super::storage::file_chunks;
 
@@ -54,7 +54,7 @@ pub(super) fn contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest
 }
 
 /// Passes a stream through, and ends it with an error unless its SHA-256 is `hash`.
-pub(super) fn verify_digest(hash: ContentDigest, chunks: ChunkStream) -> ChunkStream {
+pub(super) fn verify_digest(hash: ContentDigest, chunks: Chunks<'_>) -> Chunks<'_> {
     let checked = stream::try_unfold(
         (chunks, Sha256::new()),
         move |(mut chunks, mut hasher)| async move {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use operator_api::admin::BackupDone;
+use operator_api::config::ContinuousBackup;
 use replication::{Backup, BackupHeader};
 
 use super::archive::Archive;
@@ -23,7 +24,7 @@ use super::{note, prune};
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
     /// Name the backup. Retention never removes a named backup; only --remove does.
-    #[arg(long = "backup", visible_alias = "name", value_name = "NAME", requires = "archive", value_parser = names::checked)]
+    #[arg(long = "backup", visible_alias = "name", value_name = "NAME", requires = "archive", value_parser = names::unreserved)]
     name: Option<String>,
     #[command(flatten)]
     keep: Retention,
@@ -36,6 +37,19 @@ pub struct CreateArgs {
 }
 
 impl CreateArgs {
+    /// The options of a base backup.
+    pub(super) fn of_base(options: &ContinuousBackup) -> Self {
+        Self {
+            name: Some(names::BASE.to_owned()),
+            keep: Retention {
+                keep_last: None,
+                keep_days: Some(options.keep_days),
+            },
+            adopt_archive: options.adopt_archive,
+            trust_content: false,
+        }
+    }
+
     /// Writes a backup to the archive, then removes the backups that retention has expired.
     pub(super) async fn run(&self, archive: &Archive, members: &SourceMembers) -> anyhow::Result<BackupDone> {
         let admit = |catalog: &Catalog| match self.adopt_archive {

@@ -8,11 +8,11 @@ use base::atomic::{FileMode, Fsync, StagedFile, parent, sync_parent};
 use futures::TryStreamExt;
 use tokio::io::AsyncWriteExt;
 
-use super::chunks::ChunkStream;
+use super::chunks::Chunks;
 
 /// Writes a file atomically, and creates its parent directories. Only the owner may read it, because a backup holds
 /// secrets.
-pub(super) async fn write_file(file: &Path, mut chunks: ChunkStream) -> io::Result<()> {
+pub(super) async fn write_file(file: &Path, mut chunks: Chunks<'_>) -> io::Result<()> {
     let dir = parent(file);
     create_dirs(dir)?;
     // Use a random name, so that two concurrent writers of the same file do not share a temporary file.

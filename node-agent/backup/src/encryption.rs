@@ -153,7 +153,7 @@ impl ArchiveKey {
     }
 }
 
-/// Encrypts a file. `name` excludes folders, so that an archive can be moved.
+/// Encrypts a file. `name` excludes the archive's own path, so that an archive can be moved.
 pub(super) fn seal(key: &ArchiveKey, name: &str, chunks: ChunkStream) -> ChunkStream {
     let salt = key.salt(&rand::random::<[u8; RANDOM_BYTES]>(), name);
     let of_file = key.of_file(&salt);

@@ -23,6 +23,9 @@ pub(super) struct BackupOrigin {
     pub(super) index: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) key: KeyId,
+    /// The timestamp of the last command in the backup. Older versions leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unix_ms: Option<u64>,
 }
 
 /// Why a backup's origin is not known.
@@ -45,7 +48,7 @@ pub(super) struct ArchiveEntry {
 }
 
 /// All backups of an archive, oldest first.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct History(Vec<ArchiveEntry>);
 
 /// The retention policy. The new backup, named backups and backups of other groups are always kept.
@@ -66,6 +69,7 @@ impl BackupOrigin {
             group_id: header.group_id,
             index: header.index,
             key,
+            unix_ms: Some(header.unix_ms),
         }
     }
 
@@ -206,8 +210,44 @@ impl History {
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
     }
 
+    /// The backups of `group` with their log indexes, oldest first.
+    pub(super) fn indexes(&self, group: Uuid) -> impl DoubleEndedIterator<Item = (&BackupName, u64)> {
+        self.0.iter().filter_map(move |entry| {
+            let origin = entry.origin.as_ref().ok()?;
+            (origin.group_id == group).then_some((&entry.name, origin.index))
+        })
+    }
+
+    /// The base backups that no moment of the `days` before the base backup `new` needs, oldest first.
+    fn expired_bases(&self, days: u32, group: Uuid, new: &BackupName) -> Vec<BackupName> {
+        let bases = self
+            .0
+            .iter()
+            .rev()
+            .filter(|entry| entry.is_of(group) && entry.name.is_base());
+        let newest_first = Vec::from_iter(bases.map(|entry| &entry.name));
+        let old = older_than(
+            SignedDuration::from_hours(i64::from(days) * 24),
+            new,
+            &newest_first,
+        );
+        let mut expired = Vec::from_iter(
+            newest_first
+                .into_iter()
+                .rev()
+                .filter(|name| old.contains(name))
+                .cloned(),
+        );
+        // The first moments of the window are replayed from the last backup before it.
+        expired.pop();
+        expired
+    }
+
     /// The backups that retention removes after `group` took the backup `new`, oldest first.
     pub(super) fn expired(&self, keep: Retention, group: Uuid, new: &BackupName) -> Vec<BackupName> {
+        if let Some(days) = keep.keep_days.filter(|_| new.is_base()) {
+            return self.expired_bases(days, group, new);
+        }
         let mut newest_first: Vec<_> = self.scheduled(group).rev().collect();
         // The new backup counts as the newest, even if the clock is wrong.
         newest_first.sort_by_key(|name| *name != new);
@@ -218,11 +258,7 @@ impl History {
         let old = window.map_or_else(BTreeSet::new, |window| older_than(window, new, &newest_first));
         // Without a leader, the new backup may come from a lagging member. It must not displace backups with a higher
         // log index.
-        let of_group = self.0.iter().filter_map(|entry| {
-            let origin = entry.origin.as_ref().ok()?;
-            (origin.group_id == group).then_some((&entry.name, origin.index))
-        });
-        let indexes: BTreeMap<_, _> = of_group.collect();
+        let indexes: BTreeMap<_, _> = self.indexes(group).collect();
         let holds_more =
             |name: &BackupName| indexes.contains_key(new) && indexes.get(name) > indexes.get(new);
         let gone = newest_first.into_iter().enumerate().skip(1).rev();
@@ -292,6 +328,7 @@ mod tests {
                 group_id: *group_id,
                 index: *index,
                 key: None,
+                unix_ms: None,
             }),
         });
         History::new(entries.collect(), name("20261231").taken())

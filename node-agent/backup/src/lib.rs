@@ -1,7 +1,8 @@
 //! Backups of a group: single files, and archives in a directory or an S3 bucket, with encryption and retention.
 //!
 //! `create.rs` writes to an archive, `fetch.rs` reads from it, and `history.rs` makes their decisions. `restore.rs` reads
-//! the file that a group is restored from. Only `services.rs` and `etcd.rs` decode a service's state.
+//! the file that a group is restored from. `continuous.rs` archives and replays the log. Only `services.rs`, `part.rs`
+//! and `etcd.rs` know a service's state.
 
 // The check is in this crate because it is compiled first, so the message appears before any follow-up errors.
 mod compat;
@@ -14,6 +15,7 @@ mod bucket;
 mod catalog;
 mod chunks;
 mod contents;
+mod continuous;
 mod create;
 mod disk;
 mod encryption;
@@ -25,6 +27,7 @@ mod listing;
 mod lock;
 mod members;
 mod names;
+mod part;
 mod prune;
 mod restore;
 mod services;
@@ -43,11 +46,17 @@ use replication::BackupHeader;
 pub use archive::{Archive, ArchiveArgs, BackupSelection, CONTENT};
 pub use bootstrap::BootstrapArgs;
 use catalog::Catalog;
+pub use chunks::stream_of;
 pub use compat::reader;
+pub use continuous::archiver::Archiver;
+pub use continuous::changes::ChangesArgs;
+pub use continuous::timeline::RecoveryTarget;
 pub use create::CreateArgs;
-pub use fetch::{Purpose, discard, fetch};
+pub use fetch::{Purpose, discard, fetch, fetch_moment};
 use lock::Lock;
 use members::SourceMembers;
+pub use members::{ContentSource, LocalMember, OpenedContent};
+pub use part::{NameFilter, Part};
 pub use restore::{convert_etcd_snapshot, load, read, service_of, verify_contents_beside};
 pub use services::{describe_users, verify_state};
 
@@ -87,9 +96,19 @@ pub async fn save_to_archive(
 /// Prints the archive's backups to standard output, oldest first.
 pub async fn print_list(archive: &Archive, json: bool) -> anyhow::Result<()> {
     let history = Catalog::read(archive).await?.history();
+    let mut periods = Vec::new();
+    for group in history.timelines() {
+        periods.extend(
+            archive
+                .periods(&history.bases(group))
+                .await?
+                .into_iter()
+                .map(|period| (group, period)),
+        );
+    }
     match json {
-        true => listing::print_json(&history),
-        false => Ok(listing::print(&history)?),
+        true => listing::print_json(&history, &periods),
+        false => Ok(listing::print(&history, &periods)?),
     }
 }
 

@@ -4,11 +4,13 @@ use std::io::Write;
 
 use replication::same_lineage;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
+use super::continuous::timeline::Period;
 use super::history::{ArchiveEntry, History};
 
 /// Prints the names, oldest first. The headings go to standard error, because scripts read one name from each line.
-pub(super) fn print(history: &History) -> std::io::Result<()> {
+pub(super) fn print(history: &History, periods: &[(Uuid, Period)]) -> std::io::Result<()> {
     let mut last = String::new();
     for entry in history.entries() {
         let heading = heading(history, entry);
@@ -18,16 +20,27 @@ pub(super) fn print(history: &History) -> std::io::Result<()> {
         }
         writeln!(std::io::stdout(), "{}", entry.name)?;
     }
+    for (group, period) in periods {
+        writeln!(std::io::stderr(), "# group {group} is recoverable {period}")?;
+    }
     Ok(())
 }
 
 /// Prints one line of JSON for each backup, oldest first.
-pub(super) fn print_json(history: &History) -> anyhow::Result<()> {
+pub(super) fn print_json(history: &History, periods: &[(Uuid, Period)]) -> anyhow::Result<()> {
     for ArchiveEntry { name, origin } in history.entries() {
         let mut line = match origin {
             Ok(origin) => serde_json::to_value(origin)?,
             Err(why) => json!({"unreadable": why.to_string()}),
         };
+        if let Ok(origin) = origin
+            && name.is_base()
+            && let Some((_, period)) = periods
+                .iter()
+                .rfind(|(group, period)| *group == origin.group_id && period.first_index <= origin.index)
+        {
+            line["recoverable"] = serde_json::to_value(period)?;
+        }
         line["name"] = Value::from(name.to_string());
         writeln!(std::io::stdout(), "{line}")?;
     }

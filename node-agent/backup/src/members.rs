@@ -1,17 +1,47 @@
 //! Downloads a group's state and file content from its members.
 
+use std::sync::Arc;
+
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError, Response};
 use anyhow::Context;
 use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
+use replication::{ArchivedEntry, Node};
 use uuid::Uuid;
 
-use super::chunks::{ChunkStream, VerifiedHeader, checked, counted};
+use super::chunks::{ChunkStream, VerifiedHeader, checked, counted, stream_of};
 use super::contents::ContentDigest;
 use super::note;
+
+/// The member in this process, as the source of continuous backup.
+#[derive(Clone)]
+pub struct LocalMember {
+    /// Its Raft node.
+    pub node: Node,
+    /// Its service.
+    pub service: ServiceKind,
+    /// Its group's UUID.
+    pub group: Uuid,
+    /// `None` if the service has no files.
+    pub files: Option<Arc<dyn ContentSource>>,
+}
+
+/// The file content that a service keeps outside its log, by SHA-256.
+pub trait ContentSource: Send + Sync {
+    /// The content that an applied entry may have added. Fails if that is no longer known.
+    fn added_by(&self, entry: &ArchivedEntry) -> anyhow::Result<Vec<[u8; 32]>>;
+
+    /// Opens content, which is kept until the stream is dropped. Fails if no member has it.
+    fn open(&self, sha256: [u8; 32]) -> BoxFuture<'_, anyhow::Result<OpenedContent>>;
+}
+
+/// The size of file content in bytes, and its bytes.
+pub type OpenedContent = (u64, BoxStream<'static, std::io::Result<bytes::Bytes>>);
 
 /// The members that can supply a backup, in the order in which they are tried.
 pub(super) struct SourceMembers {
@@ -22,9 +52,21 @@ pub(super) struct SourceMembers {
     members: Vec<AdminClient>,
     /// The minimum log index that the backup must include.
     at_least: u64,
+    /// Takes the place of `members` for a base backup.
+    local: Option<LocalMember>,
 }
 
 impl SourceMembers {
+    pub(super) fn local(member: LocalMember) -> Self {
+        Self {
+            service: member.service,
+            group: member.group,
+            members: Vec::new(),
+            local: Some(member),
+            at_least: 0,
+        }
+    }
+
     /// Finds the members. If there is a leader, the backup will include every write that was acknowledged before this
     /// call.
     pub(super) async fn of(leader: &Leader) -> anyhow::Result<Self> {
@@ -45,6 +87,7 @@ impl SourceMembers {
             group,
             members: others.iter().map(|address| leader.client_at(address)).collect(),
             at_least: status.commit_index,
+            local: None,
         })
     }
 
@@ -71,6 +114,7 @@ impl SourceMembers {
             group: *group,
             members: members.into_iter().map(|(.., client)| client).collect(),
             at_least: 0,
+            local: None,
         })
     }
 
@@ -81,6 +125,10 @@ impl SourceMembers {
         &self,
         take: impl AsyncFn(ChunkStream, VerifiedHeader) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        if let Some(local) = &self.local {
+            let (chunks, verified) = checked(stream_of(local.node.base_backup().await?), self.group);
+            return take(chunks, verified).await;
+        }
         let mut problem = anyhow::anyhow!("the group has no members");
         for member in &self.members {
             let taken = async {
@@ -102,6 +150,9 @@ impl SourceMembers {
         hash: ContentDigest,
         take: impl AsyncFn(ChunkStream) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
+        if let Some(files) = self.local.as_ref().and_then(|local| local.files.as_ref()) {
+            return take(files.open(hash.0).await?.1).await.map(|()| true);
+        }
         let mut problem = None;
         for member in &self.members {
             match member.content(&hash.to_string()).await {

@@ -34,6 +34,11 @@ impl BackupName {
         self.given.is_some()
     }
 
+    /// Whether continuous backup took it, as the start of a replay.
+    pub(super) fn is_base(&self) -> bool {
+        self.given.as_deref() == Some(BASE)
+    }
+
     /// Whether `text` selects this backup: it is either the full name or the user's name for it.
     pub(super) fn matches(&self, text: &str) -> bool {
         self.given.as_deref() == Some(text)
@@ -102,6 +107,16 @@ pub(super) fn checked(given: &str) -> anyhow::Result<String> {
     );
     Ok(given.to_owned())
 }
+
+/// Like [`checked`], for a new backup.
+pub(super) fn unreserved(given: &str) -> anyhow::Result<String> {
+    ensure!(given != BASE, "the name {BASE} is reserved for continuous backup");
+    checked(given)
+}
+
+/// The name of base backups. As named backups they neither count towards `--keep-last` nor are removed by it, in any
+/// version. No Kubernetes resource has capitals in its name.
+pub(super) const BASE: &str = "PITR-base";
 
 /// The time format in names. It has no colons, which some file systems forbid (ISO 8601-1:2019 §5.4.2.1).
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";

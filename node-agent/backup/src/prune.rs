@@ -14,7 +14,7 @@ use super::lock::Lock;
 use super::names::BackupName;
 use super::note;
 
-/// Removes these backups, and the content that no other backup needs. The caller has refreshed `catalog` under `lock`.
+/// Removes these backups, and the segments and content that no other needs. The caller has refreshed `catalog` under `lock`.
 pub(super) async fn remove(
     archive: &Archive,
     lock: &Lock,
@@ -23,6 +23,22 @@ pub(super) async fn remove(
 ) -> anyhow::Result<()> {
     if names.is_empty() {
         return Ok(());
+    }
+    let history = catalog.history();
+    // Segments go first, because only a base backup leads a later run to its timeline.
+    for group in history.timelines() {
+        let bases = history.bases(group);
+        // An unreadable backup may be a base backup that needs them.
+        let is_certain = history
+            .entries()
+            .iter()
+            .all(|entry| entry.origin.is_ok() || !entry.name.is_base());
+        if is_certain && names.contains(&bases[0].name) {
+            let kept = bases.iter().find(|base| !names.contains(&base.name));
+            archive
+                .remove_segments(lock, group, kept.map_or(u64::MAX, |base| base.index))
+                .await?;
+        }
     }
     for name in names {
         archive.remove_backup(lock, name).await?;

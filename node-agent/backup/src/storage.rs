@@ -48,8 +48,13 @@ impl Storage {
 
     /// Lists the names in a folder, in no order. An empty `folder` is the top level.
     pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        self.list_after(folder, "").await
+    }
+
+    /// Like [`Self::list`], but may leave out the names that sort before `after`.
+    pub(super) async fn list_after(&self, folder: &str, after: &str) -> anyhow::Result<Vec<String>> {
         let listed = match &self.kind {
-            Backend::Bucket(bucket) => bucket.list(folder).await,
+            Backend::Bucket(bucket) => bucket.list(folder, after).await,
             Backend::Directory(dir) => disk::list(&dir.join(folder)).map_err(Into::into),
         };
         listed.with_context(|| format!("listing the archive {}", self.place))

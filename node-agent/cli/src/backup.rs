@@ -74,6 +74,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.max_age.is_some() { recorded } else { Ok(()) }
 }
 
+/// A private directory for what is downloaded from an archive.
+pub(crate) fn scratch() -> anyhow::Result<tempfile::TempDir> {
+    tempfile::tempdir().context("creating a temporary directory; TMPDIR says where")
+}
+
 /// Tells the first member that responds. The others copy its record.
 async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
     let body = RecordBackup {

@@ -40,6 +40,8 @@ pub enum Command {
     Kv(crate::kv::Args),
     /// Back up a running group of any service to a file or an archive; list or remove backups.
     Backup(crate::backup::Args),
+    /// List the changes in an archive with continuous backup, to find the moment before a mistake. Shows no values.
+    Changes(backup::ChangesArgs),
     /// Confirm a changed secret or admin token that the group does not put into force by itself, when an alarm asks for it.
     AcceptSecret(crate::accept_secret::Args),
     /// Create, list or revoke admin tokens that permit only reading, backups, files or a hub's bot.
@@ -69,6 +71,10 @@ impl Command {
                 #[cfg(feature = "kv")]
                 Self::Kv(args) => crate::kv::run(args).await,
                 Self::Backup(args) => progress::shown(crate::backup::run(args))
+                    .await
+                    .map(|()| ExitCode::SUCCESS),
+                Self::Changes(args) => args
+                    .print(crate::backup::scratch()?.path(), &mut std::io::stdout())
                     .await
                     .map(|()| ExitCode::SUCCESS),
                 Self::AcceptSecret(args) => crate::accept_secret::run(args).await.map(|()| ExitCode::SUCCESS),

@@ -6,6 +6,7 @@
 mod export;
 pub mod import;
 mod removal;
+mod restore;
 mod trash;
 
 use std::fs;
@@ -119,6 +120,8 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Copy the files under a prefix from an archive into the running group, as they were at a moment. Previews by default.
+    Restore(Box<crate::copy_back::CopyArgs>),
     #[command(flatten)]
     Trash(trash::Command),
 }
@@ -176,6 +179,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             writeln!(out, "{removed} files removed")?;
         }
         Command::Import { root, prefix, force } => import_tree(&leader, &root, &prefix, force).await?,
+        Command::Restore(copy) => restore::run(&leader, &copy).await?,
         Command::Trash(command) => trash::run(&leader, command).await?,
     }
     Ok(())

@@ -3,6 +3,7 @@
 mod command;
 mod descendants;
 mod locks;
+mod restore;
 mod streams;
 
 use std::io::{IsTerminal as _, Read as _, Write as _};
@@ -153,6 +154,7 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
             let subscription = client.subscribe(address).await?;
             return streams::messages(subscription, *count, args.json).await;
         }
+        Command::Restore(copy) => return restore::run(&client, copy).await.map(|()| ExitCode::SUCCESS),
         Command::Hold(command) => return hold(&client, command, &args).await,
         Command::Outbox => {
             let outbox = client.outbox().await?;

@@ -11,6 +11,8 @@ pub mod backup;
 pub mod boot;
 mod command;
 pub mod config;
+#[cfg(any(feature = "tftp", feature = "kv"))]
+mod copy_back;
 #[cfg(feature = "tftp")]
 pub mod devices;
 #[cfg(feature = "tftp")]

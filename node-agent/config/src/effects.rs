@@ -17,7 +17,8 @@ pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
 /// What happens when an option is no longer set.
-const WHEN_UNSET: [(&str, &str); 10] = [
+const WHEN_UNSET: [(&str, &str); 11] = [
+    ("continuousBackup", "turns continuous backup off"),
     (CLIENT_HOSTS, "admits every certificate of the client CA"),
     (
         "service.userTokenSeconds",

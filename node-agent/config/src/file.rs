@@ -179,6 +179,15 @@ pub fn validate(config: &MemberConfig) -> anyhow::Result<()> {
         config.restore_from.is_some() || config.restore_archived.is_none(),
         "field restoreArchived: set restoreFrom to the path where the downloaded backup is to be saved"
     );
+    ensure!(
+        config.restore_archived.is_some() || config.restore_to.is_none(),
+        "field restoreTo: only an archive has a log to replay, so set restoreArchived"
+    );
+    if let Some(continuous) = &config.continuous_backup {
+        continuous
+            .validate()
+            .map_err(|why| anyhow!("field continuousBackup.{why}"))?;
+    }
     config
         .service
         .validate_runnable()

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use base::atomic::Fsync;
 use base::{blocking, small_file};
 use operator_api::admin::RecordBackup;
-use operator_api::verdict::BackupRecord;
+use operator_api::verdict::{BackupRecord, ContinuousStatus};
 use tokio::sync::watch;
 
 use super::unix_seconds;
@@ -15,6 +15,7 @@ use super::unix_seconds;
 pub struct Backups {
     file: PathBuf,
     record: watch::Sender<Option<BackupRecord>>,
+    continuous: watch::Sender<Option<ContinuousStatus>>,
 }
 
 impl Backups {
@@ -27,7 +28,22 @@ impl Backups {
         Self {
             file,
             record: watch::Sender::new(stored),
+            continuous: watch::Sender::default(),
         }
+    }
+
+    /// The progress of continuous backup; `None` while it is off. Followers copy it from the leader's report.
+    pub const fn continuous(&self) -> &watch::Sender<Option<ContinuousStatus>> {
+        &self.continuous
+    }
+
+    /// Copies the leader's progress. Each member measures the lag itself, so that it survives a failover.
+    pub(super) fn follow(&self, leaders: &ContinuousStatus) {
+        self.continuous.send_modify(|own| {
+            if let Some(own) = own {
+                own.lag_seconds = std::mem::replace(own, leaders.clone()).lag_seconds;
+            }
+        });
     }
 
     pub(super) fn record(&self) -> Option<BackupRecord> {

@@ -19,7 +19,7 @@ use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
 use member_config::{Digests, LiveConfig};
 use operator_api::config::Deployment;
-use operator_api::verdict::{MemberReport, Verdict};
+use operator_api::verdict::{ContinuousStatus, MemberReport, Verdict};
 use replication::{Node, NodeId, ReportError};
 use tokio::sync::watch;
 
@@ -78,6 +78,7 @@ struct Report {
     stale: Digests,
     #[serde(default)]
     caches: Vec<caches::CheckIn>,
+    continuous: Option<ContinuousStatus>,
 }
 
 /// What this member knows of another.
@@ -120,9 +121,15 @@ impl Monitor {
             if self.0.ports.are_reads_failing() {
                 verdict.add_failing_reads();
             }
+            let continuous = self.backups().continuous().borrow().clone();
             self.caches()
                 .findings()
                 .into_iter()
+                .chain(
+                    continuous
+                        .iter()
+                        .flat_map(|status| status.findings(unix_seconds())),
+                )
                 .for_each(|finding| verdict.add(finding));
         }
         verdict
@@ -238,6 +245,7 @@ impl Monitor {
                 edits: observed.config.edits(),
                 stale: observed.config.stale_options(),
                 caches: self.caches().direct(),
+                continuous: self.backups().continuous().borrow().clone(),
             };
             observed
                 .node
@@ -278,6 +286,13 @@ impl Monitor {
             (Err(ReportError::Unreachable(why)), _) => Peer::Unreachable(why),
         };
         if let Peer::Reported(report, 0) = &peer {
+            if let Some(status) = report
+                .continuous
+                .as_ref()
+                .filter(|_| report.member.leads && !self.0.observed.node.lease().is_valid())
+            {
+                self.backups().follow(status);
+            }
             report
                 .caches
                 .iter()

@@ -9,7 +9,7 @@ use prometheus::{IntGaugeVec, Opts, Registry};
 
 use super::{Monitor, Shared};
 
-const METRICS: [(&str, &str, &[&str]); 5] = [
+const METRICS: [(&str, &str, &[&str]); 8] = [
     (
         "quorate_group_health",
         "1 for the group's verdict: healthy, degraded or down.",
@@ -33,6 +33,21 @@ const METRICS: [(&str, &str, &[&str]); 5] = [
     (
         "quorate_last_backup_timestamp_seconds",
         "When the group's last backup was completed, in Unix time.",
+        &[],
+    ),
+    (
+        "quorate_backup_lag_seconds",
+        "The age of the oldest change that continuous backup has not archived.",
+        &[],
+    ),
+    (
+        "quorate_backup_recoverable_from_timestamp_seconds",
+        "The first moment since which the archive has no gap, in Unix time.",
+        &[],
+    ),
+    (
+        "quorate_backup_recoverable_until_timestamp_seconds",
+        "The last moment that can be restored, in Unix time.",
         &[],
     ),
 ];
@@ -68,7 +83,7 @@ impl Collector for VerdictMetrics {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let gauges = gauges().unwrap_or_default();
-        let (Some(monitor), [health, tolerated, findings, version, backup]) =
+        let (Some(monitor), [health, tolerated, findings, version, backup, lag, from, until]) =
             (self.monitor.upgrade().map(Monitor), &gauges[..])
         else {
             return Vec::new();
@@ -91,6 +106,13 @@ impl Collector for VerdictMetrics {
         set(version, monitor.0.observed.config.status().version);
         if let Some(completed) = monitor.backups().record().and_then(|record| record.completed) {
             set(backup, completed);
+        }
+        if let Some(status) = &*monitor.backups().continuous().borrow() {
+            set(lag, status.lag_seconds);
+            if let Some(from_ms) = status.from_unix_ms {
+                set(from, from_ms.div_ceil(1000));
+                set(until, status.until_unix_ms / 1000);
+            }
         }
         gauges.iter().flat_map(Collector::collect).collect()
     }

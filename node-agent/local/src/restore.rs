@@ -20,7 +20,7 @@ pub struct RestoreArgs {
     #[arg(
         value_name = "FILE",
         required_unless_present = "archive",
-        conflicts_with_all = ["archive", "backup", "before"]
+        conflicts_with_all = ["archive", "backup", "before", "to"]
     )]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -78,7 +78,7 @@ async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
         (_, true) => Purpose::Trial,
         _ => Purpose::Restore,
     };
-    if let Some(name) = backup::fetch(&from, file, purpose).await? {
+    if let Some(name) = backup::fetch_moment(&from, args.archived.target(), file, purpose).await? {
         writeln!(output::stderr(), "quorate-agent: read the backup {name}").ok();
     }
     Ok(())

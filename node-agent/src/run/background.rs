@@ -1,5 +1,6 @@
 //! A member's background tasks besides its service: its configuration, its health, gossip, and routing clients to the leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::addresses::VirtualIps;
+use super::continuous_backup::ContinuousTask;
 use super::read_only::LastMember;
 use crate::machine::describe;
 use crate::memory;
@@ -45,6 +47,7 @@ pub(super) struct Parts {
     reconfigure: Reconfigure,
     lacks: Lacks,
     upstream: Option<UpstreamLink>,
+    contents: Option<Arc<dyn backup::ContentSource>>,
 }
 
 impl Parts {
@@ -55,6 +58,7 @@ impl Parts {
             reconfigure: started.reconfigure.clone(),
             lacks: started.lacks.clone(),
             upstream: started.upstream.clone(),
+            contents: started.contents.clone(),
         }
     }
 }
@@ -69,17 +73,13 @@ pub(super) struct BackgroundTasks {
     holding: Option<VirtualIps>,
     /// Publishes the leader's address in Kubernetes; `None` outside a pod.
     routing: Option<Routing>,
+    /// `None` on a witness or an edge cache.
+    continuous: Option<ContinuousTask>,
 }
 
 impl BackgroundTasks {
     pub(super) async fn start(start: Start<'_>) -> anyhow::Result<Self> {
-        let Parts {
-            node,
-            live,
-            reconfigure,
-            lacks,
-            upstream,
-        } = start.started;
+        let (node, live, lacks) = (start.started.node, start.started.live, start.started.lacks);
         let (config, part, registry) = (&start.setup.own, start.setup.part, start.registry);
         let discovery = Discovery::new(start.machine.is_some());
         let monitor = (part != Part::Cache).then(|| {
@@ -123,16 +123,20 @@ impl BackgroundTasks {
             tasks.spawn(monitor.clone().run(start.are_sources_agreed));
             tasks.spawn(super::config_changes::follow(live.clone(), monitor.clone()));
         }
-        if let Some(upstream) = upstream {
+        if let Some(upstream) = start.started.upstream {
             tasks.spawn(health::check_in(live.clone(), lacks, upstream.clone()));
             let cache = node.clone();
             tasks.spawn(async move { match cache.copy_config(&upstream).await {} });
         }
+        let continuous = monitor.as_ref().filter(|_| part == Part::Member).map(|monitor| {
+            let status = monitor.backups().continuous().clone();
+            ContinuousTask::start(live.clone(), start.started.contents, status)
+        });
         tasks.spawn(rotation);
         tasks.spawn(memory::give_back(node.clone()));
         telemetry::watch_disk(config.data_dir.clone(), node.repairs(), registry)?;
         tasks.spawn(Certificates::new(registry)?.follow(live.watch(), node.health()));
-        tasks.spawn(live.follow(reconfigure));
+        tasks.spawn(live.follow(start.started.reconfigure));
         tasks.spawn(async move { node.end_when_replaced().await });
         Ok(Self {
             discovery,
@@ -140,6 +144,7 @@ impl BackgroundTasks {
             tasks,
             holding,
             routing,
+            continuous,
         })
     }
 
@@ -153,6 +158,13 @@ impl BackgroundTasks {
 
     pub(super) fn discovery(&self) -> Discovery {
         self.discovery.clone()
+    }
+
+    /// Archives the last changes. Call it after the service has stopped.
+    pub(super) async fn finish_backup(&mut self) {
+        if let Some(continuous) = self.continuous.take() {
+            continuous.finish().await;
+        }
     }
 
     /// Stops routing clients to this member, and announces by gossip that it is leaving. Returns by `drain_end` at the

@@ -93,6 +93,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         lacks: Arc::new(|| None),
         files: None,
         devices: None,
+        contents: None,
     })
 }
 

@@ -3,6 +3,7 @@
 
 mod admin;
 mod cache;
+mod contents;
 mod devices;
 mod naming;
 mod proxy_dhcp;
@@ -71,7 +72,6 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let web = web(tftp, member.sockets, &options, &replica)?.map(|web| web.with_controls(controls.clone()));
     let web = serve_web(web, member.until.clone());
     let service = Tftp::serve_with(options, controls.clone(), replica.clone(), member.until);
-    let served = serve(service);
     let for_dhcp = (replica.clone(), controls.clone(), metrics.clone());
     let shown = replica.clone();
     let admin = Adapter::new(
@@ -85,11 +85,12 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     let started = Started {
         node,
         config: live,
+        contents: Some(Arc::new(contents::Contents(files.clone(), replica.clone()))),
         reconfigure: settings::reconfigure(updates, files, sources.updates(), replica.health()),
         upstream: None,
         serving: Box::pin(async {
             tokio::select! {
-                ended = async { tokio::try_join!(served, web).map(drop) } => ended,
+                ended = async { tokio::try_join!(serve(service), web).map(drop) } => ended,
                 never = sources.run() => match never {},
                 never = migration => match never {},
             }

@@ -231,7 +231,7 @@ fn container(group: &Validated, spec: &BackupOptions, name: &str, arguments: Vec
     };
     let mut env = environment(group);
     archive::add_identity(&spec.archive, &mut env);
-    let archive = archive::mounts(&spec.archive, true);
+    let archive = archive::mounts(&spec.archive, archive::Access::BackupJob);
     let archive = archive
         .iter()
         .map(|other| mount(&other.volume.name, &other.path, false));
@@ -278,7 +278,7 @@ fn volumes(group: &Validated, spec: &BackupOptions) -> Vec<Volume> {
         empty_dir: Some(EmptyDirVolumeSource::default()),
         ..Volume::default()
     };
-    let archive = archive::mounts(&spec.archive, true).into_iter();
+    let archive = archive::mounts(&spec.archive, archive::Access::BackupJob).into_iter();
     [token, tmp]
         .into_iter()
         .chain(archive.map(|mount| mount.volume))

@@ -349,7 +349,9 @@ fn mounts(group: &Validated) -> Vec<VolumeMount> {
         mounts.push(mount(PEER_TLS_VOLUME, PEER_TLS_DIR, false));
     }
     let others = group.mounts.iter();
-    mounts.extend(others.map(|other| mount(&other.volume.name, &other.path, false)));
+    let is_written =
+        |path: &str| path == crate::kinds::archive::VOLUME_DIR && group.agent.continuous_backup.is_some();
+    mounts.extend(others.map(|other| mount(&other.volume.name, &other.path, is_written(&other.path))));
     mounts.extend(group.pod.volume_mounts.iter().cloned());
     mounts
 }

@@ -18,6 +18,7 @@ mod kv_users;
 mod live_config;
 mod placement;
 mod preflight;
+mod recoverable;
 mod report;
 mod rollout;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use operator_api::ServiceKind;
 use operator_api::config::{AdcFrontends, AdcSettings, ServiceSettings};
-use operator_api::resources::{AdcResource, CommonSpec, ResourceStatus, RestoreFrom};
+use operator_api::resources::{AdcResource, CommonSpec, ResourceStatus, RestoreSpec};
 
 use super::{
     ClientPort, Group, Invalid, Mount, StoredFile, client_tls_mount, restore, secret_mount, server_tls,
@@ -67,7 +67,7 @@ impl Group for AdcResource {
         }))
     }
 
-    fn restore_from(&self) -> Option<&RestoreFrom> {
+    fn restore_from(&self) -> Option<&RestoreSpec> {
         self.spec.restore_from.as_ref()
     }
 

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{
     EnvVar, KeyToPath, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource, SecretVolumeSource,
     ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
-use operator_api::config::{ArchiveConfig, ArchivedBackup};
-use operator_api::resources::{ArchiveSpec, KINDS, RestoreFrom, WebIdentity};
+use operator_api::config::{ArchiveConfig, ArchivedBackup, ContinuousBackup};
+use operator_api::resources::{ArchiveSpec, BackupOptions, KINDS, RestoreSpec, WebIdentity};
 
 use super::Mount;
 use crate::names::{Names, SECRET_MODE};
@@ -45,7 +45,7 @@ pub(crate) fn config(archive: &ArchiveSpec, of: &Names) -> ArchiveConfig {
 }
 
 /// Selects the archived backup to restore from. `own` names the group that is being restored.
-pub(crate) fn backup(archive: &ArchiveSpec, restore: &RestoreFrom, own: &Names) -> ArchivedBackup {
+pub(crate) fn backup(archive: &ArchiveSpec, restore: &RestoreSpec, own: &Names) -> ArchivedBackup {
     let from = restore.archive.clone().unwrap_or_default();
     let of = Names {
         resource: from.name.clone().unwrap_or_else(|| own.resource.clone()),
@@ -60,8 +60,28 @@ pub(crate) fn backup(archive: &ArchiveSpec, restore: &RestoreFrom, own: &Names) 
     }
 }
 
-/// The mounts that [`config`] refers to. Only the backup pod mounts the volume writable.
-pub(crate) fn mounts(archive: &ArchiveSpec, is_written: bool) -> Vec<Mount> {
+/// The members' configuration of continuous backup; `None` if it is off.
+pub(crate) fn continuous(backup: &BackupOptions, own: &Names) -> Option<ContinuousBackup> {
+    let (spec, mut continuous) = (
+        backup.continuous.as_ref()?,
+        ContinuousBackup::new(config(&backup.archive, own)),
+    );
+    continuous.loss_seconds_max = spec.loss_seconds_max.unsigned_abs();
+    continuous.keep_days = spec.keep_days.unsigned_abs();
+    continuous.adopt_archive = backup.adopt_archive;
+    Some(continuous)
+}
+
+/// What a pod needs the archive for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Restore,
+    Continuous,
+    BackupJob,
+}
+
+/// The mounts that [`config`] refers to.
+pub(crate) fn mounts(archive: &ArchiveSpec, access: Access) -> Vec<Mount> {
     let secret = |volume: &str, secret: &str, path: &str, items| Mount {
         volume: Volume {
             name: volume.to_owned(),
@@ -69,8 +89,8 @@ pub(crate) fn mounts(archive: &ArchiveSpec, is_written: bool) -> Vec<Mount> {
                 secret_name: Some(secret.to_owned()),
                 items,
                 default_mode: Some(SECRET_MODE),
-                // Members need the archive only at bootstrap, and must still start if it is deleted later.
-                optional: (!is_written).then_some(true),
+                // Members must start and serve without the archive.
+                optional: (access != Access::BackupJob).then_some(true),
             }),
             ..Volume::default()
         },
@@ -98,7 +118,7 @@ pub(crate) fn mounts(archive: &ArchiveSpec, is_written: bool) -> Vec<Mount> {
             name: "archive".to_owned(),
             persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
                 claim_name: volume.claim_name.clone(),
-                read_only: (!is_written).then_some(true),
+                read_only: (access == Access::Restore).then_some(true),
             }),
             ..Volume::default()
         },
@@ -165,7 +185,7 @@ const IDENTITY_DIR: &str = "/etc/quorate/archive-identity";
 const IDENTITY_TOKEN: &str = "token";
 
 /// Where the volume with the archive is mounted.
-const VOLUME_DIR: &str = "/var/backups/quorate";
+pub(crate) const VOLUME_DIR: &str = "/var/backups/quorate";
 
 /// Where the credentials of the bucket are mounted.
 const CREDENTIALS_DIR: &str = "/etc/quorate/archive-credentials";

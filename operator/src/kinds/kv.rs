@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMapVolumeSource, Volume};
 use kube::ResourceExt as _;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, KvSettings, ServiceSettings};
-use operator_api::resources::{CommonSpec, KvResource, LocalName, ResourceStatus, RestoreFrom, SecretKeyRef};
+use operator_api::resources::{CommonSpec, KvResource, LocalName, ResourceStatus, RestoreSpec, SecretKeyRef};
 
 use super::{
     Caches, ClientPort, Group, Invalid, Mount, ServerCertificate, StoredFile, client_tls_mount, restore,
@@ -82,7 +82,7 @@ impl Group for KvResource {
         })
     }
 
-    fn restore_from(&self) -> Option<&RestoreFrom> {
+    fn restore_from(&self) -> Option<&RestoreSpec> {
         self.spec.restore_from.as_ref()
     }
 

@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{KeyToPath, PersistentVolumeClaimVolumeSource, SecretVolumeSource, Volume};
-use operator_api::resources::RestoreFrom;
+use operator_api::resources::RestoreSpec;
 
 use super::Mount;
 use crate::names::{DATA_DIR, SECRET_MODE};
 
 /// Path of the backup in the pod of the member that bootstraps the group.
-pub(crate) fn file(from: &RestoreFrom) -> PathBuf {
+pub(crate) fn file(from: &RestoreSpec) -> PathBuf {
     match (&from.secret, &from.persistent_volume_claim) {
         (Some(_), _) => Path::new(RESTORE_DIR).join(FILE),
         (_, Some(volume)) => Path::new(RESTORE_DIR).join(&volume.path),
@@ -23,7 +23,7 @@ pub(crate) fn file(from: &RestoreFrom) -> PathBuf {
 }
 
 /// The volume that holds the backup; `None` if it is uploaded.
-pub(super) fn mount(from: &RestoreFrom) -> Option<Mount> {
+pub(super) fn mount(from: &RestoreSpec) -> Option<Mount> {
     let secret = from.secret.as_ref().map(|secret| SecretVolumeSource {
         secret_name: Some(secret.name.clone()),
         items: Some(vec![KeyToPath {

@@ -10,7 +10,7 @@ use operator_api::Bytes;
 use operator_api::ServiceKind;
 use operator_api::config::{CacheLimits, FileSource, HttpSettings, ServiceSettings, TftpSettings};
 use operator_api::resources::{
-    CommonSpec, ConfigMapKey, ResourceStatus, RestoreFrom, SecretKeyRef, TftpResource, TftpSource,
+    CommonSpec, ConfigMapKey, ResourceStatus, RestoreSpec, SecretKeyRef, TftpResource, TftpSource,
 };
 
 use super::{
@@ -97,7 +97,7 @@ impl Group for TftpResource {
         map_file.into_iter().chain(users).collect()
     }
 
-    fn restore_from(&self) -> Option<&RestoreFrom> {
+    fn restore_from(&self) -> Option<&RestoreSpec> {
         self.spec.restore_from.as_ref()
     }
 

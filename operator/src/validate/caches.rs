@@ -123,6 +123,8 @@ fn agent(
     config.restore_from = None;
     config.accepts_backup = false;
     config.restore_archived = None;
+    config.restore_to = None;
+    config.continuous_backup = None;
     config.service = service;
     Ok(config)
 }

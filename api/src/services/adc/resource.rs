@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AdcAdmissionOptions, AdcFrontends, AdcGeneralOptions, AdcLimitOptions};
 pub use crate::compat::resources::{AdcHub, AdcHubSpec, AdcRegisteredUsers};
-use crate::resources::{ClientTls, RestoreFrom, SecretKeyRef, resource};
+use crate::resources::{ClientTls, RestoreSpec, SecretKeyRef, resource};
 
 resource! {
     Adc, "AdcHub" as "AdcResource", "adchubs", "adc",
@@ -42,7 +42,7 @@ resource! {
         /// mutes, topic, history and audit log. It is used once, at bootstrap; later it may be removed, but not added
         /// or changed. If unset, the hub starts empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub restore_from: Option<RestoreFrom>,
+        pub restore_from: Option<RestoreSpec>,
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{KvConflicts, KvOptions};
 use crate::Bytes;
 pub use crate::compat::resources::{KvCache, KvClientTls, KvCluster, KvClusterSpec, KvTokens};
-use crate::resources::{LocalName, RestoreFrom, SchedulingSpec, SecretKeyRef, StorageSpec, resource};
+use crate::resources::{LocalName, RestoreSpec, SchedulingSpec, SecretKeyRef, StorageSpec, resource};
 
 resource! {
     Kv, "KvCluster" as "KvResource", "kvclusters", "kvc",
@@ -45,7 +45,7 @@ resource! {
         /// The backup to restore the new store from, as written by `kubectl quorate backup`. It is used once, at
         /// bootstrap; later it may be removed, but not added or changed. If unset, the store starts empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub restore_from: Option<RestoreFrom>,
+        pub restore_from: Option<RestoreSpec>,
         /// Edge caches, one entry per site, at most 32. They replicate the store's keys but are not members. With
         /// `consistent=false` they serve reads and queue offline writes, even while the WAN link to the members is
         /// down.

@@ -14,7 +14,7 @@ use super::uploads::UploadRule;
 use crate::Bytes;
 pub use crate::compat::resources::{TftpCache, TftpCluster, TftpClusterSpec, TftpHttp};
 use crate::resources::{
-    ClientTls, LocalName, RestoreFrom, SchedulingSpec, SecretKeyRef, StorageSpec, resource,
+    ClientTls, LocalName, RestoreSpec, SchedulingSpec, SecretKeyRef, StorageSpec, resource,
 };
 
 resource! {
@@ -78,7 +78,7 @@ resource! {
         /// The backup to restore the new server from. It is used once, at bootstrap; later it may be removed, but not
         /// added or changed. If unset, the server starts without files.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub restore_from: Option<RestoreFrom>,
+        pub restore_from: Option<RestoreSpec>,
     }
 }
 

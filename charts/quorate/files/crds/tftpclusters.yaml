@@ -81,7 +81,7 @@ spec:
                         description: 'With type `PersistentVolumeClaim`: the volume.'
                         properties:
                           claimName:
-                            description: Name of the PersistentVolumeClaim. One pod at a time writes there.
+                            description: Name of the PersistentVolumeClaim.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -173,6 +173,24 @@ spec:
                       rule: (self.type == 'S3') == has(self.s3)
                     - message: '`persistentVolumeClaim` must be set with type ''PersistentVolumeClaim'', and may not be set otherwise'
                       rule: (self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)
+                  continuous:
+                    description: 'Streams every change to the archive, for point-in-time recovery. `{}` turns it on. An archive on a volume must be `ReadWriteMany`. Default: off.'
+                    properties:
+                      keepDays:
+                        default: 7
+                        description: 'For how many days every moment stays restorable, 1 to 35. Default: 7.'
+                        format: int32
+                        maximum: 35
+                        minimum: 1
+                        type: integer
+                      lossSecondsMax:
+                        default: 5
+                        description: 'How many seconds of changes a disaster may lose (the RPO), 1 to 3600. Default: 5.'
+                        format: int32
+                        maximum: 3600
+                        minimum: 1
+                        type: integer
+                    type: object
                   keep:
                     default:
                       last: 30
@@ -1150,6 +1168,12 @@ spec:
                     required:
                     - name
                     type: object
+                  to:
+                    description: 'With type `Archive` and continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`, `index:N`, or a store''s `revision:N`. Default: the last archived change.'
+                    maxLength: 40
+                    minLength: 1
+                    pattern: ^(latest|(index|revision):[0-9]{1,19}|[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}(\.[0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2}))$
+                    type: string
                   type:
                     description: 'Where the backup is. `Secret` or `PersistentVolumeClaim`: in such an object of this namespace. `Upload`: the group waits until `kubectl quorate restore NAME FILE` sends it. `Archive`: in the archive that `backup.archive` names.'
                     enum:
@@ -1170,6 +1194,8 @@ spec:
                   rule: self.type == 'Archive' || !has(self.archive)
                 - message: '`optional` may be true with type ''Archive'' only'
                   rule: self.type == 'Archive' || !has(self.optional) || !self.optional
+                - message: '`to` may be set with type ''Archive'' only, and not with `archive.before`'
+                  rule: '!has(self.to) || self.type == ''Archive'' && !(has(self.archive) && has(self.archive.before))'
               scheduling:
                 default:
                   spread: Required
@@ -1843,6 +1869,22 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              continuousBackup:
+                description: The recoverable period and the lag of continuous backup.
+                properties:
+                  from:
+                    description: The first moment since which the archive has no gap, in RFC 3339. Unset until the first base backup.
+                    maxLength: 40
+                    type: string
+                  lagSeconds:
+                    description: The age of the oldest change that is not archived. Unset while no leader reports it.
+                    format: int64
+                    type: integer
+                  until:
+                    description: The last moment that can be restored, in RFC 3339.
+                    maxLength: 40
+                    type: string
+                type: object
               endpoints:
                 description: The URLs at which clients reach the group, the most widely reachable first.
                 items:

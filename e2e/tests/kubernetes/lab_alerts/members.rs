@@ -14,7 +14,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     let operator = Operator::start(&space).unwrap();
     // No server listens at this endpoint.
     let bucket = json!({"bucket": "none", "endpoint": "http://127.0.0.1:1", "secretRef": {"name": "bucket"}});
-    let backup = json!({"schedule": "0 0 1 1 *", "archive": {"type": "S3", "s3": bucket}});
+    let backup = json!({"schedule": "0 0 1 1 *", "continuous": {}, "archive": {"type": "S3", "s3": bucket}});
     space
         .kubectl(&[
             "create",
@@ -39,6 +39,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     client.run(&["sh", "-c", fill]).unwrap();
     prometheus.await_alert("QuorateKvStorageFillsUp").unwrap();
     prometheus.await_alert("QuorateBackupMissed").unwrap();
+    prometheus.await_alert("QuorateContinuousBackupFails").unwrap();
 
     let leader = settings.leader().unwrap();
     let mut others = ["settings-0", "settings-1", "settings-2"]

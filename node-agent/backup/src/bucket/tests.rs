@@ -194,7 +194,7 @@ async fn list_finds_keys_however_the_server_writes_a_space() {
         page("Site 1/c", ""),
     ])
     .await;
-    assert_eq!(bucket.list("").await.unwrap(), ["a+", "b", "c"]);
+    assert_eq!(bucket.list("", "").await.unwrap(), ["a+", "b", "c"]);
     let second = &server.requests()[1];
     assert!(
         second.contains("prefix=Site%201%2F") && second.contains("token=x%2B&"),
@@ -214,8 +214,8 @@ async fn list_accepts_any_namespace_and_refuses_a_truncated_last_page() {
         )
     };
     let (_server, bucket) = scripted([page(false), page(true)]).await;
-    assert_eq!(bucket.list("").await.unwrap(), ["a"]);
-    let error = bucket.list("").await.unwrap_err().to_string();
+    assert_eq!(bucket.list("", "").await.unwrap(), ["a"]);
+    let error = bucket.list("", "").await.unwrap_err().to_string();
     assert!(error.contains("no continuation token"), "{error}");
 }
 

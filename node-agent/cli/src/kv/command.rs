@@ -53,6 +53,8 @@ pub(super) enum Command {
         #[arg(long)]
         whole_lines: bool,
     },
+    /// Copy the keys under a prefix from an archive into the running store, as they were at a moment. Previews by default.
+    Restore(Box<crate::copy_back::CopyArgs>),
     /// Grant, show, renew and revoke leases.
     Lease {
         #[command(subcommand)]

@@ -27,7 +27,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         (Some(_), None) => Ok(writeln!(
             output::stderr(),
             "quorate-agent: the group's configuration in this backup was not verified. A restore on machines needs the secret \
-             of the backup's time: verify it with --secret-file"
+             of the backup's time, or the newest one after a replay: verify it with --secret-file"
         )?),
         (Some(newest), Some(secret)) => secret
             .decrypts(&newest.bytes)

@@ -31,6 +31,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         let (shared, group, observed) = (&self.context.shared, self.group, self.observed);
         let mut next = self.former.clone().unwrap_or_default();
         next.reconciled_config_version = self.await_rollout(memory, &secret.token, outcome.is_ok()).await;
+        next.continuous_backup = self.recoverable_period().await;
         // A member may have refused the token because it was rotated, so the Secret is read again after any error.
         memory.secret = outcome
             .is_ok()

@@ -1,0 +1,151 @@
+//! An encrypted archive for continuous backup: a directory, or a bucket of a real S3 server on loopback.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use operator_api::ServiceKind;
+use operator_api::verdict::ContinuousStatus;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::clock::{DEADLINE, eventually};
+use crate::process::Process;
+use crate::program::{agent, stock};
+use crate::{Group, GroupOptions};
+
+/// An archive that is removed on drop.
+pub struct TestArchive {
+    server: Option<Process>,
+    s3_port: Option<u16>,
+    dir: TempDir,
+}
+
+impl TestArchive {
+    /// An archive in a directory.
+    pub fn directory() -> anyhow::Result<Self> {
+        let archive = Self {
+            server: None,
+            s3_port: None,
+            dir: tempfile::tempdir()?,
+        };
+        fs::create_dir_all(archive.files())?;
+        for file in ["key", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
+            fs::write(archive.path(file), "k".repeat(32))?;
+        }
+        Ok(archive)
+    }
+
+    /// An archive on versitygw.
+    pub fn bucket() -> anyhow::Result<Self> {
+        let mut archive = Self {
+            s3_port: Some(crate::ports::free_run(1)?),
+            ..Self::directory()?
+        };
+        archive.start_server()?;
+        Ok(archive)
+    }
+
+    /// Starts the S3 server, and waits for its port.
+    pub fn start_server(&mut self) -> anyhow::Result<()> {
+        let address = format!("127.0.0.1:{}", self.s3_port.context("a directory has no server")?);
+        let mut command = Command::new(stock("versitygw", "versitygw")?);
+        command.args(["--quiet", "--port", &address, "posix", &self.path("buckets")]);
+        command.envs(["ROOT_ACCESS_KEY", "ROOT_SECRET_KEY"].map(|name| (name, "k".repeat(32))));
+        self.server = Some(Process::start("versitygw", command, self.path("s3.log").into())?);
+        eventually("the S3 server listens", DEADLINE, || {
+            Ok(TcpStream::connect(&address).map(drop)?)
+        })
+    }
+
+    /// Kills the S3 server.
+    pub fn kill_server(&mut self) {
+        self.server = None;
+    }
+
+    /// The directory that has the archive's files.
+    pub fn files(&self) -> PathBuf {
+        self.path("buckets/backups").into()
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    /// Each option's flag, field and value. The first two are the place and the key.
+    fn options(&self) -> Vec<(&str, &str, String)> {
+        let mut options = vec![
+            ("archive", "place", self.path("buckets/backups")),
+            ("archive-key", "keyFile", self.path("key")),
+        ];
+        if let Some(port) = self.s3_port {
+            options[0].2 = "s3://backups".to_owned();
+            options.extend([
+                ("s3-endpoint", "endpoint", format!("http://127.0.0.1:{port}")),
+                ("s3-credentials", "credentialsDir", self.path("")),
+            ]);
+        }
+        options
+    }
+
+    /// The command-line options that select the archive.
+    pub fn flags(&self) -> Vec<String> {
+        self.options()
+            .iter()
+            .map(|(flag, _, value)| format!("--{flag}={value}"))
+            .collect()
+    }
+
+    /// The value of the option `continuousBackup`.
+    pub fn continuous_backup(&self) -> Value {
+        json!({"archive": Value::from_iter(self.options().into_iter().map(|(_, field, value)| (field, value)))})
+    }
+
+    /// Turns on the continuous backup of a group, and waits for its base backup.
+    pub fn attach(&self, group: &Group) -> anyhow::Result<ContinuousStatus> {
+        let config = json!({"continuousBackup": self.continuous_backup(), "service": {"kind": group.leader()?.service}});
+        fs::write(self.path("config.json"), config.to_string())?;
+        group.succeed(&["config", "apply", &self.path("config.json")])?;
+        await_archived(group)
+    }
+
+    /// Runs the agent with these words and the archive's options. Returns its standard output and error.
+    pub fn run(&self, line: &str) -> anyhow::Result<String> {
+        let output = Command::new(agent()?)
+            .args(line.split(' '))
+            .args(self.flags())
+            .output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(output.status.success(), "{line}: {text}");
+        Ok(text)
+    }
+
+    /// Restores a group of one member to a moment.
+    pub fn restore(&self, service: ServiceKind, to: &str) -> anyhow::Result<Group> {
+        Group::start_with(GroupOptions {
+            service,
+            replicas: 1,
+            restore_encrypted: Some((self.options()[0].2.clone().into(), self.path("key").into())),
+            restore_options: [&self.flags()[2..], &[format!("--to={to}")]].concat(),
+            ..GroupOptions::default()
+        })
+    }
+}
+
+/// Waits until the archive has everything that the group has committed so far.
+pub fn await_archived(group: &Group) -> anyhow::Result<ContinuousStatus> {
+    let committed = group.leader()?.commit_index;
+    eventually("the archive has caught up", DEADLINE, || {
+        let reply = group
+            .admin()
+            .get_as(&group.leader()?.admin_address, "/v1/backup/continuous", "")?;
+        let status: ContinuousStatus = serde_json::from_str(&reply.body).context(reply.body)?;
+        ensure!(
+            status.from_unix_ms.is_some() && status.covered_index >= committed,
+            "{status:?}"
+        );
+        Ok(status)
+    })
+}

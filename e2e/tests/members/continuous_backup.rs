@@ -1,0 +1,224 @@
+//! Continuous backup of running groups: finding a mistake, taking it back, timelines and gaps.
+
+mod moments;
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use e2e::archive::{TestArchive, await_archived};
+use e2e::clock::{DEADLINE, eventually};
+use e2e::{Group, GroupOptions};
+use operator_api::ServiceKind;
+
+fn archived(service: ServiceKind) -> anyhow::Result<(TestArchive, Group)> {
+    let (archive, group) = (
+        TestArchive::directory()?,
+        Group::start_with(GroupOptions {
+            service,
+            replicas: 1,
+            ..GroupOptions::default()
+        })?,
+    );
+    archive.attach(&group)?;
+    Ok((archive, group))
+}
+
+/// Runs commands that are separated by semicolons, and returns their output.
+fn run(group: &Group, lines: &str) -> anyhow::Result<String> {
+    let lines = lines.replace("kv ", "kv --blocking ");
+    lines
+        .split("; ")
+        .map(|line| group.succeed(&Vec::from_iter(line.split(' '))))
+        .collect()
+}
+
+/// The moment before the first listed change that has these words.
+fn before(archive: &TestArchive, words: &str) -> anyhow::Result<String> {
+    let changes = archive.run("changes")?;
+    let line = changes.lines().find(|line| line.contains(words));
+    Ok(line
+        .and_then(|line| line.split("  ").nth(1))
+        .with_context(|| changes.clone())?
+        .to_owned())
+}
+
+fn register(group: &Group, nick: &str, password: &str) -> anyhow::Result<()> {
+    e2e::kubernetes::run(
+        group.agent_command(&["adc", "account", "put", nick, "registered"])?,
+        Some(password),
+    )
+    .map(drop)
+}
+
+fn await_finding(group: &Group, reason: &str) -> anyhow::Result<()> {
+    eventually(reason, DEADLINE, || {
+        let status = run(group, "status --json")?;
+        ensure!(status.contains(reason), "{status}");
+        Ok(())
+    })
+}
+
+#[test]
+fn deleted_keys_are_found_and_copied_back_while_later_writes_stay() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    run(
+        &group,
+        "kv set app/a 1; kv set app/b 1; kv set app/lock 1 --ttl 999; kv set other 1; kv delete app/ --recurse",
+    )?;
+    run(&group, "kv set app/b 2; kv set app/c 2; kv set other 2")?;
+    await_archived(&group)?;
+    let to = before(&archive, "deleted 3 keys under app/")?;
+    for (options, keys) in [
+        ("--delete", "app/b 2 app/c 2 other 2"),
+        ("--yes --only-missing", "app/a 1 app/b 2 app/c 2 other 2"),
+        ("--yes", "app/a 1 app/b 1 app/c 2 other 2"),
+        ("--yes --delete", "app/a 1 app/b 1 other 2"),
+    ] {
+        let said = archive.run(&format!(
+            "kv restore --dir {} --prefix app/ --to {to} {options}",
+            group.dir().display()
+        ))?;
+        assert!(said.contains("app/lock (it had a TTL or a lease)"), "{said}");
+        assert_eq!(
+            Vec::from_iter(run(&group, "kv range")?.split_whitespace()).join(" "),
+            keys
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn files_that_no_full_backup_has_survive_retention_and_are_copied_back() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Tftp)?;
+    let (dir, kernel) = (
+        group.dir().display().to_string(),
+        e2e::data::random_bytes(1, 700_000),
+    );
+    group.put("boot/kernel", &kernel)?;
+    group.put("boot/menu", b"old")?;
+    run(&group, "files rm boot/kernel")?;
+    group.put("boot/menu", b"new")?;
+    await_archived(&group)?;
+    for _ in 0..2 {
+        archive.run(&format!("backup --dir {dir} --keep-last 1"))?;
+    }
+    let to = before(&archive, "deleted the file boot/kernel")?;
+    archive.run(&format!(
+        "files restore --dir {dir} --prefix boot/ --to {to} --yes"
+    ))?;
+    assert!(group.get("boot/kernel")? == kernel && group.get("boot/menu")? == b"old");
+    Ok(())
+}
+
+#[test]
+fn restore_of_a_hub_names_the_accounts_passwords_and_bans_that_differ() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Adc)?;
+    ["ann", "bob", "cat"]
+        .iter()
+        .try_for_each(|nick| register(&group, nick, "hush"))?;
+    run(&group, "adc ban eve spam; adc account rm ann")?;
+    register(&group, "bob", "changed")?;
+    await_archived(&group)?;
+    let said = archive.run(&format!("restore --check --to {}", before(&archive, "eve")?))?;
+    for part in [
+        "brings back: the account ann",
+        "earlier version of: the password of bob\n",
+        "lacks: the ban of",
+    ] {
+        assert!(said.contains(part), "{said}");
+    }
+    assert!(!(said + &archive.run("changes")?).contains("hush"));
+    Ok(())
+}
+
+#[test]
+fn restored_group_starts_a_timeline_and_the_old_one_stays_restorable() -> anyhow::Result<()> {
+    let (archive, mut old) = archived(ServiceKind::Kv)?;
+    run(&old, "kv set key 1; kv set key 2")?;
+    await_archived(&old)?;
+    old.stop()?;
+    let new = archive.restore(ServiceKind::Kv, "revision:1")?;
+    assert_eq!(run(&new, "kv get key")?, "1");
+    archive.attach(&new)?;
+    run(&new, "kv set key 3")?;
+    await_archived(&new)?;
+    for (to, value) in [("latest", "3"), ("revision:2", "2")] {
+        assert_eq!(run(&archive.restore(ServiceKind::Kv, to)?, "kv get key")?, value);
+    }
+    Ok(())
+}
+
+#[test]
+fn lost_archive_is_reported_and_gets_a_new_base_backup() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    fs::remove_dir_all(archive.files())?;
+    run(&group, "kv set key 1")?;
+    await_finding(&group, "BackupLagging")?;
+    fs::create_dir(archive.files())?;
+    await_finding(&group, "BackupGap")?;
+    await_archived(&group)?;
+    assert_eq!(
+        run(&archive.restore(ServiceKind::Kv, "latest")?, "kv get key")?,
+        "1"
+    );
+    Ok(())
+}
+
+#[test]
+fn idle_group_uploads_nothing_for_its_write_probe() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Tftp)?;
+    group.put("menu", b"text")?;
+    let files = || Command::new("find").arg(archive.files()).arg("-ls").output();
+    let (status, before) = (await_archived(&group)?, files()?);
+    eventually("the leader writes a probe", DEADLINE * 2, || {
+        ensure!(await_archived(&group)?.covered_index > status.covered_index);
+        Ok(())
+    })?;
+    assert_eq!(files()?, before);
+    Ok(())
+}
+
+#[test]
+fn outage_of_the_archive_leaves_a_gap_only_when_the_log_outgrows_its_limit() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    let away = group.scratch().join("away");
+    for (megabytes, periods) in [(60, 1), (320, 2)] {
+        fs::rename(archive.files(), &away)?;
+        for _ in 0..megabytes {
+            e2e::kubernetes::run(
+                group.agent_command(&["kv", "set", "key", "--blocking"])?,
+                Some(&"x".repeat(1_000_000)),
+            )?;
+        }
+        fs::rename(&away, archive.files())?;
+        assert_eq!(await_archived(&group)?.gap_unix_ms.is_some(), periods > 1);
+        assert_eq!(
+            archive.run("backup --list")?.matches("is recoverable").count(),
+            periods
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn encrypted_archive_gets_no_plaintext_when_its_key_is_omitted() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    let file = group.scratch().join("plain.json");
+    let config = serde_json::json!({"continuousBackup": {"archive": {"place": archive.files()}}, "service": {"kind": "kv"}});
+    fs::write(&file, config.to_string())?;
+    run(
+        &group,
+        &format!("config apply {}; kv set key plaintext", file.display()),
+    )?;
+    await_finding(&group, "the archive is encrypted")?;
+    assert_eq!(
+        Command::new("grep")
+            .args(["-r", "plaintext"])
+            .arg(archive.files())
+            .status()?
+            .code(),
+        Some(1)
+    );
+    Ok(())
+}

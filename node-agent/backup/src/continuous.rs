@@ -1,0 +1,22 @@
+//! Continuous backup and point-in-time recovery.
+//!
+//! Each group has a *timeline* in its archive: base backups, and segments of its committed log. A committed entry never
+//! changes, so the segments of different leaders may overlap, and writing one needs no lock.
+//!
+//! - `segment`, `heads`, `timeline`: the files, and the periods that they make recoverable
+//! - `archiver`: the leader's side
+//! - `replay`, `recovery`: the state at a moment, and which files lead there
+//! - `changes`, `access`, `verify`: what happened, which credentials come back, and whether a replay is exact
+
+pub(crate) mod access;
+pub(crate) mod archiver;
+pub(crate) mod changes;
+mod heads;
+pub(crate) mod recovery;
+pub(crate) mod replay;
+pub(crate) mod segment;
+#[cfg(test)]
+#[cfg(feature = "kv")]
+mod tests;
+pub(crate) mod timeline;
+pub(crate) mod verify;

@@ -1,0 +1,213 @@
+//! Uploads the committed log, segment by segment.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use replication::{ArchivedEntry, ExportError};
+use tokio::time::{Instant, sleep};
+
+use super::{Loop, Position, Session, TICK};
+use crate::chunks::ChunkStream;
+use crate::contents::{ContentDigest, verify_digest};
+use crate::continuous::segment::Segment;
+use crate::members::ContentSource;
+
+/// The log entry with this index can no longer be archived.
+#[derive(Debug, thiserror::Error)]
+#[error("log entry {0} cannot be archived: {1}")]
+struct Lost(u64, String);
+
+impl Session {
+    pub(super) async fn stream(&self) -> Infallible {
+        // The rest of the limit is for the upload itself.
+        let interval = Duration::from_secs(self.of.options.loss_seconds_max.into()) * 2 / 5;
+        let mut due = Instant::now();
+        loop {
+            base::next_tick(TICK).await;
+            let (began, before) = (Instant::now(), self.position.get());
+            let is_full =
+                |at: Position| self.of.member.node.log_bytes_after(at.covered) >= ENTRY_BYTES_MAX as u64;
+            if self.newest_base().is_none() || began < due && !before.is_some_and(is_full) {
+                continue;
+            }
+            let flushed = self.flush().await;
+            if let Some(lost) = flushed.as_ref().err().and_then(anyhow::Error::downcast_ref) {
+                self.skip_gap(lost).await;
+                continue;
+            }
+            self.report_outcome(Loop::Stream, &flushed);
+            if flushed.is_err() {
+                sleep(RETRY_AFTER).await;
+            } else if before
+                .zip(self.position.get())
+                .is_some_and(|(before, now)| before.archived != now.archived)
+            {
+                due = began + interval;
+            }
+        }
+    }
+
+    /// Archives all entries that are applied now.
+    pub(super) async fn flush(&self) -> anyhow::Result<()> {
+        let Some(base) = self.newest_base() else {
+            return Ok(());
+        };
+        let mut at = match self.position.get() {
+            Some(at) => at,
+            None => self.advance_to(self.find_end().await?),
+        };
+        let (node, group) = (&self.of.member.node, self.of.member.group);
+        let applied = node.status().applied_index.max(base);
+        // Even entries that change nothing must be archived up to a base backup, or they would look like a gap.
+        while at.covered < applied || at.archived < base {
+            let log = match node.export_log(at.covered, ENTRY_BYTES_MAX) {
+                Err(ExportError::Compacted(index)) => {
+                    return Err(Lost(index, "it has been compacted".to_owned()).into());
+                }
+                exported => exported?,
+            };
+            if !log.entries.is_empty() || at.archived < base.min(log.last) {
+                let segment = Segment {
+                    group,
+                    first: at.archived + 1,
+                    last: log.last,
+                    secret: log.secret,
+                    entries: log.entries,
+                    contents: Vec::new(),
+                };
+                at = self.upload(segment).await?;
+            } else if log.last > at.covered {
+                at = self.advance(Position {
+                    covered: log.last,
+                    ..at
+                });
+            } else {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The last log index in the archive. The former leader's report only shortens the listing.
+    async fn find_end(&self) -> anyhow::Result<u64> {
+        let (archive, reported) = (self.archive()?, self.status().archived_index);
+        let bases = Vec::from_iter(self.bases.borrow().iter().map(|base| base.index));
+        let last_after = async |index| {
+            let segments = archive.segments(self.of.member.group, index).await?;
+            anyhow::Ok(segments.iter().map(|segment| segment.last).max())
+        };
+        if reported > 0 {
+            match last_after(reported - 1)
+                .await?
+                .or(bases.contains(&reported).then_some(reported))
+            {
+                Some(end) => return Ok(end),
+                None => self.report_gap(reported, "the archive lacks what the former leader wrote"),
+            }
+        }
+        // The log may end shortly before the newest base backup.
+        let base = bases[bases.len().saturating_sub(2)];
+        Ok(last_after(base).await?.unwrap_or(base))
+    }
+
+    async fn upload(&self, mut segment: Segment) -> anyhow::Result<Position> {
+        let archive = self.archive()?;
+        let contents = match &self.of.member.files {
+            Some(files) => attach_contents(&**files, &mut segment).await?,
+            None => Vec::new(),
+        };
+        let name = archive
+            .put_segment(&segment, stream::iter(contents).flatten().boxed())
+            .await?;
+        self.since_base
+            .update(|(count, bytes)| (count + 1, bytes + name.bytes));
+        self.report(|status| status.until_unix_ms = status.until_unix_ms.max(name.unix_ms));
+        let recorded = archive.put_head(segment.group, name.last).await;
+        let at = self.advance_to(name.last);
+        recorded.map(|()| at)
+    }
+
+    /// Waits for a base backup that includes the lost entry, and continues after it.
+    async fn skip_gap(&self, lost: &Lost) {
+        self.report_gap(lost.0, &lost.to_string());
+        loop {
+            if let Some(base) = self.newest_base().filter(|base| *base >= lost.0) {
+                self.advance_to(base);
+                return self.is_survey_due.set(true);
+            }
+            base::next_tick(TICK).await;
+        }
+    }
+
+    fn advance_to(&self, index: u64) -> Position {
+        self.advance(Position {
+            archived: index,
+            covered: index,
+        })
+    }
+
+    fn advance(&self, to: Position) -> Position {
+        self.position.set(Some(to));
+        self.report(|status| (status.archived_index, status.covered_index) = (to.archived, to.covered));
+        to
+    }
+}
+
+/// Opens the file content that the segment's entries add. Ends the segment early when it is full, or before an entry
+/// whose content is gone.
+async fn attach_contents(files: &dyn ContentSource, segment: &mut Segment) -> Result<Vec<ChunkStream>, Lost> {
+    let (mut streams, mut known, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    for (place, entry) in segment.entries.iter().enumerate() {
+        let is_full = bytes >= CONTENT_BYTES_MAX || streams.len() >= CONTENTS_MAX;
+        let opened = match place {
+            0 => Some(await_contents(files, entry).await?),
+            _ if is_full => None,
+            _ => open_contents(files, entry).await.ok(),
+        };
+        let Some(opened) = opened else {
+            segment.last = entry.index - 1;
+            segment.entries.truncate(place);
+            break;
+        };
+        for (hash, size, chunks) in opened.into_iter().filter(|(hash, ..)| known.insert(*hash)) {
+            segment.contents.push((hash, size));
+            streams.push(verify_digest(ContentDigest(hash), chunks));
+            bytes += size;
+        }
+    }
+    Ok(streams)
+}
+
+/// The SHA-256, the size and the bytes of each content.
+type Opened = Vec<([u8; 32], u64, ChunkStream)>;
+
+async fn await_contents(files: &dyn ContentSource, entry: &ArchivedEntry) -> Result<Opened, Lost> {
+    let give_up = Instant::now() + CONTENT_AWAITED_FOR;
+    loop {
+        match open_contents(files, entry).await {
+            Err(_) if Instant::now() < give_up => sleep(RETRY_AFTER).await,
+            opened => return opened.map_err(|error| Lost(entry.index, format!("{error:#}"))),
+        }
+    }
+}
+
+async fn open_contents(files: &dyn ContentSource, entry: &ArchivedEntry) -> anyhow::Result<Opened> {
+    let mut opened = Vec::new();
+    for hash in files.added_by(entry)? {
+        let (size, chunks) = files.open(hash).await?;
+        opened.push((hash, size, chunks));
+    }
+    Ok(opened)
+}
+
+/// A segment ends once its entries have this size, so that it usually fits one S3 request of 8 MiB.
+const ENTRY_BYTES_MAX: usize = 6 << 20;
+/// A segment also ends once it has this much file content, or this many files. A restore may read it all for one file.
+const CONTENT_BYTES_MAX: u64 = 64 << 20;
+const CONTENTS_MAX: usize = 4096;
+
+/// How long missing content is awaited before it counts as a gap. The member that has it may be restarting.
+const CONTENT_AWAITED_FOR: Duration = Duration::from_secs(15);
+const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -1,0 +1,209 @@
+//! Replays the segments of a timeline on a backup. It holds one state and a few segments in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use base::atomic::StagedFile;
+use futures::{StreamExt, stream};
+use replication::{ArchivedChange, ArchivedEntry, Backup, Replay};
+use tokio::io::AsyncReadExt;
+use tokio_util::io::ReaderStream;
+
+use super::segment::SegmentName;
+use super::timeline::{RecoveryTarget, unix_ms};
+use crate::archive::{Archive, KeyId};
+use crate::chunks::drain;
+use crate::contents::{Content, ContentDigest, verify_digest};
+use crate::names::BackupName;
+use crate::{disk, services};
+
+/// A backup's state, with the entries that have been replayed on it.
+pub(crate) struct Replayed {
+    pub(crate) replay: Replay,
+    pub(crate) base: BackupName,
+    key: KeyId,
+    /// The end of the last segment that was replayed whole.
+    pub(crate) index: u64,
+    /// The time up to which the state is known to lack no change.
+    pub(crate) unix_ms: u64,
+    /// Which segment has each content that was added after the backup.
+    added: BTreeMap<ContentDigest, SegmentName>,
+}
+
+/// Why a replay has ended.
+pub(crate) enum End {
+    /// The caller has stopped it.
+    Stopped,
+    /// The archive has no later entry.
+    Complete,
+    /// The archive lacks the next entry, but has later ones.
+    Gap,
+    /// The segment with the next entry cannot be read.
+    Unreadable(anyhow::Error),
+}
+
+impl Replayed {
+    /// Downloads and decodes a backup. It passes through a temporary file beside `scratch`.
+    pub(crate) async fn open(archive: &Archive, name: &BackupName, scratch: &Path) -> anyhow::Result<Self> {
+        let staged = StagedFile::at(scratch.with_added_extension("base"));
+        let opened = async {
+            let (key, chunks) = archive.backup(name).await?;
+            disk::remove_partials_of(staged.path());
+            disk::write_file(staged.path(), chunks).await?;
+            anyhow::Ok((key, services::replay_of(&Backup::read(staged.path())?)?))
+        };
+        let (key, replay) = opened
+            .await
+            .with_context(|| format!("fetching the backup {name}"))?;
+        Ok(Self {
+            index: replay.header().index,
+            unix_ms: replay.header().unix_ms.max(unix_ms(name.taken())),
+            replay,
+            base: name.clone(),
+            key,
+            added: BTreeMap::new(),
+        })
+    }
+
+    /// Passes each later entry to `take`, once and in order. A replay that `take` has stopped must not be continued.
+    pub(crate) async fn play(
+        &mut self,
+        archive: &Archive,
+        take: &mut dyn FnMut(&mut Replay, ArchivedEntry) -> anyhow::Result<ControlFlow<()>>,
+    ) -> anyhow::Result<End> {
+        let group = self.replay.header().group_id;
+        let names = archive.segments(group, self.index).await?;
+        let last = names.iter().map(|name| name.last).max().unwrap_or_default();
+        let reads = stream::iter(names).map(|name| async move {
+            (
+                name,
+                archive.segment(group, name).await.map(|(segment, _)| segment),
+            )
+        });
+        let (mut reads, mut unreadable) = (reads.buffered(SEGMENTS_AT_ONCE_MAX), None);
+        while let Some((name, read)) = reads
+            .next()
+            .await
+            .filter(|(name, _)| name.first <= self.index + 1)
+        {
+            let segment = match read {
+                _ if name.last <= self.index => continue,
+                Ok(segment) => segment,
+                // An overlapping segment may have the same entries.
+                Err(error) => {
+                    unreadable = Some((name.last, error));
+                    continue;
+                }
+            };
+            if let Some(secret) = &segment.secret {
+                self.replay.add_secret(secret);
+            }
+            self.added.extend(
+                segment
+                    .contents
+                    .iter()
+                    .map(|(hash, _)| (ContentDigest(*hash), name)),
+            );
+            for entry in segment
+                .entries
+                .into_iter()
+                .filter(|entry| entry.index > self.index)
+            {
+                self.unix_ms = self.unix_ms.max(entry.unix_ms);
+                if take(&mut self.replay, entry)?.is_break() {
+                    return Ok(End::Stopped);
+                }
+            }
+            self.index = name.last;
+        }
+        Ok(match unreadable {
+            _ if self.index >= last => End::Complete,
+            Some((last, error)) if last > self.index => End::Unreadable(error),
+            _ => End::Gap,
+        })
+    }
+
+    /// Applies the entries up to `to`.
+    pub(crate) async fn play_to(&mut self, archive: &Archive, to: RecoveryTarget) -> anyhow::Result<End> {
+        if let RecoveryTarget::Revision(revision) = to {
+            self.replay.stop_at_revision(revision);
+        }
+        // Only commands follow the log's clock. A configuration with a wrong timestamp must not end the replay early.
+        let mut deferred = Vec::new();
+        let mut take = |replay: &mut Replay, entry: ArchivedEntry| {
+            let is_later = match to {
+                RecoveryTarget::Latest => false,
+                RecoveryTarget::Time(unix_ms) => entry.unix_ms > unix_ms || entry.unix_ms == 0,
+                RecoveryTarget::Index(index) => entry.index > index,
+                RecoveryTarget::Revision(revision) => replay.revision() >= Some(revision),
+            };
+            if !is_later {
+                for entry in deferred.drain(..).chain([entry]) {
+                    replay.apply(&entry)?;
+                }
+            } else if matches!(entry.change, ArchivedChange::Command(_)) || deferred.len() == DEFERRED_MAX {
+                return Ok(Break(()));
+            } else {
+                deferred.push(entry);
+            }
+            Ok(Continue(()))
+        };
+        self.play(archive, &mut take).await
+    }
+
+    /// Verifies this file content, and stores it in `dir` if given.
+    pub(crate) async fn fetch_contents(
+        &self,
+        archive: &Archive,
+        mut wanted: BTreeMap<ContentDigest, Content>,
+        dir: Option<&Path>,
+    ) -> anyhow::Result<()> {
+        for name in BTreeSet::from_iter(wanted.keys().filter_map(|hash| self.added.get(hash))) {
+            let (segment, mut reader) = archive.segment(self.replay.header().group_id, *name).await?;
+            // Damage behind the last wanted content does not matter.
+            let needed = segment
+                .contents
+                .iter()
+                .rposition(|(hash, _)| wanted.contains_key(&ContentDigest(*hash)));
+            for (hash, bytes) in segment
+                .contents
+                .into_iter()
+                .take(needed.map_or(0, |last| last + 1))
+            {
+                let (hash, chunks) = (
+                    ContentDigest(hash),
+                    ReaderStream::with_capacity((&mut reader).take(bytes), READ_BYTES).boxed(),
+                );
+                let read = match (wanted.remove(&hash), dir) {
+                    (Some(_), Some(dir)) => {
+                        disk::write_file(&dir.join(hash.to_string()), verify_digest(hash, chunks)).await
+                    }
+                    (Some(_), None) => drain(verify_digest(hash, chunks)).await,
+                    (None, _) => drain(chunks).await,
+                };
+                read.with_context(|| format!("fetching file content from the segment {name}; the nearest moment without that segment is index:{}", name.first - 1))?;
+            }
+        }
+        archive.fetch_contents(self.key, wanted, dir).await
+    }
+
+    /// Fails if the log has added passwords whose key was rotated away before it was archived.
+    pub(crate) fn expect_readable(&self, unreadable_in_base: usize) -> anyhow::Result<()> {
+        ensure!(
+            services::unreadable_passwords(&self.replay)? <= unreadable_in_base,
+            "the archive lacks the key of some passwords at this moment: choose one before or after the rotations of the secret"
+        );
+        Ok(())
+    }
+}
+
+/// Maximum number of segments that are downloaded ahead of the replay.
+const SEGMENTS_AT_ONCE_MAX: usize = 8;
+
+/// After this many consecutive changes of the configuration beyond the target, their timestamps are believed.
+const DEFERRED_MAX: usize = 32;
+
+/// How much file content is read at once.
+const READ_BYTES: usize = 256 << 10;

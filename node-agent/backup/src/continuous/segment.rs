@@ -1,0 +1,211 @@
+//! A segment: a range of a group's committed log, with the file content that its entries add.
+//!
+//! ```text
+//!  8 bytes      4 bytes  4 bytes
+//! | "QRLOGS01" | crc32c | length | Segment (postcard) | each content of `Segment::contents` |
+//! ```
+//!
+//! Numbers are little-endian, and describe the postcard part. Content has its SHA-256. It is inside the segment so that
+//! many small files cost one upload, and no pruning of `content/` can remove it.
+
+use std::fmt;
+
+use anyhow::{Context, ensure};
+use futures::{StreamExt, TryStreamExt, stream};
+use replication::ArchivedEntry;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio_util::io::StreamReader;
+use uuid::Uuid;
+
+use crate::archive::Archive;
+use crate::chunks::{ChunkStream, from_bytes};
+use crate::lock::Lock;
+
+/// What a segment's file name says. Names sort by their first index here, and by their last one as text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SegmentName {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    /// The newest timestamp among the entries; 0 if none has one.
+    pub(crate) unix_ms: u64,
+    /// The size of the entries.
+    pub(crate) bytes: u64,
+}
+
+/// A segment without its file content. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Segment {
+    pub(crate) group: Uuid,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    /// The data key of a hub's passwords.
+    pub(crate) secret: Option<String>,
+    pub(crate) entries: Vec<ArchivedEntry>,
+    /// The SHA-256 and the size of each content that follows.
+    pub(crate) contents: Vec<([u8; 32], u64)>,
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{:020}-{}-{}-{}.log",
+            self.last, self.first, self.unix_ms, self.bytes
+        )
+    }
+}
+
+impl SegmentName {
+    fn parse(file: &str) -> Option<Self> {
+        let mut numbers = file.strip_suffix(".log")?.split('-');
+        let mut next = || numbers.next()?.parse().ok();
+        let name = Self {
+            last: next()?,
+            first: next()?,
+            unix_ms: next()?,
+            bytes: next()?,
+        };
+        (name.to_string() == file && (name.first..u64::MAX).contains(&name.last)).then_some(name)
+    }
+}
+
+impl Archive {
+    /// The segments of `group` that have entries after the index `after`, sorted.
+    pub(crate) async fn segments(&self, group: Uuid, after: u64) -> anyhow::Result<Vec<SegmentName>> {
+        let files = self
+            .storage
+            .list_after(&folder(group), &format!("{after:020}"))
+            .await?;
+        let mut names = Vec::from_iter(
+            files
+                .iter()
+                .filter_map(|file| SegmentName::parse(file))
+                .filter(|name| name.last > after),
+        );
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Writes a segment. `contents` has the bytes of [`Segment::contents`].
+    pub(crate) async fn put_segment(
+        &self,
+        segment: &Segment,
+        contents: ChunkStream,
+    ) -> anyhow::Result<SegmentName> {
+        let body = postcard::to_allocvec(segment)?;
+        let length = u32::try_from(body.len())
+            .ok()
+            .filter(|length| *length <= BODY_BYTES_MAX)
+            .context("a log segment is too large")?;
+        let name = SegmentName {
+            first: segment.first,
+            last: segment.last,
+            unix_ms: segment
+                .entries
+                .iter()
+                .map(|entry| entry.unix_ms)
+                .max()
+                .unwrap_or_default(),
+            bytes: length.into(),
+        };
+        let head = [
+            &MARK[..],
+            &crc32c::crc32c(&body).to_le_bytes(),
+            &length.to_le_bytes(),
+        ]
+        .concat();
+        let chunks = from_bytes(head.into())
+            .chain(from_bytes(body.into()))
+            .chain(contents)
+            .boxed();
+        let file = path(segment.group, name);
+        self.storage.write(&file, self.sealed(&file, chunks)).await?;
+        Ok(name)
+    }
+
+    /// Reads and verifies a segment. The reader continues with its file content.
+    pub(crate) async fn segment(
+        &self,
+        group: Uuid,
+        name: SegmentName,
+    ) -> anyhow::Result<(Segment, impl AsyncRead + Unpin + use<>)> {
+        let file = path(group, name);
+        let (key, chunks) = self.open_file(&file).await?;
+        let mut reader = StreamReader::new(chunks);
+        let read = async {
+            ensure!(
+                key.is_some() || self.key().is_none(),
+                "it is not encrypted, although the archive has a key"
+            );
+            let mut mark = [0; MARK.len()];
+            reader.read_exact(&mut mark).await?;
+            ensure!(mark == *MARK, "it is damaged, or in a newer format");
+            let (crc, length) = (reader.read_u32_le().await?, reader.read_u32_le().await?);
+            ensure!(
+                length <= BODY_BYTES_MAX && u64::from(length) == name.bytes,
+                "it is damaged: its length is wrong"
+            );
+            let mut body = vec![0; length as usize];
+            reader.read_exact(&mut body).await?;
+            ensure!(
+                crc32c::crc32c(&body) == crc,
+                "it is damaged: its checksum does not match"
+            );
+            let segment: Segment = postcard::from_bytes(&body).context("it is in a newer format")?;
+            ensure!(
+                (segment.group, segment.first, segment.last) == (group, name.first, name.last),
+                "it has been renamed or moved"
+            );
+            Ok(segment)
+        };
+        Ok((read.await.with_context(|| self.storage.reading(&file))?, reader))
+    }
+
+    /// Removes the segments of `group` that end at or before the index `last`. `u64::MAX` removes the whole timeline.
+    pub(crate) async fn remove_segments(&self, lock: &Lock, group: Uuid, last: u64) -> anyhow::Result<()> {
+        self.storage.remove_partials(&folder(group), |file| {
+            SegmentName::parse(file).is_some_and(|name| name.last <= last)
+        });
+        if last == u64::MAX {
+            lock.confirm().await?;
+            self.remove_head(group).await?;
+        }
+        let names = self.segments(group, 0).await?;
+        let files = Vec::from_iter(
+            names
+                .into_iter()
+                .filter(|name| name.last <= last)
+                .map(|name| path(group, name)),
+        );
+        for files in files.chunks(REMOVALS_PER_CONFIRMATION) {
+            lock.confirm().await?;
+            let removals = Vec::from_iter(files.iter().map(|file| self.storage.remove(file)));
+            stream::iter(removals)
+                .buffer_unordered(REMOVALS_AT_ONCE_MAX)
+                .try_collect::<()>()
+                .await?;
+            // A directory's removals never wait, and would keep the archiver from writing segments.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+fn folder(group: Uuid) -> String {
+    format!("log/{group}")
+}
+
+fn path(group: Uuid, name: SegmentName) -> String {
+    format!("{}/{name}", folder(group))
+}
+
+const MARK: &[u8; 8] = b"QRLOGS01";
+
+/// Size limit of a segment's entries. A usual one has under 8 MiB, but each rotation of the secret adds the
+/// configuration's history of up to 16 MiB.
+const BODY_BYTES_MAX: u32 = 256 << 20;
+
+/// These many removals end within the seconds for which a confirmed lock is certain.
+const REMOVALS_PER_CONFIRMATION: usize = 128;
+const REMOVALS_AT_ONCE_MAX: usize = 8;

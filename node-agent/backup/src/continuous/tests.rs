@@ -1,0 +1,445 @@
+//! Recovery from archives that are written here entry by entry, with the traps that other systems have reported.
+
+use std::ops::RangeInclusive;
+
+use jiff::Timestamp;
+use kv::state::{Change, Command, KvState, Lifetime, Request, Span};
+use operator_api::config::ArchiveConfig;
+use replication::{ArchivedChange, ArchivedEntry, BackupHeader, ConfigVersion, LogTime, State, TakenBackup};
+use uuid::Uuid;
+
+use super::recovery::Recovery;
+use super::segment::Segment;
+use super::timeline::RecoveryTarget::{self, Index, Latest, Revision, Time};
+use crate::archive::Archive;
+use crate::catalog::Catalog;
+use crate::chunks::{from_bytes, stream_of};
+use crate::history::{History, Retention};
+use crate::names::{BASE, BackupName};
+
+/// An archive, and a log whose entry `N` has the time `N` seconds.
+struct Site {
+    dir: tempfile::TempDir,
+    archive: Archive,
+    group: Uuid,
+    log: Vec<ArchivedEntry>,
+}
+
+fn set(key: &str, lifetime: Lifetime) -> Change {
+    Change::SetFor {
+        key: key.into(),
+        value: "secret".into(),
+        lifetime,
+    }
+}
+
+impl Site {
+    /// Each word is an entry, which sets a key for each of its letters.
+    fn of(words: &str) -> Self {
+        Self::with(words.split(' ').map(|word| {
+            word.chars()
+                .map(|key| set(&key.to_string(), Lifetime::Forever))
+                .collect()
+        }))
+    }
+
+    fn with(entries: impl IntoIterator<Item = Vec<Change>>) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let log = (1..).zip(entries).map(|(index, changes)| {
+            let requests = changes.into_iter().map(|change| Request {
+                session: 0,
+                seq: 0,
+                floor: 0,
+                change,
+            });
+            let command = postcard::to_allocvec(&Command::Batch(requests.collect())).unwrap();
+            ArchivedEntry {
+                index,
+                unix_ms: index * 1000,
+                change: ArchivedChange::Command(command.into()),
+            }
+        });
+        let config = ArchiveConfig {
+            place: dir.path().display().to_string(),
+            ..ArchiveConfig::default()
+        };
+        Self {
+            archive: Archive::open(&config).unwrap(),
+            dir,
+            group: Uuid::from_u128(7),
+            log: log.collect(),
+        }
+    }
+
+    /// Writes the state after the entry `index`, under the time `second`.
+    async fn base(&self, index: u64, second: i64) -> BackupName {
+        let mut state = KvState::default();
+        for entry in self.log.iter().filter(|entry| entry.index <= index) {
+            state.apply(
+                LogTime {
+                    unix_ms: entry.unix_ms,
+                    index: entry.index,
+                },
+                entry.command::<KvState>().unwrap().unwrap(),
+            );
+        }
+        let header = BackupHeader {
+            format: 1,
+            service: "kv".into(),
+            group_id: self.group,
+            member: "m".into(),
+            index,
+            unix_ms: index * 1000,
+            secret: None,
+        };
+        let name = BackupName::new(Timestamp::from_second(second).unwrap(), Some(BASE.into()));
+        self.archive
+            .put_backup(
+                &name,
+                stream_of(TakenBackup::new(&header, state.freeze()).unwrap()),
+            )
+            .await
+            .unwrap();
+        name
+    }
+
+    async fn segment(&self, range: RangeInclusive<u64>) -> std::path::PathBuf {
+        let entries = self
+            .log
+            .iter()
+            .filter(|entry| range.contains(&entry.index))
+            .cloned()
+            .collect();
+        let segment = Segment {
+            group: self.group,
+            first: *range.start(),
+            last: *range.end(),
+            secret: None,
+            entries,
+            contents: Vec::new(),
+        };
+        let name = self
+            .archive
+            .put_segment(&segment, from_bytes("".into()))
+            .await
+            .unwrap();
+        self.dir.path().join(format!("log/{}/{name}", self.group))
+    }
+
+    async fn history(&self) -> History {
+        Catalog::read(&self.archive).await.unwrap().history()
+    }
+
+    async fn outcome(&self, run: impl AsyncFnOnce(Recovery<'_>) -> anyhow::Result<String>) -> String {
+        let (history, scratch) = (&self.history().await, &self.dir.path().join("scratch"));
+        run(Recovery {
+            archive: &self.archive,
+            history,
+            scratch,
+        })
+        .await
+        .unwrap_or_else(|error| format!("{error:#}"))
+    }
+
+    /// The keys and the revision at `to`, or the error.
+    async fn at(&self, to: RecoveryTarget) -> String {
+        self.outcome(async |recovery| {
+            let replay = recovery.state_at(to, None).await?.replay;
+            let state: &KvState = replay.state().unwrap();
+            let keys = state
+                .scan(&Span::of_prefix(b""))
+                .map(|pair| pair.key().text().unwrap());
+            Ok(format!("{}@{}", String::from_iter(keys), state.revision()))
+        })
+        .await
+    }
+}
+
+#[track_caller]
+fn has(text: &str, part: &str) {
+    assert!(text.contains(part), "{text}");
+}
+
+#[tokio::test]
+async fn overlapping_segments_of_two_leaders_apply_each_entry_once() {
+    let site = Site::of("a b c d e");
+    site.base(0, 0).await;
+    for range in [1..=3, 2..=2, 2..=4, 4..=5] {
+        site.segment(range).await;
+    }
+    assert_eq!(site.at(Latest).await, "abcde@5");
+    assert_eq!(site.at(Index(4)).await, "abcd@4");
+}
+
+#[tokio::test]
+async fn base_that_is_newer_than_its_name_serves_only_later_moments() {
+    let site = Site::of("a b c d e");
+    site.base(4, 1).await;
+    site.segment(1..=2).await;
+    site.segment(3..=5).await;
+    assert_eq!(site.at(Latest).await, "abcde@5");
+    has(
+        &site.at(Time(2500)).await,
+        "nearest possible moment is 1970-01-01T00:00:04.000Z",
+    );
+    site.base(0, 0).await;
+    assert_eq!(site.at(Time(2500)).await, "ab@2");
+}
+
+#[tokio::test]
+async fn lease_that_has_long_expired_ends_in_a_replay_where_it_did_in_the_group() {
+    let site = Site::with(
+        [
+            Change::GrantAs {
+                lease: 9,
+                ttl_ms: 2500,
+            },
+            set("a", Lifetime::Lease(9)),
+            set("b", Lifetime::Lease(9)),
+            set("c", Lifetime::Forever),
+        ]
+        .map(|change| vec![change]),
+    );
+    site.base(1, 1).await;
+    site.segment(2..=4).await;
+    assert_eq!(site.at(Time(3000)).await, "ab@2");
+    assert_eq!(site.at(Latest).await, "c@5");
+}
+
+#[tokio::test]
+async fn revision_within_an_entry_is_restored_exactly() {
+    let site = Site::of("a bcd e");
+    site.base(1, 1).await;
+    site.base(2, 2).await;
+    site.segment(2..=3).await;
+    assert_eq!(site.at(Revision(3)).await, "abc@3");
+    has(&site.at(Revision(0)).await, "moment is revision:1");
+    has(&site.at(Revision(6)).await, "moment is revision:5");
+}
+
+#[tokio::test]
+async fn moments_past_a_damaged_segment_are_refused_unless_another_has_its_entries() {
+    let site = Site::of("a b c");
+    site.base(0, 0).await;
+    site.segment(1..=1).await;
+    let file = site.segment(2..=3).await;
+    let intact = std::fs::read(&file).unwrap();
+    for place in 0..intact.len() {
+        let mut bytes = intact.clone();
+        bytes[place] ^= 1;
+        for (bytes, to) in [(&bytes[..], Latest), (&intact[..place], Time(2000))] {
+            std::fs::write(&file, bytes).unwrap();
+            has(
+                &site.at(to).await,
+                "nearest possible moment is 1970-01-01T00:00:01.000Z (index:1)",
+            );
+        }
+    }
+    assert_eq!(site.at(Time(1000)).await, "a@1");
+    site.segment(2..=2).await;
+    site.segment(3..=3).await;
+    assert_eq!(site.at(Latest).await, "abc@3");
+}
+
+#[tokio::test]
+async fn moments_in_a_gap_or_after_the_end_are_refused_with_the_nearest_one() {
+    let site = Site::of("a b c d e");
+    site.base(0, 0).await;
+    site.segment(1..=1).await;
+    site.segment(5..=5).await;
+    has(&site.at(Latest).await, "lacks log entry 2");
+    site.base(4, 4).await;
+    assert_eq!(site.at(Latest).await, "abcde@5");
+    for (to, nearest) in [
+        (Time(1001), Time(1000)),
+        (Index(3), Index(4)),
+        (Time(5001), Time(5000)),
+    ] {
+        has(
+            &site.at(to).await,
+            &format!("nearest possible moment is {nearest}"),
+        );
+    }
+}
+
+#[tokio::test]
+async fn configuration_with_a_wrong_timestamp_does_not_end_the_replay() {
+    let mut site = Site::of("a b c d");
+    (site.log[1].unix_ms, site.log[1].change) = (9000, ArchivedChange::Config(ConfigVersion::default()));
+    site.base(0, 0).await;
+    site.segment(1..=4).await;
+    assert_eq!(site.at(Time(3000)).await, "ac@2");
+}
+
+#[tokio::test]
+async fn moment_of_two_timelines_is_not_guessed() {
+    let mut site = Site::of("a b c");
+    site.base(0, 0).await;
+    site.segment(1..=3).await;
+    site.group = replication::successor_id(site.group);
+    site.base(1, 2).await;
+    assert_eq!(site.at(Latest).await, "a@1");
+    assert_eq!(site.at(Time(3000)).await, "abc@3");
+    has(&site.at(Time(2000)).await, "several groups");
+}
+
+#[tokio::test]
+async fn test_restore_fails_if_the_replay_differs_from_the_next_backup() {
+    let mut site = Site::of("a b");
+    site.base(0, 0).await;
+    site.base(2, 2).await;
+    for (words, outcome) in [("a b", "gives the state"), ("a c", "the hashes differ")] {
+        site.log = Site::of(words).log;
+        site.segment(1..=2).await;
+        has(
+            &site
+                .outcome(async |recovery| recovery.verify(site.group).await)
+                .await,
+            outcome,
+        );
+    }
+}
+
+#[tokio::test]
+async fn retention_keeps_the_base_and_the_segments_that_its_first_day_needs() {
+    let (site, mut names) = (Site::of("a b c d e f"), Vec::new());
+    for day in 1..=6_u8 {
+        names.push(site.base(day.into(), i64::from(day) * 86_400).await);
+        site.segment(day.into()..=day.into()).await;
+    }
+    let expired = site.history().await.expired(
+        Retention {
+            keep_last: None,
+            keep_days: Some(2),
+        },
+        site.group,
+        &names[5],
+    );
+    assert_eq!(expired, names[..2]);
+    for name in expired {
+        crate::remove(&site.archive, &name.to_string()).await.unwrap();
+    }
+    let left = site.archive.segments(site.group, 0).await.unwrap();
+    assert_eq!(Vec::from_iter(left.iter().map(|name| name.last)), [4, 5, 6]);
+}
+
+#[tokio::test]
+async fn changes_are_counted_by_folder_and_show_no_values() {
+    use clap::{Args, FromArgMatches};
+    let keys = || (0..3112).map(|number| format!("/app/{number}"));
+    let site = Site::with([
+        keys()
+            .chain(["/line\nbreak".to_owned()])
+            .map(|key| set(&key, Lifetime::Forever))
+            .collect(),
+        keys()
+            .chain(["/absent".to_owned()])
+            .map(|key| Change::Delete { key: key.into() })
+            .collect(),
+    ]);
+    site.base(0, 0).await;
+    site.segment(1..=2).await;
+    let line = crate::ChangesArgs::augment_args(clap::Command::new("")).get_matches_from([
+        "",
+        "--archive",
+        site.archive.place(),
+    ]);
+    let mut text = Vec::new();
+    crate::ChangesArgs::from_arg_matches(&line)
+        .unwrap()
+        .print(site.dir.path(), &mut text)
+        .await
+        .unwrap();
+    assert_eq!(
+        String::from_utf8(text).unwrap(),
+        "1970-01-01T00:00:01.000Z  index:0  stored 3,112 keys under /app/\n\
+         1970-01-01T00:00:01.000Z  index:0  stored the key /line\\nbreak\n\
+         1970-01-01T00:00:02.000Z  index:1  deleted 3,112 keys under /app/\n"
+    );
+}
+
+#[tokio::test]
+async fn stored_segment_keeps_its_name_and_bytes() {
+    let mut site = Site::of("a b c");
+    let version = ConfigVersion {
+        version: 4,
+        unix_ms: 5,
+        bytes: "c".into(),
+    };
+    site.log[0].change = ArchivedChange::Command("a".into());
+    site.log[1].change = ArchivedChange::Config(version.clone());
+    site.log[2].change = ArchivedChange::Reencrypted(vec![version]);
+    let file = site.segment(1..=3).await;
+    assert_eq!(file.file_name().unwrap(), "00000000000000000003-1-3000-45.log");
+    let body = hex::decode(
+        "10000000000000000000000000000000070103000301e80700016102d00f010405016303b81702010405016300",
+    )
+    .unwrap();
+    let crc = crc32c::crc32c(&body).to_le_bytes();
+    assert_eq!(
+        std::fs::read(file).unwrap(),
+        [&b"QRLOGS01"[..], &crc, &[45, 0, 0, 0], &body].concat()
+    );
+}
+
+#[tokio::test]
+async fn timeline_that_has_lost_its_end_or_its_backups_is_not_taken_for_complete() {
+    let site = Site::of("a b");
+    site.archive.put_head(site.group, 2).await.unwrap();
+    let archive = ArchiveConfig {
+        place: site.archive.place().into(),
+        ..ArchiveConfig::default()
+    };
+    let optional = operator_api::config::ArchivedBackup {
+        archive,
+        optional: true,
+        ..Default::default()
+    };
+    let file = site.dir.path().join("fetched");
+    let refusal = async || {
+        format!(
+            "{:#}",
+            crate::fetch(&optional, &file, crate::Purpose::Restore)
+                .await
+                .unwrap_err()
+        )
+    };
+    has(&refusal().await, "has lost the backups");
+    site.base(0, 0).await;
+    has(&refusal().await, "lacks log entry 1");
+    site.segment(1..=2).await;
+    assert_eq!(site.at(Latest).await, "ab@2");
+    site.archive
+        .put_head(replication::successor_id(site.group), 9)
+        .await
+        .unwrap();
+    has(&site.at(Latest).await, "has lost the backups");
+    assert_eq!(site.at(Index(2)).await, "ab@2");
+}
+
+#[tokio::test]
+async fn moment_before_an_access_rule_is_restored_with_that_rule() {
+    let mut site = Site::of("a b");
+    let bytes = keys::with_restrictions(&[1], &["a rule".to_owned()]).into();
+    let closed = ConfigVersion {
+        version: 1,
+        unix_ms: 2000,
+        bytes,
+    };
+    site.log[1].change = ArchivedChange::Config(closed.clone());
+    site.base(0, 0).await;
+    site.segment(1..=2).await;
+    let (mut from, file) = (
+        operator_api::config::ArchivedBackup::default(),
+        site.dir.path().join("fetched"),
+    );
+    from.archive.place = site.archive.place().into();
+    crate::fetch_moment(&from, Some(Index(1)), &file, crate::Purpose::Restore)
+        .await
+        .unwrap();
+    let restored = crate::load(&file).unwrap();
+    assert_eq!(
+        (restored.header.index, restored.state.config().newest()),
+        (1, Some(&closed))
+    );
+}

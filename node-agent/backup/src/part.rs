@@ -1,0 +1,129 @@
+//! Reads some keys or files as they were at a moment, for copying them into a running group.
+
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+
+use crate::archive::{Archive, BackupSelection};
+use crate::catalog::Catalog;
+use crate::continuous::recovery::Recovery;
+use crate::continuous::replay::Replayed;
+
+/// The command-line options that select keys or files by name.
+#[derive(Debug, Clone, clap::Args)]
+pub struct NameFilter {
+    /// Only the keys or files whose names have this prefix.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Only those whose names contain this text, such as `/shop/` for the objects of a Kubernetes namespace.
+    #[arg(long, value_name = "TEXT")]
+    containing: Option<String>,
+}
+
+impl NameFilter {
+    /// The prefix of all selected names; may be empty.
+    pub fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    /// Whether this name is selected.
+    pub fn matches(&self, name: &str) -> bool {
+        name.starts_with(self.prefix()) && self.containing.as_ref().is_none_or(|text| name.contains(text))
+    }
+}
+
+/// The selected keys or files of an archived moment.
+#[cfg_attr(
+    not(feature = "tftp"),
+    expect(dead_code, reason = "only files have content to fetch")
+)]
+pub struct Part {
+    pub(crate) archive: Archive,
+    pub(crate) state: Replayed,
+    pub(crate) names: NameFilter,
+}
+
+impl Part {
+    /// Replays the archive up to the selected moment, or reads the selected backup. `dir` holds temporary files.
+    pub async fn read(selection: &BackupSelection, names: NameFilter, dir: &Path) -> anyhow::Result<Self> {
+        let from = selection.config(false).context("name an --archive")?;
+        ensure!(
+            names.prefix.is_some(),
+            "name a --prefix; an empty one selects everything"
+        );
+        let archive = Archive::open(&from.archive)?;
+        let (history, scratch) = (Catalog::read(&archive).await?.history(), &dir.join("backup"));
+        let state = if let Some(to) = selection.target() {
+            Recovery {
+                archive: &archive,
+                history: &history,
+                scratch,
+            }
+            .state_at(to, from.name.as_deref())
+            .await?
+        } else {
+            ensure!(
+                from.name.is_some() || from.before.is_some(),
+                "name the moment with --to, or a full backup with --backup or --before"
+            );
+            let before = from.before.as_deref().map(crate::fetch::time).transpose()?;
+            let matching = history.matching(from.name.as_deref(), before, archive.place())?;
+            Replayed::open(&archive, matching.newest()?, scratch).await?
+        };
+        Ok(Self {
+            archive,
+            state,
+            names,
+        })
+    }
+
+    /// Describes the group and the moment in one line.
+    pub fn describe(&self) -> String {
+        crate::describe(self.state.replay.header())
+    }
+
+    /// Each key with its value, in key order. The value is `None` if the key had a TTL or a lease. Fails unless the archive
+    /// is a key-value store's.
+    #[cfg(feature = "kv")]
+    pub fn keys(&self) -> anyhow::Result<impl Iterator<Item = (&[u8], Option<&[u8]>)>> {
+        let state: &kv::state::KvState = self
+            .state
+            .replay
+            .state()
+            .context("the archive belongs to no key-value store")?;
+        let pairs = state.scan(&kv::state::Span::of_prefix(self.names.prefix().as_bytes()));
+        let pairs = pairs.filter(|pair| self.names.matches(&String::from_utf8_lossy(pair.key())));
+        Ok(pairs.map(|pair| {
+            (
+                &**pair.key(),
+                (!state.expires(pair.key())).then(|| pair.value().as_ref()),
+            )
+        }))
+    }
+
+    /// The path of each file with its SHA-256 in hexadecimal, sorted. Fails unless the archive is a boot server's.
+    #[cfg(feature = "tftp")]
+    pub fn files(&self) -> anyhow::Result<impl Iterator<Item = (&str, String)>> {
+        let state: &tftp::state::TftpState = self
+            .state
+            .replay
+            .state()
+            .context("the archive belongs to no boot server")?;
+        let files = state
+            .files()
+            .filter(|(path, _)| self.names.matches(path.as_str()));
+        Ok(files.map(|(path, file)| (path.as_str(), file.content.to_string())))
+    }
+
+    /// Downloads and verifies the content with these SHA-256 hashes, each into the file of that name in `dir`.
+    #[cfg(feature = "tftp")]
+    pub async fn fetch_files(
+        &self,
+        hashes: &std::collections::BTreeSet<&str>,
+        dir: &Path,
+    ) -> anyhow::Result<()> {
+        let mut wanted = crate::services::replayed_contents(&self.state.replay);
+        wanted.retain(|hash, _| hashes.contains(&*hash.to_string()));
+        self.state.fetch_contents(&self.archive, wanted, Some(dir)).await
+    }
+}

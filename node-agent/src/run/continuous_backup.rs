@@ -1,0 +1,175 @@
+//! Runs continuous backup while this member leads. Every member measures the lag and keeps the unarchived log, because
+//! each may be the next leader.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{Archiver, ContentSource, LocalMember};
+use member_config::LiveConfig;
+use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
+use operator_api::verdict::ContinuousStatus;
+use replication::{Role, Shutdown};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+/// The task that follows the option `continuousBackup` and this member's role.
+pub(super) struct ContinuousTask {
+    stop: Shutdown,
+    task: JoinSet<()>,
+}
+
+struct Supervisor {
+    live: LiveConfig,
+    files: Option<Arc<dyn ContentSource>>,
+    status: watch::Sender<Option<ContinuousStatus>>,
+    options: Option<ContinuousBackup>,
+    /// At most one archiver, so that a stalled file server costs one thread.
+    archiver: JoinSet<()>,
+    stop_archiver: Shutdown,
+    /// Applied indexes that are not archived yet, each with the time at which it was first seen.
+    pending: VecDeque<(u64, Instant)>,
+}
+
+impl ContinuousTask {
+    pub(super) fn start(
+        live: LiveConfig,
+        files: Option<Arc<dyn ContentSource>>,
+        status: watch::Sender<Option<ContinuousStatus>>,
+    ) -> Self {
+        let supervisor = Supervisor {
+            live,
+            files,
+            status,
+            options: None,
+            archiver: JoinSet::new(),
+            stop_archiver: Shutdown::new(),
+            pending: VecDeque::new(),
+        };
+        let stop = Shutdown::new();
+        Self {
+            task: JoinSet::from_iter([supervisor.run(stop.clone())]),
+            stop,
+        }
+    }
+
+    /// Archives the last entries, unless that takes longer than [`Archiver::FLUSH_TIMEOUT`].
+    pub(super) async fn finish(mut self) {
+        self.stop.request();
+        timeout(Archiver::FLUSH_TIMEOUT, self.task.join_next()).await.ok();
+    }
+}
+
+impl Supervisor {
+    async fn run(mut self, stop: Shutdown) {
+        let (mut configs, mut roles) = (self.live.watch(), self.live.node().watch_roles());
+        loop {
+            let wanted = configs.borrow_and_update().config.continuous_backup.clone();
+            self.follow(wanted);
+            tokio::select! {
+                () = stop.requested() => break,
+                Ok(()) = configs.changed() => {}
+                Ok(()) = roles.changed() => {}
+                () = base::next_tick(SAMPLE_INTERVAL), if self.options.is_some() => {}
+            }
+        }
+        self.stop_archiver.request();
+        self.archiver.join_next().await;
+    }
+
+    fn follow(&mut self, wanted: Option<ContinuousBackup>) {
+        let seen = self.live.node().status();
+        let led = seen.group_id.filter(|_| seen.role == Role::Leader);
+        if led.is_none() || wanted != self.options {
+            self.stop_archiver.request();
+        }
+        self.archiver.try_join_next();
+        if self.archiver.is_empty() {
+            self.configure(wanted);
+            if let Some((group, options)) = led.filter(|_| self.has_config()).zip(self.options.clone()) {
+                let own = self.live.own();
+                let archiver = Archiver {
+                    member: LocalMember {
+                        node: self.live.node().clone(),
+                        service: own.service.kind(),
+                        group,
+                        files: self.files.clone(),
+                    },
+                    is_restored_elsewhere: is_restored_elsewhere(&own, &options),
+                    options,
+                    must_exist: own.deployment() != Deployment::Pod,
+                    status: self.status.clone(),
+                };
+                self.stop_archiver = Shutdown::new();
+                let stop = self.stop_archiver.clone();
+                self.archiver.spawn_blocking(move || archiver.run(&stop));
+            }
+        }
+        self.measure(seen.applied_index);
+    }
+
+    /// Whether this leader has the newest configuration. A base backup from before the first would lack the access rules.
+    fn has_config(&self) -> bool {
+        let node = self.live.node();
+        node.lease().is_valid() && node.config().borrow().newest().is_some()
+    }
+
+    fn configure(&mut self, wanted: Option<ContinuousBackup>) {
+        let place = |options: &Option<ContinuousBackup>| {
+            options.as_ref().map(|options| options.archive.place.clone())
+        };
+        if place(&wanted) != place(&self.options) {
+            self.status
+                .send_replace(wanted.as_ref().map(|_| ContinuousStatus::default()));
+            self.pending.clear();
+        }
+        self.options = wanted;
+    }
+
+    fn measure(&mut self, applied: u64) {
+        self.status.send_modify(|status| {
+            self.live
+                .node()
+                .keep_log_after(status.as_ref().map(|status| status.archived_index));
+            let Some((status, options)) = status.as_mut().zip(self.options.as_ref()) else {
+                return;
+            };
+            let is_full = self.pending.len() == SAMPLES_MAX;
+            match self.pending.back_mut() {
+                Some((index, _)) if is_full || *index == applied => *index = applied,
+                _ => self.pending.push_back((applied, Instant::now())),
+            }
+            self.pending.retain(|(index, _)| *index > status.covered_index);
+            status.lag_seconds = self
+                .pending
+                .front()
+                .map_or(0, |(_, since)| since.elapsed().as_secs());
+            status.loss_seconds_max = options.loss_seconds_max;
+        });
+    }
+}
+
+/// A pod's resource names its archive, whereas a machine inherits the option from the backup.
+fn is_restored_elsewhere(own: &MemberConfig, options: &ContinuousBackup) -> bool {
+    let source = own
+        .restore_archived
+        .as_ref()
+        .map(|from| Path::new(&from.archive.place));
+    let place = Path::new(&options.archive.place);
+    let is_same = source.is_some_and(|source| {
+        source == place || std::path::absolute(source).is_ok_and(|source| source == place)
+    });
+    own.deployment() == Deployment::Machine && own.restore_from.is_some() && !is_same
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        self.stop_archiver.request();
+    }
+}
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// Later samples join the last one, which can only overstate the lag.
+const SAMPLES_MAX: usize = 1024;
