@@ -2,6 +2,7 @@
 
 pub(crate) mod adc;
 pub(crate) mod boot_storm;
+pub(crate) mod continuous_backup;
 pub(crate) mod elections;
 pub(crate) mod etcd;
 pub(crate) mod failover;

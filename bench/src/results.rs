@@ -6,6 +6,7 @@
 pub(crate) mod adc;
 pub(crate) mod boot_storm;
 pub(crate) mod comparison;
+pub(crate) mod continuous_backup;
 pub(crate) mod elections;
 pub(crate) mod etcd;
 pub(crate) mod failover;
@@ -137,7 +138,8 @@ impl std::fmt::Display for Section {
 type Read = fn(&Path) -> anyhow::Result<Section>;
 
 /// All benchmarks.
-const BENCHMARKS: [(&str, Read); 14] = [
+const BENCHMARKS: [(&str, Read); 15] = [
+    benchmark::<continuous_backup::Results>(),
     benchmark::<small_files::Results>(),
     benchmark::<Vec<growth::Case>>(),
     benchmark::<Vec<tftp_failover::Trial>>(),

@@ -1,0 +1,90 @@
+//! Benchmark: what continuous backup costs a key-value store, and how fast its log is replayed.
+
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::archive::{TestArchive, await_archived};
+use e2e::clock::now;
+use e2e::process::peak_resident_bytes;
+use e2e::{Group, GroupOptions};
+use operator_api::ServiceKind;
+
+use crate::results::ResultWriter;
+use crate::results::continuous_backup::Results;
+
+/// Measures puts with and without continuous backup to S3, and a replay of all of them.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// How often each store is loaded.
+    #[arg(long, default_value_t = 10)]
+    rounds: u32,
+    /// Puts in each round.
+    #[arg(long, default_value_t = 100_000)]
+    puts: u32,
+    #[command(flatten)]
+    writer: ResultWriter,
+}
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let (archive, generator) = (
+        TestArchive::bucket()?,
+        e2e::etcd::all_programs()?.join("benchmark"),
+    );
+    let start = || {
+        Group::start_with(GroupOptions {
+            service: ServiceKind::Kv,
+            ..GroupOptions::default()
+        })
+    };
+    let (archived, plain) = (start()?, start()?);
+    archive.attach(&archived)?;
+    let load = |group: &Group| {
+        let (mut command, began) = (Command::new(&generator), now());
+        command.args(
+            "put --clients=1000 --conns=100 --val-size=100 --sequential-keys --key-space-size=100000"
+                .split(' '),
+        );
+        command.args([
+            format!("--endpoints=127.0.0.1:{}", group.kv_port()),
+            format!("--total={}", arguments.puts),
+        ]);
+        let report = e2e::kubernetes::run(command, None)?;
+        ensure!(!report.contains("Error distribution"), "{report}");
+        let seconds = began.elapsed().as_secs_f64();
+        // The last upload must not slow the other store down.
+        await_archived(&archived).map(|_| seconds)
+    };
+    let rounds = (0..arguments.rounds)
+        .map(|_| Ok([load(&archived)?, load(&plain)?]))
+        .collect::<anyhow::Result<_>>()?;
+    let bases = archive.run("backup --list")?.matches("PITR-base").count();
+    ensure!(
+        bases == 1,
+        "a later base backup would shorten the replay: make fewer puts"
+    );
+    let (mut replay, began) = (Command::new("/usr/bin/time"), now());
+    let replay = replay
+        .args(["-f", "%M"])
+        .arg(e2e::program::agent()?)
+        .args(["restore", "--check"])
+        .args(archive.flags())
+        .output()?;
+    ensure!(replay.status.success(), "{replay:?}");
+    let peak_kib: f64 = str::from_utf8(&replay.stderr)?
+        .lines()
+        .last()
+        .context("no peak memory")?
+        .parse()?;
+    let results = Results {
+        puts: arguments.rounds * arguments.puts,
+        rounds,
+        replay_seconds: began.elapsed().as_secs_f64(),
+        peak_mib: [
+            peak_kib / 1024.0,
+            (peak_resident_bytes(e2e::group::pid(&plain.leader()?)?)? >> 20) as f64,
+        ],
+    };
+    println!("\n{}", arguments.writer.save(&results)?);
+    Ok(())
+}
