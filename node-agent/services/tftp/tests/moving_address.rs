@@ -402,6 +402,25 @@ impl Client {
         .await;
     }
 
+    /// Retransmits the last ACK until the next block arrives, because a leader drops packets while a pause has ended its
+    /// lease. Returns whether the block is the last one.
+    async fn fetch_next(&mut self, from: &Member) -> bool {
+        within("the next block", async {
+            loop {
+                self.acknowledge_until_response(from).await;
+                let mut header = [0; 4];
+                self.socket.peek_from(&mut header).await.unwrap();
+                let is_repeat =
+                    header[1] == 3 && u16::from_be_bytes([header[2], header[3]]) <= self.acknowledged;
+                if !is_repeat {
+                    return self.take(from).await;
+                }
+                self.socket.recv_from(&mut header).await.unwrap();
+            }
+        })
+        .await
+    }
+
     async fn finish(mut self, at: &Member) -> Vec<u8> {
         while !self.take(at).await {
             self.acknowledge(at).await;
@@ -418,7 +437,7 @@ async fn send_request(socket: &UdpSocket, member: &Member, file: &str) {
 
 /// Whether a packet arrives within [`REPEAT_AFTER`].
 async fn gets_response(socket: &UdpSocket) -> bool {
-    let response = tokio::time::timeout(REPEAT_AFTER, socket.readable());
+    let response = tokio::time::timeout(REPEAT_AFTER, socket.peek_sender());
     response.await.is_ok()
 }
 
@@ -495,20 +514,15 @@ async fn download_continues_from_a_remapped_port_after_a_failover() {
     let mut client = Client::half_way(old, new).await;
     let other = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let own = std::mem::replace(&mut client.socket, other);
-    client.acknowledge_until_response(new).await;
-    for _ in 0..10 {
-        assert!(!client.take(new).await);
-        client.acknowledge(new).await;
+    for _ in 0..11 {
+        assert!(!client.fetch_next(new).await);
     }
-    assert!(!client.take(new).await);
     // The client sends from its own port, and then from the remapped one again.
     let other = std::mem::replace(&mut client.socket, own);
-    client.acknowledge(new).await;
-    assert!(!client.take(new).await);
+    assert!(!client.fetch_next(new).await);
     client.socket = other;
-    client.acknowledge(new).await;
-    let whole = client.finish(new).await;
-    assert!(whole == content, "the bytes differ");
+    while !client.fetch_next(new).await {}
+    assert!(client.content == content, "the bytes differ");
     group.stop().await;
 }
 
