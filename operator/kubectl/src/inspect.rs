@@ -50,31 +50,31 @@ async fn served(client: &Client) -> Result<Vec<String>, String> {
 async fn policy(client: &Client) -> Result<Policy, String> {
     let policies: Api<ValidatingAdmissionPolicy> = Api::all(client.clone());
     let bindings: Api<ValidatingAdmissionPolicyBinding> = Api::all(client.clone());
-    let found = policies
-        .get_opt(POLICY)
-        .await
-        .map_err(|error| error.to_string())?;
-    if found.is_none() {
-        return Ok(Policy::Missing);
-    }
     let bindings = bindings
         .list(&ListParams::default())
         .await
         .map_err(|error| error.to_string())?;
-    let is_bound = bindings
-        .items
-        .iter()
-        .filter_map(|binding| binding.spec.as_ref())
-        .any(|binding| {
-            let actions = binding.validation_actions.iter().flatten();
-            binding.policy_name.as_deref() == Some(POLICY)
-                && actions.into_iter().any(|action| action == "Deny")
-        });
-    Ok(if is_bound {
-        Policy::Enforced
-    } else {
-        Policy::Unbound
+    let bound = enforced_policy(&bindings.items);
+    let found = policies.get_opt(bound.unwrap_or(POLICY)).await;
+    Ok(match (found.map_err(|error| error.to_string())?, bound) {
+        (None, _) => Policy::Missing,
+        (Some(_), None) => Policy::Unbound,
+        (Some(_), Some(_)) => Policy::Enforced,
     })
+}
+
+/// The name of the policy that a binding enforces. The chart's name for it starts with the namespace and the release.
+fn enforced_policy(bindings: &[ValidatingAdmissionPolicyBinding]) -> Option<&str> {
+    let specs = bindings.iter().filter_map(|binding| binding.spec.as_ref());
+    specs
+        .filter(|spec| {
+            spec.validation_actions
+                .iter()
+                .flatten()
+                .any(|action| action == "Deny")
+        })
+        .filter_map(|spec| spec.policy_name.as_deref())
+        .find(|name| name.ends_with("-leader-slices"))
 }
 
 async fn operators(client: &Client) -> Result<Vec<Operator>, String> {
@@ -186,7 +186,7 @@ fn read(lease: &coordination::Lease, is_renewed: bool) -> Lease {
 /// Default name of the operator's Lease.
 const LEASE: &str = "quorate-operator";
 
-/// Name that the chart gives to the admission policy.
+/// Name of the admission policy when it is applied without Helm.
 const POLICY: &str = "quorate-leader-slices";
 
 /// Interval between polls of a Lease. An operator renews it every 2 s.
@@ -194,3 +194,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Number of polls (6 s in total) after which a Lease counts as not renewed.
 const POLLS_MAX: usize = 12;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_of_any_helm_release_counts_if_its_binding_denies() {
+        let name = "ops-q-quorate-leader-slices";
+        for (action, expected) in [("Deny", Some(name)), ("Warn", None)] {
+            let binding = serde_json::json!({"spec": {"policyName": name, "validationActions": [action]}});
+            assert_eq!(
+                enforced_policy(&[serde_json::from_value(binding).unwrap()]),
+                expected
+            );
+        }
+    }
+}
