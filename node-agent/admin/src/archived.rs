@@ -32,6 +32,8 @@ pub struct Archived {
 struct Download {
     /// The one task that fetches the backup. It outlives the request that started it.
     task: JoinSet<anyhow::Result<Option<String>>>,
+    /// This process has written the file. One from an earlier start may be of another moment or archive.
+    is_complete: bool,
     /// The backup is optional, and the archive has none.
     found_nothing: bool,
     /// When and why the last attempt failed.
@@ -63,7 +65,7 @@ impl Archived {
             ErrorResponse::new(StatusCode::CONFLICT, words)
         };
         let mut download = self.download.lock().await;
-        if self.file.exists() {
+        if download.is_complete && self.file.exists() {
             return Ok(Fetched::Backup);
         }
         if download.found_nothing {
@@ -85,7 +87,15 @@ impl Archived {
             let (from, to, file) = (self.from.clone(), self.to, self.file.clone());
             download
                 .task
-                .spawn(async move { backup::fetch_moment(&from, to, &file, Purpose::Restore).await });
+                .spawn(async move {
+                let name = backup::fetch_moment(&from, to, &file, Purpose::Restore).await?;
+                anyhow::ensure!(
+                    name.is_some() || !file.exists(),
+                    "the archive has no backup, but an earlier start downloaded {}: correct the archive, or remove that file",
+                    file.display()
+                );
+                Ok(name)
+            });
         }
         let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
             return Err(ErrorResponse::new(
@@ -99,6 +109,7 @@ impl Archived {
                     name,
                     "downloaded the backup from which the group will be restored"
                 );
+                download.is_complete = true;
                 Ok(Fetched::Backup)
             }
             Ok(None) => {
@@ -174,8 +185,16 @@ mod tests {
             let why = archived.fetch().await.unwrap_err();
             assert!(why.contains("has no backup"), "{why}");
         }
-        std::fs::write(dir.path().join("backup"), "it").unwrap();
-        assert_eq!(archived.fetch().await, Ok(Fetched::Backup));
+    }
+
+    #[tokio::test]
+    async fn download_of_an_earlier_start_is_not_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("backup"), "another moment").unwrap();
+        for optional in [false, true] {
+            let why = archived(dir.path(), optional).fetch().await.unwrap_err();
+            assert!(why.contains("has no backup"), "{why}");
+        }
     }
 
     #[tokio::test]
