@@ -58,7 +58,7 @@ pub(crate) enum Apply {
     #[error("the resource is being deleted")]
     OwnerDeleted,
     /// A membership request to a member failed.
-    #[error("changing the group's membership failed")]
+    #[error("bootstrapping the group or changing its membership failed")]
     Member(#[from] StepError),
     /// The leader did not take the group's configuration.
     #[error("changing the group's configuration failed")]

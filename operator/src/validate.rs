@@ -116,6 +116,11 @@ pub(crate) struct Validated {
 }
 
 impl Validated {
+    /// The moment of a point-in-time recovery, unless it is the latest.
+    pub(crate) fn earlier_moment(&self) -> Option<&str> {
+        self.agent.restore_to.as_deref().filter(|to| *to != "latest")
+    }
+
     pub(crate) fn replicas_usize(&self) -> usize {
         usize::try_from(self.replicas).unwrap_or(0)
     }

@@ -99,6 +99,7 @@ pub(crate) async fn group(client: &Client, kind: &'static Kind, resource: Dynami
             == Some("true"),
         serves_everywhere: resource.data["spec"]["frontends"] == "EveryMember",
         spec: None,
+        continuous_backup: serde_json::from_value(resource.data["status"]["continuousBackup"].clone()).ok(),
         status: serde_json::from_value(resource.data["status"].clone()).unwrap_or_default(),
         pods: BTreeMap::new(),
         answers: BTreeMap::new(),

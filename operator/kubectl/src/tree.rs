@@ -25,6 +25,7 @@ pub(crate) fn tree(group: &Group) -> String {
         (!group.hibernates()).then(|| ("leader", leader(group))),
         upgrade(group).map(|line| ("upgrade", line)),
         backups(group).map(|line| ("backups", line)),
+        recoverable(group).map(|line| ("pitr", line)),
         trial(group).map(|line| ("trial", line)),
         group
             .is_paused
@@ -112,6 +113,17 @@ fn backups(group: &Group) -> Option<String> {
     Some(match backed_up.status.as_str() {
         "True" => backed_up.message.clone(),
         _ => format!("not BackedUp ({}): {}", backed_up.reason, backed_up.message),
+    })
+}
+
+fn recoverable(group: &Group) -> Option<String> {
+    let period = group.continuous_backup.as_ref()?;
+    let lag = period
+        .lag_seconds
+        .map_or_else(|| "unknown".to_owned(), |seconds| format!("{seconds} s"));
+    Some(match period.from.as_ref().zip(period.until.as_ref()) {
+        Some((from, until)) => format!("recoverable from {from} to {until}; lag {lag}"),
+        None => "no moment is known to be recoverable".to_owned(),
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use operator_api::membership::recovery::{self, Quorum};
-use operator_api::resources::{CommonSpec, GroupStatus};
+use operator_api::resources::{CommonSpec, GroupStatus, RecoverablePeriod};
 pub(crate) use operator_api::resources::{KINDS, Kind};
 use operator_api::{LeaderEpoch, MemberStatus, Role};
 use serde::Serialize;
@@ -28,6 +28,9 @@ pub(crate) struct Group {
     pub spec: Option<CommonSpec>,
     /// The status that the operator wrote.
     pub status: GroupStatus,
+    /// The field of that name in the status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub continuous_backup: Option<RecoverablePeriod>,
     /// The members' pods, by name.
     pub pods: BTreeMap<String, Pod>,
     /// Each member's status, or why it is unreachable, by name.

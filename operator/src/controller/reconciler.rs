@@ -179,7 +179,8 @@ impl<K: Group> GroupReconciler<'_, K> {
             secret,
         };
         executor.execute(&self.plan.action, memory).await?;
-        if let Some(event) = events::of_action(&self.plan.action, self.observed) {
+        if let Some(event) = events::of_action(&self.plan.action, self.observed, self.group.earlier_moment())
+        {
             self.publish(&event).await;
         }
         // Claims and caches come last, so that their errors cannot block work on the members.

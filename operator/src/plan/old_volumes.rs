@@ -37,12 +37,12 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
     }
     let all: Vec<_> = old.iter().collect();
     // An optional restore applies only to a group without data, so a group that still has its volumes simply reuses
-    // them.
+    // them. With an earlier moment, that would pass for a restore.
     let is_optional = group
         .agent
         .restore_archived
         .as_ref()
-        .is_some_and(|from| from.optional);
+        .is_some_and(|from| from.optional && group.earlier_moment().is_none());
     (group.agent.restore_from.is_some() && !is_optional && !all.is_empty()).then(|| {
         format!(
             "a deleted {} {} left its volumes ({}), which may hold the last copy of data that is newer than the backup. \
@@ -103,6 +103,14 @@ mod tests {
             why.contains("(data-chat-0 data-chat-1)") && !why.contains("delete them"),
             "{why}"
         );
+    }
+
+    #[test]
+    fn optional_restore_to_an_earlier_moment_does_not_resume_old_volumes() {
+        let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
+        let spec = |to| json!({"backup": {"archive": archive}, "restoreFrom": {"type": "Archive", "optional": true, "to": to}});
+        assert!(refused(spec("index:5"), "kv").contains("left its volumes"));
+        assert_eq!(refused(spec("latest"), "kv"), "");
     }
 
     #[test]

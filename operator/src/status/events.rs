@@ -29,8 +29,8 @@ fn event(type_: EventType, reason: &str, note: &str) -> Event {
     }
 }
 
-/// The event for an executed action, which was planned from `observed`.
-pub(crate) fn of_action(action: &Action, observed: &Observed) -> Option<Event> {
+/// The event for an executed action, which was planned from `observed`. A bootstrap restores `moment`, if given.
+pub(crate) fn of_action(action: &Action, observed: &Observed, moment: Option<&str>) -> Option<Event> {
     let name = |node_id: &u64| {
         let detail = observed.leader().and_then(|leader| leader.detail.as_ref());
         let mut members = detail.iter().flat_map(|detail| &detail.members);
@@ -46,7 +46,15 @@ pub(crate) fn of_action(action: &Action, observed: &Observed) -> Option<Event> {
             format!("{pod} restarts with an empty disk: its node id was removed from the group"),
         ),
         Action::Membership(step) => match step {
-            Step::Initialize { member } => ("FoundingGroup", format!("{member} bootstraps the group")),
+            Step::Initialize { member } => match moment {
+                None => ("FoundingGroup", format!("{member} bootstraps the group")),
+                Some(moment) => {
+                    let note = format!(
+                        "{member} restores the group to {moment}; its log names the credentials and rules that come back"
+                    );
+                    return Some(warning("RestoredEarlierMoment", &note));
+                }
+            },
             Step::AddLearner { member, .. } => ("AddingMember", format!("{} is admitted", member.name)),
             Step::Promote { node_id, .. } => (
                 "PromotingMember",

@@ -128,3 +128,10 @@ fn members_are_in_the_order_of_their_numbers() {
         .insert("boot-10".to_owned(), crate::view::Pod::default());
     assert_eq!(group.names(), ["boot-0", "boot-1", "boot-2", "boot-10"]);
 }
+
+#[test]
+fn group_with_continuous_backup_shows_its_period_and_no_guessed_lag() {
+    let mut group = group();
+    group.continuous_backup = serde_json::from_str(r#"{"from": "A", "until": "B"}"#).unwrap();
+    assert!(tree(&group).contains("recoverable from A to B; lag unknown"));
+}
