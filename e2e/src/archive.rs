@@ -6,15 +6,16 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use operator_api::ServiceKind;
 use operator_api::verdict::ContinuousStatus;
+use operator_api::{MemberStatus, ServiceKind};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clock::{DEADLINE, eventually};
 use crate::process::Process;
 use crate::program::{agent, stock};
-use crate::{Group, GroupOptions};
+use crate::{Admin, Group, GroupOptions};
 
 /// An archive that is removed on drop.
 pub struct TestArchive {
@@ -63,6 +64,19 @@ impl TestArchive {
     /// Kills the S3 server.
     pub fn kill_server(&mut self) {
         self.server = None;
+    }
+
+    /// Takes the directory away like a share that is unmounted, or brings it back.
+    pub fn set_mounted(&self, is_mounted: bool) -> std::io::Result<()> {
+        let (mount, away) = (self.dir.path().join("buckets"), self.dir.path().join("away"));
+        // A file blocks the mount point, so that no upload under way creates the directory anew.
+        if !away.exists() {
+            fs::write(&away, "")?;
+        }
+        if mount.is_dir() != is_mounted {
+            renameat_with(CWD, mount, CWD, away, RenameFlags::EXCHANGE)?;
+        }
+        Ok(())
     }
 
     /// The directory that has the archive's files.
@@ -136,11 +150,17 @@ impl TestArchive {
 
 /// Waits until the archive has everything that the group has committed so far.
 pub fn await_archived(group: &Group) -> anyhow::Result<ContinuousStatus> {
-    let committed = group.leader()?.commit_index;
+    await_archived_by(group.admin(), || group.leader())
+}
+
+/// Like [`await_archived`], for any group whose current leader `leader` returns.
+pub fn await_archived_by(
+    admin: &Admin,
+    leader: impl Fn() -> anyhow::Result<MemberStatus>,
+) -> anyhow::Result<ContinuousStatus> {
+    let committed = leader()?.commit_index;
     eventually("the archive has caught up", DEADLINE, || {
-        let reply = group
-            .admin()
-            .get_as(&group.leader()?.admin_address, "/v1/backup/continuous", "")?;
+        let reply = admin.get_as(&leader()?.admin_address, "/v1/backup/continuous", "")?;
         let status: ContinuousStatus = serde_json::from_str(&reply.body).context(reply.body)?;
         ensure!(
             status.from_unix_ms.is_some() && status.covered_index >= committed,

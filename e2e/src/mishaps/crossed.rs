@@ -1,6 +1,8 @@
-//! A seeded campaign that crosses features: pairs of mishaps befall a group with protected data, a witness and an edge
-//! cache, while [oracles](Oracle) watch from outside. It must run in its own namespaces.
+//! A seeded campaign that crosses features: pairs of mishaps befall a group with protected data, continuous backup, a
+//! witness and an edge cache, while [oracles](Oracle) watch from outside.
+//! It must run in its own namespaces.
 
+mod archive;
 mod clients;
 mod installations;
 mod oracles;
@@ -81,7 +83,9 @@ fn play(
     oracles.check()?;
     site.repair()?;
     site.check_data()?;
+    site.check_archive()
+        .with_context(|| format!("failed oracles: {:?}", Oracle::Archive))?;
     installations.map_or(Ok(()), |installations| {
-        installations.finish(steps.contains(&Step::Restore))
+        installations.finish(steps.contains(&Step::Restore) || steps.contains(&Step::Replay))
     })
 }

@@ -31,6 +31,8 @@ pub enum Oracle {
     Verdict,
     /// No one-time boot starts twice, or after its cancellation.
     Boot,
+    /// The archived log has no gap, and replaying it gives the group's state.
+    Archive,
 }
 
 struct Seen {

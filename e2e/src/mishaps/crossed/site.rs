@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::Oracle;
 use super::clients::{self, FIRST, PASSWORD, PROTECTED, VIRTUAL_IP};
+use crate::archive::TestArchive;
 use crate::clock::{DEADLINE, eventually_slowly};
 use crate::machines::{CONFIG_FILE, Machines, address};
 use crate::mishaps::site::copy;
@@ -25,6 +26,7 @@ pub(super) struct Site {
     /// Dropped first, because an agent cannot exit while its disk hangs.
     pub(super) stalls: Vec<(usize, Process)>,
     pub(super) machines: Machines,
+    pub(super) archive: TestArchive,
     pub(super) service: ServiceKind,
     /// The machines whose files a step has spoiled.
     pub(super) spoiled: BTreeSet<usize>,
@@ -37,6 +39,7 @@ impl Site {
     pub(super) fn start(service: ServiceKind, place: &Path) -> anyhow::Result<Self> {
         let mut site = Self {
             machines: Machines::connect(CACHE, place)?.running(service),
+            archive: TestArchive::directory()?,
             service,
             spoiled: VOTERS
                 .chain((service != ServiceKind::Adc).then_some(CACHE))
@@ -54,6 +57,7 @@ impl Site {
             site.store(PROTECTED)?;
         }
         eventually_slowly("the first data is served", DEADLINE, || site.check_data())?;
+        site.await_archived()?;
         Ok(site)
     }
 
@@ -86,6 +90,11 @@ impl Site {
             WITNESS => json!({"role": "witness", "service": service}),
             _ => json!({"addresses": [format!("{VIRTUAL_IP}/24")], "service": service}),
         };
+        if number != CACHE {
+            file["continuousBackup"] = self.archive.continuous_backup();
+            // `Step::Restore` uses another archive.
+            file["continuousBackup"]["adoptArchive"] = true.into();
+        }
         file["service"]["kind"] = json!(self.service);
         file["seeds"] = json!(Vec::from_iter(VOTERS.map(address)));
         (file["timing"], file["logLevel"]) = ("edge".into(), "info,tftp=warn".into());
@@ -124,6 +133,7 @@ impl Site {
     /// Undoes all steps, and waits until the group is whole.
     pub(super) fn repair(&mut self) -> anyhow::Result<()> {
         self.stalls.clear();
+        self.archive.set_mounted(true)?;
         for number in std::mem::take(&mut self.spoiled) {
             self.machines.kill(number);
             self.install(number)?;
@@ -160,7 +170,8 @@ impl Site {
         let name = format!("{prefix}{}", self.acknowledged.len());
         self.store(&name)?;
         self.acknowledged.push(name);
-        Ok(())
+        // A disaster may lose what is not archived yet.
+        self.await_archived().map(drop)
     }
 
     fn store(&self, name: &str) -> anyhow::Result<()> {

@@ -39,11 +39,15 @@ pub enum Step {
     StalledQuorum,
     /// The group is restored from a new backup, on machines whose files lack the access rules and the source.
     Restore,
+    /// All disks are lost, and such machines restore the group from its continuous backup.
+    Replay,
+    /// The archive of the continuous backup is unmounted.
+    ArchiveAway,
 }
 
 impl Step {
     /// All steps.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Power,
         Self::RestartAll,
         Self::MissingFile,
@@ -57,6 +61,8 @@ impl Step {
         Self::StalledDisk,
         Self::StalledQuorum,
         Self::Restore,
+        Self::Replay,
+        Self::ArchiveAway,
     ];
 
     pub(super) fn cause(self, site: &mut Site, victim: usize) -> anyhow::Result<()> {
@@ -100,6 +106,12 @@ impl Step {
                 Ok(())
             }
             Self::Restore => restore(site, admin),
+            Self::Replay => {
+                site.archive.set_mounted(true)?;
+                let flags = site.archive.flags();
+                rebuild(site, &Vec::from_iter(flags.iter().map(String::as_str)))
+            }
+            Self::ArchiveAway => Ok(site.archive.set_mounted(false)?),
             _ => self.spoil(site, victim),
         }
     }
@@ -155,16 +167,21 @@ fn restore(site: &mut Site, admin: usize) -> anyhow::Result<()> {
         anyhow::ensure!(!site.stalls.is_empty() || !site.spoiled.is_empty(), "{said}");
         return Ok(());
     }
+    for number in VOTERS.filter(|number| *number != admin) {
+        copy(&archive, &site.machines.disk(number).join("archive"))?;
+    }
+    rebuild(site, &["--restore-archive", ARCHIVE])
+}
+
+/// Empties the data directories of all voters, and starts them with these restore options.
+fn rebuild(site: &mut Site, flags: &[&str]) -> anyhow::Result<()> {
     site.stalls.clear();
     VOTERS.for_each(|number| site.machines.kill(number));
     for number in VOTERS {
-        if number != admin {
-            copy(&archive, &site.machines.disk(number).join("archive"))?;
-        }
         fs::remove_dir_all(site.data(number))?;
         site.install(number)?;
         site.machines.configure(number, &site.file(number, false))?;
-        site.restart(number, &["--restore-archive", ARCHIVE])?;
+        site.restart(number, flags)?;
     }
     site.spoiled
         .extend(VOTERS.chain((site.service != ServiceKind::Adc).then_some(CACHE)));
