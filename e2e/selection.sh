@@ -18,7 +18,7 @@ named() {
 long_e2e=$(named long_boot:: damage::long::)
 long_kubernetes=$(named certificates:: lab_campaign:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
 
-campaigns=$(named adc_churn:: continuous_backup::{moments,idle,outage} kill_campaign:: kv_faults:: verdict::)
+campaigns=$(named adc_churn:: continuous_backup::{moments,idle,outage,drill::original} kill_campaign:: kv_faults:: verdict::)
 foreign_suites=$(named kv_etcd::{api_server,etcdctl_checks_the_performance} kv_etcd_random::ten_thousand kv_patroni::)
 emulated_boots=$(named boot::{a_machine,a_script,one_command} boot_networks::firmware:: boot_records::firmware firmware:: \
     last_machine:: machines::{grub,uefi})

@@ -1,5 +1,7 @@
 //! Continuous backup of running groups: finding a mistake, taking it back, timelines and gaps.
 
+mod boot_server;
+mod drill;
 mod moments;
 
 use std::fs;
@@ -117,13 +119,16 @@ fn restore_of_a_hub_names_the_accounts_passwords_and_bans_that_differ() -> anyho
     ["ann", "bob", "cat"]
         .iter()
         .try_for_each(|nick| register(&group, nick, "hush"))?;
-    run(&group, "adc ban eve spam; adc account rm ann")?;
+    run(
+        &group,
+        "adc bot add Sky; adc ban eve spam; adc account rm ann; adc bot rm Sky",
+    )?;
     register(&group, "bob", "changed")?;
     await_archived(&group)?;
     let said = archive.run(&format!("restore --check --to {}", before(&archive, "eve")?))?;
     for part in [
-        "brings back: the account ann",
-        "earlier version of: the password of bob\n",
+        "brings back: the account ann; the bot Sky",
+        "earlier version of: the group's configuration, with any tokens and users in it; the password of bob\n",
         "lacks: the ban of",
     ] {
         assert!(said.contains(part), "{said}");
@@ -182,16 +187,15 @@ fn idle_group_uploads_nothing_for_its_write_probe() -> anyhow::Result<()> {
 #[test]
 fn outage_of_the_archive_leaves_a_gap_only_when_the_log_outgrows_its_limit() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Kv)?;
-    let away = group.scratch().join("away");
     for (megabytes, periods) in [(60, 1), (320, 2)] {
-        fs::rename(archive.files(), &away)?;
+        archive.set_mounted(false)?;
         for _ in 0..megabytes {
             e2e::kubernetes::run(
                 group.agent_command(&["kv", "set", "key", "--blocking"])?,
                 Some(&"x".repeat(1_000_000)),
             )?;
         }
-        fs::rename(&away, archive.files())?;
+        archive.set_mounted(true)?;
         assert_eq!(await_archived(&group)?.gap_unix_ms.is_some(), periods > 1);
         assert_eq!(
             archive.run("backup --list")?.matches("is recoverable").count(),
@@ -220,5 +224,15 @@ fn encrypted_archive_gets_no_plaintext_when_its_key_is_omitted() -> anyhow::Resu
             .code(),
         Some(1)
     );
+    Ok(())
+}
+
+#[test]
+fn name_of_base_backups_is_free_until_the_archive_has_a_timeline() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    let line = format!("backup --dir {} --backup PITR-base", group.dir().display());
+    TestArchive::directory()?.run(&line)?;
+    let refusal = archive.run(&line).unwrap_err().to_string();
+    assert!(refusal.contains("choose another"), "{refusal}");
     Ok(())
 }

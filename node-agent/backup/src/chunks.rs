@@ -164,6 +164,11 @@ pub(super) fn counted(chunks: ChunkStream) -> ChunkStream {
         .boxed()
 }
 
+/// The error for a file whose bytes are wrong, which no retry cures.
+pub(super) fn damaged(why: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

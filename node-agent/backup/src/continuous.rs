@@ -6,15 +6,19 @@
 //! - `segment`, `heads`, `timeline`: the files, and the periods that they make recoverable
 //! - `archiver`: the leader's side
 //! - `replay`, `recovery`: the state at a moment, and which files lead there
-//! - `changes`, `access`, `verify`: what happened, which credentials come back, and whether a replay is exact
+//! - `access`, `latest_access`, `store_users`: which credentials come back, and which do not
+//! - `changes`, `verify`: what happened, and whether a replay is exact
 
 pub(crate) mod access;
 pub(crate) mod archiver;
 pub(crate) mod changes;
 mod heads;
+mod latest_access;
 pub(crate) mod recovery;
 pub(crate) mod replay;
 pub(crate) mod segment;
+#[cfg(feature = "kv")]
+mod store_users;
 #[cfg(test)]
 #[cfg(feature = "kv")]
 mod tests;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
@@ -24,7 +24,7 @@ use super::{note, prune};
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
     /// Name the backup. Retention never removes a named backup; only --remove does.
-    #[arg(long = "backup", visible_alias = "name", value_name = "NAME", requires = "archive", value_parser = names::unreserved)]
+    #[arg(long = "backup", visible_alias = "name", value_name = "NAME", requires = "archive", value_parser = names::checked)]
     name: Option<String>,
     #[command(flatten)]
     keep: Retention,
@@ -34,6 +34,9 @@ pub struct CreateArgs {
     /// Do not verify the TFTP files that the archive already has. This saves traffic, but does not detect corruption.
     #[arg(long, env = "QUORATE_TRUST_CONTENT", value_parser = clap::builder::BoolishValueParser::new())]
     trust_content: bool,
+    /// Only for a base backup: for how many days its predecessors must reach back.
+    #[arg(skip)]
+    recoverable_days: Option<u32>,
 }
 
 impl CreateArgs {
@@ -41,10 +44,8 @@ impl CreateArgs {
     pub(super) fn of_base(options: &ContinuousBackup) -> Self {
         Self {
             name: Some(names::BASE.to_owned()),
-            keep: Retention {
-                keep_last: None,
-                keep_days: Some(options.keep_days),
-            },
+            keep: Retention::default(),
+            recoverable_days: Some(options.keep_days),
             adopt_archive: options.adopt_archive,
             trust_content: false,
         }
@@ -52,6 +53,13 @@ impl CreateArgs {
 
     /// Writes a backup to the archive, then removes the backups that retention has expired.
     pub(super) async fn run(&self, archive: &Archive, members: &SourceMembers) -> anyhow::Result<BackupDone> {
+        if self.recoverable_days.is_none() && self.name.as_deref() == Some(names::BASE) {
+            ensure!(
+                archive.heads().await?.is_empty(),
+                "this archive's continuous backup uses the name {}: choose another",
+                names::BASE
+            );
+        }
         let admit = |catalog: &Catalog| match self.adopt_archive {
             true => Ok(()),
             false => catalog.history().admit(members.group, archive.place()),
@@ -66,7 +74,10 @@ impl CreateArgs {
             let (header, bytes) = self.take(archive, lock, members, &name).await?;
             catalog.add(name.clone(), BackupOrigin::new(&header, archive.key()));
             catalog.save(archive).await;
-            let expired = catalog.history().expired(self.keep, members.group, &name);
+            let expired = match self.recoverable_days {
+                Some(days) => catalog.history().expired_bases(days, members.group, &name),
+                None => catalog.history().expired(self.keep, members.group, &name),
+            };
             prune::remove(archive, lock, &mut catalog, &expired)
                 .await
                 .with_context(|| format!("the backup {name} was taken, but retention failed"))?;

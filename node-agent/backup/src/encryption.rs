@@ -32,7 +32,7 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::chunks::{ChunkStream, cut, from_bytes, peek};
+use super::chunks::{ChunkStream, cut, damaged, from_bytes, peek};
 
 /// The first bytes of an encrypted file.
 pub(super) const MAGIC: &[u8; 8] = b"QRSEAL01";
@@ -208,7 +208,7 @@ fn decrypt(key: &LessSafeKey, (number, chunk, is_last): &(u64, Bytes, bool)) -> 
     let mut bytes = chunk.to_vec();
     let opened = key.open_in_place(nonce(*number, *is_last), Aad::empty(), &mut bytes);
     let length = opened
-        .map_err(|_| io::Error::other("decryption failed: the file was modified or truncated"))?
+        .map_err(|_| damaged("decryption failed: the file was modified or truncated"))?
         .len();
     bytes.truncate(length);
     Ok(bytes.into())

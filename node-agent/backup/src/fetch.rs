@@ -8,13 +8,13 @@ use base::atomic::{Fsync, StagedFile};
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use operator_api::config::ArchivedBackup;
-use replication::Backup;
+use replication::{Backup, same_lineage};
 
 use super::archive::{Archive, CONTENT, KeyId};
 use super::catalog::Catalog;
 use super::chunks::{checked, drain, stream_of};
 use super::contents::{Content, ContentDigest, contents, verify_digest, verify_file};
-use super::continuous::access::{LatestAccess, carry_over};
+use super::continuous::access::carry_over;
 use super::continuous::recovery::Recovery;
 use super::continuous::timeline::RecoveryTarget;
 use super::names::BackupName;
@@ -129,19 +129,30 @@ async fn replay(
     file: &Path,
     purpose: Purpose,
 ) -> anyhow::Result<String> {
+    let chosen = named.map(|name| recovery.group_of(Some(name))).transpose()?;
+    if chosen.is_none() && to != RecoveryTarget::Latest {
+        // A drill's access rules may be outdated.
+        recovery.expect_no_fork().await?;
+    }
     // The latest state comes first, so that only one state is in memory at a time.
     let latest = match to {
         RecoveryTarget::Latest => None,
         _ => Some(
             recovery
-                .state_at(RecoveryTarget::Latest, named)
-                .await
-                .and_then(|latest| LatestAccess::of(&latest.replay)),
+                .latest_access(&|group| chosen.is_none_or(|chosen| chosen == group))
+                .await,
         ),
     };
     let mut state = recovery.state_at(to, named).await?;
-    if let Some(latest) = latest {
-        for line in carry_over(latest, &mut state.replay)? {
+    if let Some(mut latest) = latest.transpose()? {
+        let restored = state.replay.header().group_id;
+        // Another group may have adopted the archive.
+        if !same_lineage(latest.group, restored) {
+            latest = recovery
+                .latest_access(&|group| same_lineage(group, restored))
+                .await?;
+        }
+        for line in carry_over(&latest, &mut state.replay)? {
             note(format_args!("{line}"));
         }
     }

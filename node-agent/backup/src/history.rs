@@ -219,7 +219,7 @@ impl History {
     }
 
     /// The base backups that no moment of the `days` before the base backup `new` needs, oldest first.
-    fn expired_bases(&self, days: u32, group: Uuid, new: &BackupName) -> Vec<BackupName> {
+    pub(super) fn expired_bases(&self, days: u32, group: Uuid, new: &BackupName) -> Vec<BackupName> {
         let bases = self
             .0
             .iter()
@@ -245,9 +245,6 @@ impl History {
 
     /// The backups that retention removes after `group` took the backup `new`, oldest first.
     pub(super) fn expired(&self, keep: Retention, group: Uuid, new: &BackupName) -> Vec<BackupName> {
-        if let Some(days) = keep.keep_days.filter(|_| new.is_base()) {
-            return self.expired_bases(days, group, new);
-        }
         let mut newest_first: Vec<_> = self.scheduled(group).rev().collect();
         // The new backup counts as the newest, even if the clock is wrong.
         newest_first.sort_by_key(|name| *name != new);

@@ -48,6 +48,7 @@ pub use bootstrap::BootstrapArgs;
 use catalog::Catalog;
 pub use chunks::stream_of;
 pub use compat::reader;
+pub use continuous::access::access_rules;
 pub use continuous::archiver::Archiver;
 pub use continuous::changes::ChangesArgs;
 pub use continuous::timeline::RecoveryTarget;

@@ -108,12 +108,6 @@ pub(super) fn checked(given: &str) -> anyhow::Result<String> {
     Ok(given.to_owned())
 }
 
-/// Like [`checked`], for a new backup.
-pub(super) fn unreserved(given: &str) -> anyhow::Result<String> {
-    ensure!(given != BASE, "the name {BASE} is reserved for continuous backup");
-    checked(given)
-}
-
 /// The name of base backups. As named backups they neither count towards `--keep-last` nor are removed by it, in any
 /// version. No Kubernetes resource has capitals in its name.
 pub(super) const BASE: &str = "PITR-base";

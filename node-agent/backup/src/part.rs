@@ -82,6 +82,11 @@ impl Part {
         crate::describe(self.state.replay.header())
     }
 
+    /// The names of the access rules at that moment.
+    pub fn access_rules(&self) -> Vec<String> {
+        crate::access_rules(self.state.replay.config())
+    }
+
     /// Each key with its value, in key order. The value is `None` if the key had a TTL or a lease. Fails unless the archive
     /// is a key-value store's.
     #[cfg(feature = "kv")]

@@ -1,4 +1,4 @@
-//! Everything in this crate that decodes a service's state, and so depends on that service's cargo feature.
+//! Decodes the state of each service, and so depends on that service's cargo feature.
 
 use std::collections::BTreeMap;
 

@@ -76,7 +76,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 
 /// A private directory for what is downloaded from an archive.
 pub(crate) fn scratch() -> anyhow::Result<tempfile::TempDir> {
-    tempfile::tempdir().context("creating a temporary directory; TMPDIR says where")
+    tempfile::tempdir()
+        .or_else(|error| tempfile::tempdir_in(crate::group::POD_VOLUME).map_err(|_| error))
+        .context("creating a temporary directory; TMPDIR says where")
 }
 
 /// Tells the first member that responds. The others copy its record.

@@ -121,7 +121,7 @@ enum Command {
         force: bool,
     },
     /// Copy the files under a prefix from an archive into the running group, as they were at a moment. Previews by default.
-    Restore(Box<crate::copy_back::CopyArgs>),
+    Restore(Box<restore::RestoreArgs>),
     #[command(flatten)]
     Trash(trash::Command),
 }

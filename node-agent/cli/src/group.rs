@@ -60,6 +60,8 @@ const DESCRIPTION_FILE: &str = "group.json";
 
 /// Where the operator mounts the admin token.
 const POD_TOKEN_FILE: &str = "/etc/quorate/token/token";
+/// The only writable directory of a member's pod.
+pub(crate) const POD_VOLUME: &str = "/var/lib/quorate";
 
 /// Size limit for descriptions, pointer files and tokens. They have a few kilobytes at most.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -40,7 +40,7 @@ pub(super) fn restricts_access(config: &GroupConfig) -> bool {
 }
 
 /// Names each option and rule that keeps some clients from some data. Backups store these texts, so they must not change.
-pub(super) fn restrictions(config: &GroupConfig) -> BTreeSet<String> {
+pub fn restrictions(config: &GroupConfig) -> BTreeSet<String> {
     let options = [TOKENS, REGISTERED_ONLY, MAP_FILE, CLIENT_HOSTS]
         .into_iter()
         .filter(|option| config.options.contains_key(*option));

@@ -40,6 +40,6 @@ pub use baseline::Digests;
 pub use change::ChangeError;
 pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
-pub use effects::effects;
+pub use effects::{effects, restrictions};
 pub use live::{LiveConfig, Reconfigure, Setup};
 pub use startup::timing;

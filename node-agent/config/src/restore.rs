@@ -27,6 +27,16 @@ fn names(version: &Version) -> Vec<String> {
     version.config.iter().flat_map(restrictions).collect()
 }
 
+/// The rules that protected the data of a point-in-time recovery, and that its later configuration lacks.
+fn removed(labelled: &ConfigVersion, version: &Version) -> Vec<String> {
+    let (mut rules, own) = (
+        keys::restrictions_of(&labelled.bytes).unwrap_or_default(),
+        names(version),
+    );
+    rules.retain(|rule| !own.contains(rule));
+    rules
+}
+
 /// Whether the group keeps the configuration. An error stops the restore.
 pub(super) fn keeps_config(
     newest: &ConfigVersion,
@@ -41,11 +51,20 @@ pub(super) fn keeps_config(
     // A restore trial has neither the secret nor the rules, and only its own machine can reach it.
     let is_private = own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback();
     let former = match &opened {
-        Ok(version) => version.restricts_access().then(|| names(version)),
+        Ok(version) => version
+            .restricts_access()
+            .then(|| [names(version), removed(newest, version)].concat()),
         Err(_) => keys::restrictions_of(&newest.bytes).filter(|_| !is_private),
     };
     match opened {
-        Ok(_) if restores_config => Ok(true),
+        Ok(version) if restores_config => match &removed(newest, &version)[..] {
+            [] => Ok(true),
+            rules => Err(format!(
+                "the new group would lack {}, which protected this moment's data: put all options into the members' files, and \
+                 add --restore-without-config",
+                rules.join(" and ")
+            )),
+        },
         Err(why) if restores_config => Err(format!(
             "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
              --restore-without-config"

@@ -104,6 +104,14 @@ async fn restore_from(
     {
         writeln!(output::stdout(), "{users}")?;
     }
+    let rules = backup::access_rules(backup.state.config());
+    if !(args.check || args.trial || rules.is_empty()) {
+        writeln!(
+            output::stderr(),
+            "quorate-agent: warning: a local group has only its own options, and does not inherit {}",
+            base::printable(&rules.join(" and "))
+        )?;
+    }
     // Free the memory of a converted etcd snapshot: the group may run for days.
     drop(backup);
     if args.check {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Archiver, ContentSource, LocalMember};
+use base::atomic::Fsync;
 use member_config::LiveConfig;
 use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
 use operator_api::verdict::ContinuousStatus;
@@ -14,6 +15,7 @@ use replication::{Role, Shutdown};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use uuid::Uuid;
 
 /// The task that follows the option `continuousBackup` and this member's role.
 pub(super) struct ContinuousTask {
@@ -31,6 +33,8 @@ struct Supervisor {
     stop_archiver: Shutdown,
     /// Applied indexes that are not archived yet, each with the time at which it was first seen.
     pending: VecDeque<(u64, Instant)>,
+    /// The group and the archive in [`COPY_FILE`].
+    copy: Option<(Uuid, String)>,
 }
 
 impl ContinuousTask {
@@ -39,7 +43,9 @@ impl ContinuousTask {
         files: Option<Arc<dyn ContentSource>>,
         status: watch::Sender<Option<ContinuousStatus>>,
     ) -> Self {
+        let stored = std::fs::read(live.own().data_dir.join(COPY_FILE)).unwrap_or_default();
         let supervisor = Supervisor {
+            copy: serde_json::from_slice(&stored).ok(),
             live,
             files,
             status,
@@ -88,6 +94,7 @@ impl Supervisor {
         self.archiver.try_join_next();
         if self.archiver.is_empty() {
             self.configure(wanted);
+            let is_restored_elsewhere = seen.group_id.is_some_and(|group| self.may_be_copy(group));
             if let Some((group, options)) = led.filter(|_| self.has_config()).zip(self.options.clone()) {
                 let own = self.live.own();
                 let archiver = Archiver {
@@ -97,7 +104,7 @@ impl Supervisor {
                         group,
                         files: self.files.clone(),
                     },
-                    is_restored_elsewhere: is_restored_elsewhere(&own, &options),
+                    is_restored_elsewhere,
                     options,
                     must_exist: own.deployment() != Deployment::Pod,
                     status: self.status.clone(),
@@ -108,6 +115,27 @@ impl Supervisor {
             }
         }
         self.measure(seen.applied_index);
+    }
+
+    /// Like [`is_restored_elsewhere`], and remembers that for a restart without the restore options.
+    fn may_be_copy(&mut self, group: Uuid) -> bool {
+        let Some(options) = &self.options else {
+            return false;
+        };
+        let (own, current) = (self.live.own(), Some((group, options.archive.place.clone())));
+        if self.copy != current && is_restored_elsewhere(&own, options) {
+            let (file, text) = (
+                own.data_dir.join(COPY_FILE),
+                serde_json::json!(current).to_string(),
+            );
+            tokio::task::spawn_blocking(move || {
+                if let Err(error) = base::small_file::replace(&file, text.as_bytes(), Fsync::Yes) {
+                    tracing::warn!(%error, "cannot record that this group may be a copy: keep the restore options");
+                }
+            });
+            self.copy.clone_from(&current);
+        }
+        self.copy == current
     }
 
     /// Whether this leader has the newest configuration. A base backup from before the first would lack the access rules.
@@ -169,6 +197,9 @@ impl Drop for Supervisor {
         self.stop_archiver.request();
     }
 }
+
+/// In the data directory: the group, and the archive that it was not restored from.
+const COPY_FILE: &str = "restored-elsewhere.json";
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Later samples join the last one, which can only overstate the lag.

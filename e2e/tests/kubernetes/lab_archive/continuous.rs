@@ -84,6 +84,21 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
     let earlier = json!({"type": "Archive", "archive": {"name": "store"}, "to": after_first.to_string()});
     KvCluster::apply(&new.space, "earlier", &manifest(&new, "earlier", 1, &earlier))?;
     assert_eq!(client.key(&format!("earlier.{name}.svc"), "time", None)?, "first");
+    let events = new.space.kubectl(&["get", "events"])?;
+    assert!(events.contains("RestoredEarlierMoment"), "{events}");
+    expect_changes_in_pod(&new)
+}
+
+/// A member's pod has no `/tmp`.
+fn expect_changes_in_pod(site: &Site<'_>) -> anyhow::Result<()> {
+    let line = format!(
+        "quorate-agent changes --archive s3://backups/kvclusters/{}/store --s3-endpoint {} --s3-credentials \
+         /etc/quorate/archive-credentials --archive-key /etc/quorate/archive-key/key",
+        site.space.name(),
+        site.endpoint
+    );
+    let changes = site.space.exec("store-0", &Vec::from_iter(line.split(' ')))?;
+    ensure!(changes.contains("stored the key time"), "{changes}");
     Ok(())
 }
 

@@ -1,18 +1,20 @@
-//! Keeps the configuration's access rules when a restore goes back in time, and names the credentials that change.
+//! Keeps the access rules when a restore goes back in time, and names the credentials that change.
 //! No I/O.
 
-use replication::{
-    ArchivedChange, ArchivedEntry, ConfigHistory, ConfigVersion, Credentials, Replay, same_lineage,
-};
+use replication::{ArchivedChange, ArchivedEntry, ConfigHistory, ConfigVersion, Credentials, Replay};
 use uuid::Uuid;
 
+#[cfg(feature = "kv")]
+use super::store_users::StoreUsers;
 use crate::services;
 
 /// Who had access at the end of the archive.
 pub(crate) struct LatestAccess {
-    group: Uuid,
+    pub(crate) group: Uuid,
     credentials: Credentials,
     config: ConfigHistory,
+    #[cfg(feature = "kv")]
+    users: Option<StoreUsers>,
 }
 
 impl LatestAccess {
@@ -21,43 +23,37 @@ impl LatestAccess {
             group: replay.header().group_id,
             credentials: credentials(replay)?,
             config: replay.config().clone(),
+            #[cfg(feature = "kv")]
+            users: StoreUsers::if_enabled(replay),
         })
     }
 }
 
 /// Gives an earlier state the latest configuration if that restricts access, so that no revoked token returns. Returns
 /// the lines that tell the administrator what does return.
-pub(crate) fn carry_over(
-    latest: anyhow::Result<LatestAccess>,
-    restored: &mut Replay,
-) -> anyhow::Result<Vec<String>> {
-    let latest = match latest {
-        Ok(latest) if same_lineage(latest.group, restored.header().group_id) => latest,
-        unknown => {
-            let why = unknown.map_or_else(
-                |error| format!("{error:#}"),
-                |_| "another group has adopted the archive".to_owned(),
-            );
-            let unknown =
-                format!("later changes of credentials and rules are unknown, and are lost, because {why}");
-            return Ok([
-                vec![unknown],
-                differences(&credentials(restored)?, &Credentials::new()),
-            ]
-            .concat());
-        }
-    };
+pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow::Result<Vec<String>> {
     // Going back must not need a secret that has been rotated away.
     restored.reencrypt(latest.config.versions());
     let mut lines = Vec::new();
-    if let Some(newest) = latest.config.newest()
-        && keys::restrictions_of(&newest.bytes).is_some()
+    if let Some((newest, older)) = latest.config.versions().split_last()
+        && let Some(rules) = keys::restrictions_of(&newest.bytes)
         && restored.config().newest() != Some(newest)
     {
+        let (mut removed, mut newest) = (access_rules(restored.config()), newest.clone());
+        removed.retain(|rule| !rules.contains(rule));
+        if !removed.is_empty() {
+            lines.push(format!(
+                "this moment's data was protected by {}, which the latest configuration lacks: a new group needs that in its options",
+                base::printable(&removed.join(" and "))
+            ));
+            // A member refuses to restore a backup without all the rules that its label names.
+            newest.bytes = keys::with_restrictions(&newest.bytes, &[rules, removed].concat()).into();
+        }
         // Version 0 clears the history.
         for version in [&ConfigVersion::default()]
             .into_iter()
-            .chain(latest.config.versions())
+            .chain(older)
+            .chain([&newest])
         {
             restored.apply(&ArchivedEntry {
                 index: restored.header().index,
@@ -66,12 +62,29 @@ pub(crate) fn carry_over(
             })?;
         }
         lines.push(format!(
-            "the configuration stays at its latest version, {}, because it has access rules",
+            "on machines, the configuration stays at its latest version, {}, because it has access rules",
             newest.version
         ));
     }
+    #[cfg(feature = "kv")]
+    if let Some(users) = latest
+        .users
+        .as_ref()
+        .filter(|_| StoreUsers::if_enabled(restored).is_none())
+    {
+        users.enable_in(restored)?;
+        lines.push("authentication stays enabled, with the latest users and roles".to_owned());
+    }
     lines.extend(differences(&credentials(restored)?, &latest.credentials));
     Ok(lines)
+}
+
+/// The names of the access rules in a backup's configuration. Older backups name none.
+pub fn access_rules(config: &ConfigHistory) -> Vec<String> {
+    config
+        .newest()
+        .and_then(|newest| keys::restrictions_of(&newest.bytes))
+        .unwrap_or_default()
 }
 
 /// The credentials and rules of a state and of its configuration.
@@ -79,8 +92,11 @@ fn credentials(replay: &Replay) -> anyhow::Result<Credentials> {
     let mut all = replay.credentials();
     all.extend(services::passwords(replay)?);
     if let Some(config) = replay.config().newest() {
-        let rules = keys::restrictions_of(&config.bytes).unwrap_or_default();
-        all.extend(rules.into_iter().map(|rule| (rule, Vec::new())));
+        all.extend(
+            access_rules(replay.config())
+                .into_iter()
+                .map(|rule| (rule, Vec::new())),
+        );
         let version = [config.version, config.unix_ms].map(u64::to_le_bytes).concat();
         all.insert(
             "the group's configuration, with any tokens and users in it".to_owned(),

@@ -22,7 +22,7 @@ impl Archive {
     }
 
     /// Call it before listing the segments, so that a running leader is not ahead of that list.
-    pub(super) async fn heads(&self) -> anyhow::Result<BTreeMap<Uuid, u64>> {
+    pub(crate) async fn heads(&self) -> anyhow::Result<BTreeMap<Uuid, u64>> {
         let mut heads = BTreeMap::new();
         for group in self
             .storage

@@ -6,7 +6,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use uuid::Uuid;
 
 use super::replay::{End, Replayed};
-use super::timeline::{Base, Period, RecoveryTarget, periods};
+use super::timeline::{Base, Period, RecoveryTarget, periods, unix_ms};
 use crate::archive::Archive;
 use crate::history::{ArchiveEntry, History};
 use crate::{note, services};
@@ -68,8 +68,9 @@ impl Recovery<'_> {
             .group_id)
     }
 
-    /// Whether the log continues after the newest backup. Fails if a later timeline has lost all its backups.
+    /// Whether the log continues after the newest backup. Fails if another timeline may have the latest state.
     pub(crate) async fn has_later_log(self) -> anyhow::Result<bool> {
+        self.expect_no_fork().await?;
         let newest = match self.history.entries().last().map(|entry| &entry.origin) {
             // Fetching that backup names the cause.
             Some(Err(_)) => return Ok(false),
@@ -88,6 +89,42 @@ impl Recovery<'_> {
             Some(origin) => Ok(self.end_of(origin.group_id, origin.index).await? > origin.index),
             None => Ok(false),
         }
+    }
+
+    /// Fails if another timeline has changed since the newest backup. One of the two groups may be a drill.
+    pub(crate) async fn expect_no_fork(self) -> anyhow::Result<()> {
+        let Some(ArchiveEntry {
+            name: newest,
+            origin: Ok(origin),
+        }) = self.history.entries().last()
+        else {
+            return Ok(());
+        };
+        for group in self
+            .history
+            .timelines()
+            .into_iter()
+            .filter(|group| *group != origin.group_id)
+        {
+            let (name, index) = self
+                .history
+                .indexes(group)
+                .next_back()
+                .context("there is no backup")?;
+            let segments = self.archive.segments(group, index).await?;
+            let changed = segments
+                .iter()
+                .map(|segment| segment.unix_ms)
+                .max()
+                .unwrap_or_default();
+            ensure!(
+                changed <= unix_ms(newest.taken()),
+                "several groups wrote to the archive: choose one by naming both a moment and its backup, {newest} (the newest) \
+                 or {name} (whose group wrote until {})",
+                RecoveryTarget::Time(changed)
+            );
+        }
+        Ok(())
     }
 
     /// The last index that the timeline has had, if that is greater than `index`.

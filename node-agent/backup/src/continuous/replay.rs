@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use base::atomic::StagedFile;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use replication::{ArchivedChange, ArchivedEntry, Backup, Replay};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
@@ -76,13 +76,7 @@ impl Replayed {
         let group = self.replay.header().group_id;
         let names = archive.segments(group, self.index).await?;
         let last = names.iter().map(|name| name.last).max().unwrap_or_default();
-        let reads = stream::iter(names).map(|name| async move {
-            (
-                name,
-                archive.segment(group, name).await.map(|(segment, _)| segment),
-            )
-        });
-        let (mut reads, mut unreadable) = (reads.buffered(SEGMENTS_AT_ONCE_MAX), None);
+        let (mut reads, mut unreadable) = (archive.read_segments(group, names), None);
         while let Some((name, read)) = reads
             .next()
             .await
@@ -198,9 +192,6 @@ impl Replayed {
         Ok(())
     }
 }
-
-/// Maximum number of segments that are downloaded ahead of the replay.
-const SEGMENTS_AT_ONCE_MAX: usize = 8;
 
 /// After this many consecutive changes of the configuration beyond the target, their timestamps are believed.
 const DEFERRED_MAX: usize = 32;

@@ -11,7 +11,7 @@
 use std::fmt;
 
 use anyhow::{Context, ensure};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use replication::ArchivedEntry;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -19,7 +19,7 @@ use tokio_util::io::StreamReader;
 use uuid::Uuid;
 
 use crate::archive::Archive;
-use crate::chunks::{ChunkStream, from_bytes};
+use crate::chunks::{ChunkStream, damaged, from_bytes};
 use crate::lock::Lock;
 
 /// What a segment's file name says. Names sort by their first index here, and by their last one as text.
@@ -144,22 +144,33 @@ impl Archive {
             let (crc, length) = (reader.read_u32_le().await?, reader.read_u32_le().await?);
             ensure!(
                 length <= BODY_BYTES_MAX && u64::from(length) == name.bytes,
-                "it is damaged: its length is wrong"
+                damaged("it is damaged: its length is wrong")
             );
             let mut body = vec![0; length as usize];
             reader.read_exact(&mut body).await?;
             ensure!(
                 crc32c::crc32c(&body) == crc,
-                "it is damaged: its checksum does not match"
+                damaged("it is damaged: its checksum does not match")
             );
             let segment: Segment = postcard::from_bytes(&body).context("it is in a newer format")?;
             ensure!(
                 (segment.group, segment.first, segment.last) == (group, name.first, name.last),
-                "it has been renamed or moved"
+                damaged("it has been renamed or moved")
             );
             Ok(segment)
         };
         Ok((read.await.with_context(|| self.storage.reading(&file))?, reader))
+    }
+
+    /// Reads these segments in order, without their file content.
+    pub(super) fn read_segments(
+        &self,
+        group: Uuid,
+        names: Vec<SegmentName>,
+    ) -> impl Stream<Item = (SegmentName, anyhow::Result<Segment>)> + Unpin {
+        let read =
+            move |name| async move { (name, self.segment(group, name).await.map(|(segment, _)| segment)) };
+        stream::iter(names).map(read).buffered(SEGMENTS_AT_ONCE_MAX)
     }
 
     /// Removes the segments of `group` that end at or before the index `last`. `u64::MAX` removes the whole timeline.
@@ -205,6 +216,9 @@ const MARK: &[u8; 8] = b"QRLOGS01";
 /// Size limit of a segment's entries. A usual one has under 8 MiB, but each rotation of the secret adds the
 /// configuration's history of up to 16 MiB.
 const BODY_BYTES_MAX: u32 = 256 << 20;
+
+/// Maximum number of segments that are downloaded ahead of the replay.
+const SEGMENTS_AT_ONCE_MAX: usize = 8;
 
 /// These many removals end within the seconds for which a confirmed lock is certain.
 const REMOVALS_PER_CONFIRMATION: usize = 128;

@@ -1,5 +1,7 @@
 //! Recovery from archives that are written here entry by entry, with the traps that other systems have reported.
 
+mod access;
+
 use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
@@ -14,7 +16,7 @@ use super::timeline::RecoveryTarget::{self, Index, Latest, Revision, Time};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::chunks::{from_bytes, stream_of};
-use crate::history::{History, Retention};
+use crate::history::History;
 use crate::names::{BASE, BackupName};
 
 /// An archive, and a log whose entry `N` has the time `N` seconds.
@@ -278,9 +280,12 @@ async fn moment_of_two_timelines_is_not_guessed() {
     site.segment(1..=3).await;
     site.group = replication::successor_id(site.group);
     site.base(1, 2).await;
-    assert_eq!(site.at(Latest).await, "a@1");
     assert_eq!(site.at(Time(3000)).await, "abc@3");
-    has(&site.at(Time(2000)).await, "several groups");
+    for to in [Time(2000), Latest] {
+        has(&site.at(to).await, "several groups");
+    }
+    site.base(1, 4).await;
+    assert_eq!(site.at(Latest).await, "a@1");
 }
 
 #[tokio::test]
@@ -307,14 +312,7 @@ async fn retention_keeps_the_base_and_the_segments_that_its_first_day_needs() {
         names.push(site.base(day.into(), i64::from(day) * 86_400).await);
         site.segment(day.into()..=day.into()).await;
     }
-    let expired = site.history().await.expired(
-        Retention {
-            keep_last: None,
-            keep_days: Some(2),
-        },
-        site.group,
-        &names[5],
-    );
+    let expired = site.history().await.expired_bases(2, site.group, &names[5]);
     assert_eq!(expired, names[..2]);
     for name in expired {
         crate::remove(&site.archive, &name.to_string()).await.unwrap();
@@ -415,31 +413,4 @@ async fn timeline_that_has_lost_its_end_or_its_backups_is_not_taken_for_complete
         .unwrap();
     has(&site.at(Latest).await, "has lost the backups");
     assert_eq!(site.at(Index(2)).await, "ab@2");
-}
-
-#[tokio::test]
-async fn moment_before_an_access_rule_is_restored_with_that_rule() {
-    let mut site = Site::of("a b");
-    let bytes = keys::with_restrictions(&[1], &["a rule".to_owned()]).into();
-    let closed = ConfigVersion {
-        version: 1,
-        unix_ms: 2000,
-        bytes,
-    };
-    site.log[1].change = ArchivedChange::Config(closed.clone());
-    site.base(0, 0).await;
-    site.segment(1..=2).await;
-    let (mut from, file) = (
-        operator_api::config::ArchivedBackup::default(),
-        site.dir.path().join("fetched"),
-    );
-    from.archive.place = site.archive.place().into();
-    crate::fetch_moment(&from, Some(Index(1)), &file, crate::Purpose::Restore)
-        .await
-        .unwrap();
-    let restored = crate::load(&file).unwrap();
-    assert_eq!(
-        (restored.header.index, restored.state.config().newest()),
-        (1, Some(&closed))
-    );
 }

@@ -18,8 +18,6 @@ const DOWNLOAD_BYTES_MAX: u64 = 8 << 30;
 const NAME_CHARS_MAX: usize = 40;
 /// Hex digits of the SHA-256 in a stored name.
 const DIGEST_CHARS: usize = 12;
-/// The only writable directory of a member's pod.
-const POD_VOLUME: &str = "/var/lib/quorate";
 
 /// A file that has been read once.
 #[derive(Debug)]
@@ -147,6 +145,7 @@ impl Place {
 }
 
 fn temporary_file() -> anyhow::Result<NamedTempFile> {
-    let file = NamedTempFile::new().or_else(|error| NamedTempFile::new_in(POD_VOLUME).map_err(|_| error));
+    let file = NamedTempFile::new()
+        .or_else(|error| NamedTempFile::new_in(crate::group::POD_VOLUME).map_err(|_| error));
     file.context("creating a temporary file")
 }

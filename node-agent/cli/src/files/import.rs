@@ -3,7 +3,7 @@
 //! Unchanged files are not uploaded again. A file that cannot be served or stored does not stop the import: the result
 //! lists it, with the reason.
 
-mod batch;
+pub(super) mod batch;
 
 use std::collections::BTreeMap;
 use std::fs::File;

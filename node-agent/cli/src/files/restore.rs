@@ -1,31 +1,102 @@
 //! `quorate-agent files restore`: copies files from an archived moment into the running group. What it overwrites or
 //! deletes goes to the trash.
 
-use admin_client::leader::Leader;
-use anyhow::ensure;
-use backup::Part;
+use std::path::Path;
 
+use admin_client::ClientError;
+use admin_client::leader::Leader;
+use anyhow::{Context, ensure};
+use backup::Part;
+use hyper::StatusCode;
+use tftp::files::ImportedFile;
+use tftp::path::FilePath;
+
+use super::import::batch::send_together;
 use super::{FILTERED, remove, store, warn, with_prefix};
 use crate::copy_back::{Action, CopyArgs, Plan, Tally};
 
-pub(super) async fn run(leader: &Leader, args: &CopyArgs) -> anyhow::Result<()> {
-    let dir = crate::backup::scratch()?;
-    let part = Part::read(&args.from, args.names.clone(), dir.path()).await?;
-    let plan = args.preview(&part.describe(), plan(leader, args, &part).await?)?;
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    copy: CopyArgs,
+    /// Copy although the group has lost an access rule since that moment. Clients may then read what it protected.
+    #[arg(long)]
+    ignore_removed_rules: bool,
+    /// Also store templates and tables that the group finds faulty.
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<()> {
+    let (copy, dir) = (&args.copy, crate::backup::scratch()?);
+    let part = Part::read(&copy.from, copy.names.clone(), dir.path()).await?;
+    let plan = plan(leader, copy, &part).await?;
+    ensure!(
+        !plan.is_empty() || part.files()?.next().is_some(),
+        "no file matches, at that moment or now; names have no leading slash"
+    );
+    if plan.keys().any(|path| path.starts_with(tftp::boot::PROFILES)) {
+        warn(&["this copies the files of boot profiles, but no profile or device".to_owned()])?;
+    }
+    let plan = copy.preview(&part.describe(), plan)?;
+    if !args.ignore_removed_rules {
+        expect_rules(leader, part.access_rules()).await?;
+    }
     part.fetch_files(
         &plan.values().filter_map(|(_, hash)| hash.as_deref()).collect(),
         dir.path(),
     )
     .await?;
-    let mut tally = Tally::default();
-    for (path, (_, hash)) in &plan {
-        let outcome = match hash {
-            Some(hash) => store(leader, &dir.path().join(hash), path, (None, false))
-                .await
-                .and_then(|stored| warn(&stored.warnings)),
-            None => remove(leader, path, None).await,
+    carry_out(leader, &plan, dir.path(), args.force).await
+}
+
+/// Fails unless the group still has these access rules. A rule may have been removed together with its files.
+async fn expect_rules(leader: &Leader, mut rules: Vec<String>) -> anyhow::Result<()> {
+    if !rules.is_empty() {
+        let shown = leader.ask(|client, _| async move { client.config(None).await });
+        let current =
+            member_config::restrictions(&shown.await.context("reading the group's access rules")?.config);
+        rules.retain(|rule| !current.contains(rule));
+    }
+    ensure!(
+        rules.is_empty(),
+        "the group lacks {}, which it had at that moment: add that again, or pass --ignore-removed-rules",
+        base::printable(&rules.join(" and "))
+    );
+    Ok(())
+}
+
+/// `dir` has each content under its SHA-256.
+async fn carry_out(
+    leader: &Leader,
+    plan: &Plan<Option<String>>,
+    dir: &Path,
+    is_forced: bool,
+) -> anyhow::Result<()> {
+    let is_faulty = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(ClientError::Refused { status, .. }) if *status == StatusCode::BAD_REQUEST);
+    let (mut tally, mut refused, mut errors) = (Tally::default(), Vec::new(), Vec::new());
+    for (path, (_, hash)) in plan {
+        let Some(source) = hash.as_ref().map(|hash| dir.join(hash)) else {
+            tally.add(path, remove(leader, path, None).await)?;
+            continue;
         };
-        tally.add(path, outcome)?;
+        match store(leader, &source, path, (None, is_forced)).await {
+            Err(error) if is_faulty(&error) => {
+                refused.push(ImportedFile {
+                    path: FilePath::try_new(path)?,
+                    size: source.metadata()?.len(),
+                    source,
+                });
+                errors.push((path, error));
+            }
+            stored => tally.add(path, stored.and_then(|stored| warn(&stored.warnings)))?,
+        }
+    }
+    // A table with a renamed column and its template suit only each other.
+    let together = send_together(leader, &refused, None).await?;
+    warn(together.as_deref().unwrap_or_default())?;
+    for (path, error) in errors {
+        tally.add(path, together.as_ref().map(drop).ok_or(error))?;
     }
     tally.conclude()
 }

@@ -19,7 +19,12 @@ type Write<'a> = (u64, Option<&'a [u8]>);
 
 pub(super) async fn run(client: &Client, args: &CopyArgs) -> anyhow::Result<()> {
     let part = Part::read(&args.from, args.names.clone(), crate::backup::scratch()?.path()).await?;
-    let plan = args.preview(&part.describe(), plan(client, args, &part).await?)?;
+    let plan = plan(client, args, &part).await?;
+    ensure!(
+        !plan.is_empty() || part.keys()?.next().is_some(),
+        "no key matches, at that moment or now"
+    );
+    let plan = args.preview(&part.describe(), plan)?;
     let writes =
         stream::iter(&plan).map(|(key, (_, change))| async move { (key, write(client, key, *change).await) });
     let (mut writes, mut tally) = (writes.buffer_unordered(WRITES_AT_ONCE_MAX), Tally::default());

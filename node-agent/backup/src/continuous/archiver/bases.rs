@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +13,7 @@ use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::continuous::timeline::{RecoveryTarget, periods, unix_ms};
 use crate::create::CreateArgs;
-use crate::history::Unreadable;
+use crate::history::{History, Unreadable};
 use crate::members::SourceMembers;
 
 impl Session {
@@ -45,7 +45,7 @@ impl Session {
         self.archive
             .replace(Some(Rc::new(Archive::open(&options.archive)?)));
         let archive = self.archive()?;
-        self.read_bases(&archive).await?;
+        let mut history = self.read_bases(&archive).await?;
         // A replay should need only the key that is in force.
         let has_other_key = self
             .bases
@@ -63,15 +63,23 @@ impl Session {
                 removed = done.removed_count,
                 "took a base backup"
             );
-            self.read_bases(&archive).await?;
+            history = self.read_bases(&archive).await?;
         }
-        match self.position.get() {
-            Some(at) if self.is_survey_due.take() => self.survey(&archive, at.archived).await,
+        if let Some(at) = self.position.get().filter(|_| self.is_survey_due.take()) {
+            self.survey(&archive, at.archived).await?;
+        }
+        // While this group is idle, the archive alone does not show that it has outlived a drill.
+        match history.entries().last().map(|newest| &newest.origin) {
+            Some(Ok(origin)) if origin.group_id != self.of.member.group => bail!(
+                "the archive's newest backup is of another group ({}), which a restore may choose: stop one of the two groups, \
+                 and back up the other to this archive",
+                origin.group_id
+            ),
             _ => Ok(()),
         }
     }
 
-    async fn read_bases(&self, archive: &Archive) -> anyhow::Result<()> {
+    async fn read_bases(&self, archive: &Archive) -> anyhow::Result<History> {
         let history = Catalog::read(archive).await?.history();
         let bases = history.bases(self.of.member.group);
         if let Some(newest) = history.entries().last() {
@@ -96,7 +104,7 @@ impl Session {
             self.since_base.take();
             self.is_survey_due.set(true);
         }
-        Ok(())
+        Ok(history)
     }
 
     fn is_base_due(&self) -> bool {

@@ -66,10 +66,7 @@ pub(super) async fn retry_together(
     imported: &mut Imported,
 ) -> anyhow::Result<()> {
     let (files, reasons): (Vec<_>, Vec<_>) = refused.into_iter().unzip();
-    let bytes: u64 = files.iter().map(|file| file.size + 2 * BLOCK_BYTES).sum();
-    if (1..=ARCHIVE_BYTES).contains(&bytes)
-        && let Some(warnings) = send(leader, files.clone(), source).await?
-    {
+    if let Some(warnings) = send_together(leader, &files, source).await? {
         count_stored(&files, warnings, imported);
     } else {
         reasons
@@ -77,6 +74,18 @@ pub(super) async fn retry_together(
             .for_each(|reason| imported.count(FileOutcome::Failed(reason)));
     }
     Ok(())
+}
+
+/// Stores the files as one change, and returns the group's warnings; `None` if they are too large for that, or refused.
+pub(in crate::files) async fn send_together(
+    leader: &Leader,
+    files: &[ImportedFile],
+    source: Option<&'static str>,
+) -> anyhow::Result<Option<Vec<String>>> {
+    match files.iter().map(|file| file.size + 2 * BLOCK_BYTES).sum() {
+        1..=ARCHIVE_BYTES => send(leader, files.to_vec(), source).await,
+        _ => Ok(None),
+    }
 }
 
 fn count_stored(files: &[ImportedFile], mut warnings: Vec<String>, imported: &mut Imported) {

@@ -28,6 +28,12 @@ impl Recoverable for AdcState {
         let bans = self
             .bans()
             .map(|(_, ban)| (format!("the ban of {}", ban.target), Vec::new()));
-        accounts.chain(bans).collect()
+        let bots = self.bots().map(|bot| {
+            (
+                format!("the bot {}", bot.profile.nick),
+                bot.profile.token.clone().into(),
+            )
+        });
+        accounts.chain(bans).chain(bots).collect()
     }
 }

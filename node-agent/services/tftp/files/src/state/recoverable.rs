@@ -1,6 +1,7 @@
 //! The boot server's part of point-in-time recovery. Pure.
 
-use replication::{LogTime, Recoverable, State, StateChange};
+use replication::{Credentials, LogTime, Recoverable, State, StateChange};
+use tftp_inventory::Target;
 
 use super::{Command, NewFile, TftpState};
 
@@ -45,5 +46,17 @@ impl Recoverable for TftpState {
             self.note_change(|| StateChange::Other(summary.what.into()));
         }
         self.described.take().unwrap_or_default()
+    }
+
+    /// The permanent assignments, which decide who gets a profile's secrets. One-time boots wait after a restore.
+    fn credentials(&self) -> Credentials {
+        let assignments = self.inventory.devices_after(None).filter_map(|(name, record)| {
+            match &record.assignment.as_ref()?.target {
+                Target::Always(profile) => Some(format!("the boot of {name} with the profile {profile}")),
+                Target::Local => Some(format!("the boot of {name} from its disk")),
+                Target::Once(_) | Target::RaspberryPi => None,
+            }
+        });
+        assignments.map(|words| (words, Vec::new())).collect()
     }
 }

@@ -1,0 +1,117 @@
+//! A restore to an earlier moment opens nothing that was closed later.
+#![expect(clippy::disallowed_methods, reason = "the archives lose files on purpose")]
+
+use std::fs;
+
+use kv::state::auth::{Access, AuthChange, Permission};
+use operator_api::config::ArchivedBackup;
+use replication::Backup;
+
+use super::*;
+
+impl Site {
+    /// Three entries, the last of which adds an access rule. Only the first is archived yet.
+    async fn closed_later() -> Self {
+        let mut site = Self::of("a b c");
+        site.log[2].change = ArchivedChange::Config(ConfigVersion {
+            version: 1,
+            unix_ms: 3000,
+            bytes: keys::with_restrictions(&[1], &["a rule".to_owned()]).into(),
+        });
+        site.base(0, 0).await;
+        site.segment(1..=1).await;
+        site
+    }
+
+    async fn restore_first_entry(&self) -> anyhow::Result<Backup> {
+        let (mut from, file) = (ArchivedBackup::default(), self.dir.path().join("fetched"));
+        from.archive.place = self.archive.place().into();
+        crate::fetch_moment(&from, Some(Index(1)), &file, crate::Purpose::Restore).await?;
+        Ok(Backup::read(&file)?)
+    }
+
+    async fn expect_closed(&self) {
+        let restored = self.restore_first_entry().await.unwrap();
+        assert_eq!((restored.header.index, restored.state.config().version()), (1, 1));
+    }
+}
+
+#[tokio::test]
+async fn later_rule_stays_even_behind_a_damaged_or_lost_segment() {
+    let site = Site::closed_later().await;
+    let between = site.segment(2..=2).await;
+    site.segment(3..=3).await;
+    let intact = fs::read(&between).unwrap();
+    let mut flipped = intact.clone();
+    flipped[20] ^= 1;
+    for bytes in [&intact, &flipped, &intact[..20]] {
+        fs::write(&between, bytes).unwrap();
+        site.expect_closed().await;
+    }
+    fs::remove_file(between).unwrap();
+    site.expect_closed().await;
+}
+
+#[tokio::test]
+async fn later_rule_stays_after_its_timeline_has_lost_its_backups() {
+    let mut site = Site::closed_later().await;
+    site.group = replication::successor_id(site.group);
+    site.segment(3..=3).await;
+    site.archive.put_head(site.group, 3).await.unwrap();
+    site.expect_closed().await;
+}
+
+#[tokio::test]
+async fn later_rule_stays_after_another_group_has_adopted_the_archive() {
+    let mut site = Site::closed_later().await;
+    site.segment(2..=3).await;
+    site.group = Uuid::max();
+    site.base(0, 9).await;
+    site.expect_closed().await;
+}
+
+#[tokio::test]
+async fn read_error_in_a_later_segment_refuses_the_restore() {
+    let site = Site::closed_later().await;
+    let later = site.segment(2..=3).await;
+    fs::remove_file(&later).unwrap();
+    fs::create_dir(&later).unwrap();
+    let error = site.restore_first_entry().await.err().unwrap();
+    has(&error.to_string(), "the latest access rules cannot be read");
+}
+
+#[tokio::test]
+async fn moment_before_auth_enable_gets_the_latest_users_and_stays_closed() {
+    let auth = |change| Change::Auth(Box::new(change));
+    let permission = Permission {
+        span: Span::of_prefix(b"a"),
+        access: Access::Read,
+    };
+    let later = [
+        AuthChange::DeleteUser("former".into()),
+        AuthChange::AddUser("root".into(), None),
+        AuthChange::GrantRole("root".into(), "root".into()),
+        AuthChange::AddRole("reader".into()),
+        AuthChange::GrantPermission("reader".into(), permission.clone()),
+        AuthChange::Enable,
+    ];
+    let site = Site::with([
+        vec![
+            set("a", Lifetime::Forever),
+            auth(AuthChange::AddUser("former".into(), None)),
+        ],
+        vec![set("b", Lifetime::Forever)],
+        later.map(auth).into(),
+    ]);
+    site.base(0, 0).await;
+    site.segment(1..=3).await;
+    let restored = site.restore_first_entry().await.unwrap();
+    let state = KvState::read(&mut *restored.state.open()).unwrap();
+    assert!(state.auth().is_enabled);
+    assert_eq!(
+        Vec::from_iter(state.auth().users.keys().map(|name| &**name)),
+        ["root"]
+    );
+    assert_eq!(state.auth().roles["reader"], [permission]);
+    assert_eq!(state.revision(), 1);
+}
