@@ -69,7 +69,7 @@ impl TestArchive {
     /// Takes the directory away like a share that is unmounted, or brings it back.
     pub fn set_mounted(&self, is_mounted: bool) -> std::io::Result<()> {
         let (mount, away) = (self.dir.path().join("buckets"), self.dir.path().join("away"));
-        // A file blocks the mount point, so that no upload under way creates the directory anew.
+        // A file blocks the mount point, so that no upload under way creates the directory again.
         if !away.exists() {
             fs::write(&away, "")?;
         }
