@@ -161,8 +161,18 @@ pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<Socke
     }
 }
 
-/// Joins `group` through the member at `seed`, following one redirect to the leader.
-async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid) -> Result<(), String> {
+/// Joins `group` through the member at `seed`, following one redirect to the leader. Waits for a running repair, and
+/// does nothing if that succeeds.
+pub(crate) async fn join(
+    member: &Arc<Member>,
+    own: Introduction,
+    seed: String,
+    group: Uuid,
+) -> Result<(), String> {
+    let _no_repair = member.repair_or_join.lock().await;
+    if member.running().is_some() {
+        return Ok(());
+    }
     member.may_join(group)?;
     let ask = async |seed: &str| {
         let call = async |mut client: Client| client.join(own.clone()).await;

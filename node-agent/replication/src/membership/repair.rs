@@ -66,6 +66,7 @@ async fn attempt(member: &Arc<Member>, remains: &Arc<Remains>, is_requested: boo
     if !is_requested && matches!(decision, Decision::Rejoin | Decision::Wait(_)) {
         return Ok(());
     }
+    let _no_join = member.repair_or_join.lock().await;
     let _turn = member.step.lock().await;
     // A failed join may have stored another identity already.
     let has_joined = member

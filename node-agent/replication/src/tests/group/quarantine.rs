@@ -3,6 +3,9 @@
 use std::process::Command;
 
 use super::*;
+use crate::member::remains::Cause;
+use crate::membership::bootstrap;
+use crate::transport::proto::Introduction;
 
 fn copy(from: &Path, to: &Path) {
     assert!(
@@ -168,4 +171,42 @@ async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() 
             .await;
     }
     group.everyone_has("acknowledged").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_being_repaired_does_not_ask_to_join() {
+    // Without one of two voters there is no leader, so the member repairs itself.
+    let mut group = Group::new().of_three().await;
+    let (third, id) = follower(&group).await;
+    group.stop(third).await;
+    group.step(async |leader| leader.remove(id).await).await;
+    group.propose("kept").await;
+    group.everyone_has("kept").await;
+    let (intact, _) = follower(&group).await;
+    let intact_options = group.close(intact).await;
+    let (&number, rolled_back) = group.members.first_key_value().unwrap();
+    let identity = rolled_back.node.member.running().unwrap().identity;
+    Cause::RolledBack
+        .mark(&rolled_back.node.member.data, identity)
+        .unwrap();
+    let options = group.close(number).await;
+    group.start_with(number, options).await;
+    let member = group.members[&number].node.member.clone();
+    let pause = member.step.lock().await;
+    group.start_with(intact, intact_options).await;
+    until("the repair", || member.repair_or_join.try_lock().is_err()).await;
+
+    // A request to this seed would fail.
+    let seed = free_port().to_string();
+    let mut join = Box::pin(bootstrap::join(
+        &member,
+        Introduction::default(),
+        seed,
+        identity.group_id,
+    ));
+    assert!(futures::poll!(&mut join).is_pending());
+    drop(pause);
+    assert_eq!(within("the join", join).await, Ok(()));
+    assert_eq!(member.running().unwrap().identity, identity);
+    group.everyone_has("kept").await;
 }
