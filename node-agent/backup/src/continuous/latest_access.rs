@@ -26,9 +26,16 @@ impl Recovery<'_> {
             let heads = self.archive.heads().await?;
             let mut state = self.newest_intact_backup(is_wanted).await?;
             let own = state.replay.header().group_id;
-            // A later timeline may have lost its backups, and still have its log.
+            // A later timeline may have lost its backups, and still have its log. A drill has greater indexes too,
+            // but a newer backup of the original group has superseded it.
             let is_later = |group: Uuid, head: u64| {
-                group != own && is_wanted(group) && same_lineage(group, own) && head > state.index
+                let newest = self.history.indexes(group).next_back();
+                let is_superseded = newest.is_some_and(|(name, _)| *name < state.base);
+                group != own
+                    && is_wanted(group)
+                    && same_lineage(group, own)
+                    && head > state.index
+                    && !is_superseded
             };
             let mut timelines = Vec::from_iter(
                 heads

@@ -62,6 +62,24 @@ async fn later_rule_stays_after_its_timeline_has_lost_its_backups() {
 }
 
 #[tokio::test]
+async fn later_rule_stays_after_a_new_backup_has_superseded_a_drill() {
+    let mut site = Site::closed_later().await;
+    site.segment(2..=3).await;
+    site.base(1, 9).await;
+    site.group = replication::successor_id(site.group);
+    site.log = Site::of("a b c d e").log;
+    site.log[4].change = ArchivedChange::Config(ConfigVersion {
+        version: 2,
+        unix_ms: 5000,
+        bytes: keys::with_restrictions(&[1], &["the drill's rule".to_owned()]).into(),
+    });
+    site.base(4, 4).await;
+    site.segment(5..=5).await;
+    site.archive.put_head(site.group, 5).await.unwrap();
+    site.expect_closed().await;
+}
+
+#[tokio::test]
 async fn later_rule_stays_after_another_group_has_adopted_the_archive() {
     let mut site = Site::closed_later().await;
     site.segment(2..=3).await;
