@@ -85,13 +85,12 @@ impl Archived {
                 )));
             }
             let (from, to, file) = (self.from.clone(), self.to, self.file.clone());
-            download
-                .task
-                .spawn(async move {
+            download.task.spawn(async move {
                 let name = backup::fetch_moment(&from, to, &file, Purpose::Restore).await?;
                 anyhow::ensure!(
                     name.is_some() || !file.exists(),
-                    "the archive has no backup, but an earlier start downloaded {}: correct the archive, or remove that file",
+                    "the archive has no backup, but an earlier start downloaded {}: correct the archive, \
+                     or remove that file",
                     file.display()
                 );
                 Ok(name)

@@ -2,6 +2,7 @@
 //! each may be the next leader.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +34,31 @@ struct Supervisor {
     stop_archiver: Shutdown,
     /// Applied indexes that are not archived yet, each with the time at which it was first seen.
     pending: VecDeque<(u64, Instant)>,
-    /// The group and the archive in [`COPY_FILE`].
-    copy: Option<(Uuid, String)>,
+    copy: CopyRecord,
+}
+
+/// The content of [`COPY_FILE`].
+#[derive(Debug, PartialEq, Eq)]
+enum CopyRecord {
+    Absent,
+    /// This group was not restored from this archive.
+    Of(Uuid, String),
+    /// The file may name any group and archive.
+    Unreadable,
+}
+
+impl CopyRecord {
+    fn read(data_dir: &Path) -> Self {
+        let file = data_dir.join(COPY_FILE);
+        match std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Ok((group, place)) => Self::Of(group, place),
+            Err(error) if error.kind() == ErrorKind::NotFound => Self::Absent,
+            Err(error) => {
+                tracing::warn!(file = %file.display(), %error, "cannot read the file, so this group counts as a copy");
+                Self::Unreadable
+            }
+        }
+    }
 }
 
 impl ContinuousTask {
@@ -43,9 +67,8 @@ impl ContinuousTask {
         files: Option<Arc<dyn ContentSource>>,
         status: watch::Sender<Option<ContinuousStatus>>,
     ) -> Self {
-        let stored = std::fs::read(live.own().data_dir.join(COPY_FILE)).unwrap_or_default();
         let supervisor = Supervisor {
-            copy: serde_json::from_slice(&stored).ok(),
+            copy: CopyRecord::read(&live.own().data_dir),
             live,
             files,
             status,
@@ -122,20 +145,22 @@ impl Supervisor {
         let Some(options) = &self.options else {
             return false;
         };
-        let (own, current) = (self.live.own(), Some((group, options.archive.place.clone())));
+        let (own, place) = (self.live.own(), &options.archive.place);
+        let current = CopyRecord::Of(group, place.clone());
         if self.copy != current && is_restored_elsewhere(&own, options) {
             let (file, text) = (
                 own.data_dir.join(COPY_FILE),
-                serde_json::json!(current).to_string(),
+                serde_json::json!([group, place]).to_string(),
             );
             tokio::task::spawn_blocking(move || {
                 if let Err(error) = base::small_file::replace(&file, text.as_bytes(), Fsync::Yes) {
                     tracing::warn!(%error, "cannot record that this group may be a copy: keep the restore options");
                 }
             });
-            self.copy.clone_from(&current);
+            self.copy = current;
+            return true;
         }
-        self.copy == current
+        self.copy == current || self.copy == CopyRecord::Unreadable
     }
 
     /// Whether this leader has the newest configuration. A base backup from before the first would lack the access rules.
@@ -204,3 +229,23 @@ const COPY_FILE: &str = "restored-elsewhere.json";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Later samples join the last one, which can only overstate the lag.
 const SAMPLES_MAX: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_record_of_a_copy_does_not_count_as_absent() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(CopyRecord::read(dir.path()), CopyRecord::Absent);
+        let whole = format!(r#"["{}","/backups"]"#, Uuid::max());
+        for (text, expected) in [
+            (&whole[..], CopyRecord::Of(Uuid::max(), "/backups".to_owned())),
+            (&whole[..9], CopyRecord::Unreadable),
+            ("", CopyRecord::Unreadable),
+        ] {
+            std::fs::write(dir.path().join(COPY_FILE), text).unwrap();
+            assert_eq!(CopyRecord::read(dir.path()), expected);
+        }
+    }
+}

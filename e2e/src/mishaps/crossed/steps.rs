@@ -39,7 +39,7 @@ pub enum Step {
     StalledQuorum,
     /// The group is restored from a new backup, on machines whose files lack the access rules and the source.
     Restore,
-    /// All disks are lost, and such machines restore the group from its continuous backup.
+    /// All disks are lost, and machines whose files lack the rules restore the group from its continuous backup.
     Replay,
     /// The archive of the continuous backup is unmounted.
     ArchiveAway,
