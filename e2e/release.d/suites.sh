@@ -58,6 +58,7 @@ install_release_tools() {
     command -v ip >/dev/null || missing+=(iproute2)
     command -v readelf >/dev/null || missing+=(binutils)
     [[ -d /usr/share/ca-certificates/mozilla ]] || missing+=(ca-certificates)
+    [[ -f /usr/lib/ipxe/undionly.kpxe ]] || missing+=(ipxe)
     ((${#missing[@]} == 0)) || install_packages "${missing[@]}"
     mkdir -p "$tools"
     export PATH=$PATH:$tools
