@@ -54,7 +54,11 @@ lints() {
     section "lints"
     cargo clippy "${all_tests[@]}" --all-targets -- -D warnings
     section "documentation"
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
+    # Rustdoc reuses the crates that clippy has just checked: `cargo clippy` sets the same two variables, and `--examples`
+    # adds the features of the dev-dependencies. If either differs, cargo only takes minutes longer.
+    # `simulation` is empty in this build, and its library and its binary would write the same page.
+    RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver CLIPPY_ARGS=$(printf '%s__CLIPPY_HACKERY__' -D warnings) \
+        RUSTDOCFLAGS="-D warnings" cargo doc "${all_tests[@]}" --exclude simulation --lib --bins --examples --no-deps --quiet
 }
 
 # A build of its own: these flags give tokio a seed, and the crates their seams.
