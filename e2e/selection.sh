@@ -7,7 +7,7 @@
 all_tests=(--locked --workspace --features e2e/end-to-end)
 
 # The same seeds in each run, so that a failure comes from a change. `e2e/run simulation` draws others.
-first_seed=1000 gate_seeds=10 all_seeds=50
+fixed_seeds=(--seed 1000 --seeds 50)
 
 # named PREFIX...: the filterset of the tests whose names have one of these prefixes.
 named() {

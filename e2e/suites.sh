@@ -61,14 +61,6 @@ lints() {
         RUSTDOCFLAGS="-D warnings" cargo doc "${all_tests[@]}" --exclude simulation --lib --bins --examples --no-deps --quiet
 }
 
-# A build of its own: these flags give tokio a seed, and the crates their seams.
-simulation() {
-    local rustflags="--cfg simulation --cfg tokio_unstable"
-    RUSTFLAGS=$rustflags cargo build --locked --quiet --profile simulation -p simulation \
-        --target-dir "$CARGO_TARGET_DIR/simulation"
-    "$CARGO_TARGET_DIR/simulation/simulation/simulation" "$@"
-}
-
 # end_to_end FILTERSET [FILTER]
 end_to_end() {
     section "etcd and its clients"
