@@ -110,7 +110,7 @@ use_cluster() {
 image_files=()
 make_images() {
     section "images"
-    local place=$CARGO_TARGET_DIR/images programs=$CARGO_TARGET_DIR/$built_profile applet links=()
+    local place=$CARGO_TARGET_DIR/images programs=$CARGO_TARGET_DIR/${built_profile:-release} applet links=()
     for applet in sh sleep stat sha256sum cat ls nslookup; do
         links+=("busybox->/bin/$applet")
     done
