@@ -14,7 +14,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::support::{Group, VALUE_BYTES_MAX, connect};
+use crate::support::{Group, VALUE_BYTES_MAX, connect, patient};
 
 /// A raw HTTP/1.1 response: the status, the headers by lowercase name, and the body.
 struct Raw {
@@ -26,6 +26,7 @@ struct Raw {
 /// Sends a request, and reads until the member closes the connection.
 async fn ask(group: &Group, method: &str, path: &str) -> Raw {
     let mut stream = connect(group.address(0)).await;
+    let path = patient(path);
     let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
@@ -111,7 +112,7 @@ where
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
     let request = Request::builder()
         .method(method)
-        .uri(format!("http://{}{path}", group.address(0)))
+        .uri(format!("http://{}{}", group.address(0), patient(path)))
         .body(body)
         .unwrap();
     let answered = async {

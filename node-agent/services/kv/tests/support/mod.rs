@@ -446,7 +446,7 @@ impl Group {
 
 /// The path, with a long timeout if the request names none: on a busy machine the service's own second is too
 /// short.
-fn patient(path: &str) -> String {
+pub(crate) fn patient(path: &str) -> String {
     let says_so = ["timeoutMs=", "blocking=", "consistent=false"];
     if !path.starts_with("/v1/") || says_so.iter().any(|term| path.contains(term)) {
         return path.to_owned();
