@@ -198,13 +198,15 @@ impl Group {
 async fn at_the_leader<T>(members: &[Member], step: impl AsyncFn(&Node) -> Result<T, MembershipError>) -> T {
     within("a step of membership", async {
         loop {
-            for member in members {
+            // A follower that lags would refuse to promote a learner that it does not know yet.
+            for member in members.iter().filter(|member| member.leads()) {
                 match step(&member.node).await {
                     Ok(done) => return done,
-                    Err(MembershipError::NotLeader { .. }) => tokio::task::yield_now().await,
+                    Err(MembershipError::NotLeader { .. }) => {}
                     Err(error) => panic!("{error}"),
                 }
             }
+            tokio::task::yield_now().await;
         }
     })
     .await
