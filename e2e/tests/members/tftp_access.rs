@@ -1,9 +1,11 @@
 //! If the access rules deny a client a file, it cannot get that file by any other route.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use e2e::raw::RawClient;
 use e2e::{Group, GroupOptions};
+use operator_api::admin::FILTERED_HEADER;
 use serde_json::json;
 
 /// The status and the body of a request without a token.
@@ -179,4 +181,48 @@ fn admin_port_applies_the_rules_to_the_callers_address() {
     export.args(["files", "--admin", &format!("127.0.0.1:{admin}"), "export"]);
     let said = export.arg(group.scratch().join("out")).output().unwrap().stderr;
     assert!(String::from_utf8(said).unwrap().contains("nothing is exported"));
+}
+
+#[test]
+fn reads_without_a_token_stay_complete_while_the_configuration_changes() {
+    // More than one page of the list.
+    const FILES: usize = 600;
+    let group = one_member(json!({})).unwrap();
+    let (root, options) = (group.scratch().join("root"), group.scratch().join("next.json"));
+    std::fs::create_dir(&root).unwrap();
+    for number in 0..FILES {
+        std::fs::write(root.join(number.to_string()), "bytes").unwrap();
+    }
+    group
+        .succeed(&["files", "import", root.to_str().unwrap()])
+        .unwrap();
+    let address = format!("127.0.0.1:{}", group.admin_port(0));
+    let is_over = AtomicBool::new(false);
+    let read = async || {
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let get = async |path| {
+            let response = client.get(format!("http://{address}{path}")).send().await;
+            let response = response.unwrap().error_for_status().unwrap();
+            assert!(!response.headers().contains_key(FILTERED_HEADER));
+            response.text().await.unwrap()
+        };
+        while !is_over.load(Ordering::Relaxed) {
+            assert_eq!(get("/v1/files").await.matches("\"path\"").count(), FILES);
+            assert_eq!(get("/v1/files/7").await, "bytes");
+        }
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| runtime.block_on(read()));
+        }
+        let applied = (0..20).try_for_each(|round| {
+            let next = json!({"service": {"kind": "tftp", "uploads": [{"prefix": format!("{round}/")}]}});
+            std::fs::write(&options, next.to_string())?;
+            let apply = ["config", "apply", "--yes", &options.display().to_string()];
+            group.succeed(&apply).map(drop)
+        });
+        is_over.store(true, Ordering::Relaxed);
+        applied.unwrap();
+    });
 }

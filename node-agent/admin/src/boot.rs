@@ -66,12 +66,16 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 
 impl Admin {
     /// With access rules, the inventory needs the token: it names files that only some clients may know of.
-    fn inventory(&self, reader: Reader) -> Result<&dyn BootInventory, ErrorResponse> {
-        if self.restricted(reader).is_some() {
+    async fn inventory_for(&self, reader: Reader) -> Result<&dyn BootInventory, ErrorResponse> {
+        if self.view(reader).await?.is_restricted() {
             return Err(needs_token(
                 "the group has access rules, so the list of its devices and profiles",
             ));
         }
+        self.inventory()
+    }
+
+    fn inventory(&self) -> Result<&dyn BootInventory, ErrorResponse> {
         self.files()?
             .boot()
             .ok_or_else(|| not_found("this service has no boot devices".to_owned()))
@@ -83,7 +87,11 @@ impl Admin {
         query: BootDevicesQuery,
         accepts_stale: bool,
     ) -> Result<Vec<BootDevice>, ErrorResponse> {
-        let devices = self.inventory(reader)?.devices(query, accepts_stale).await;
+        let devices = self
+            .inventory_for(reader)
+            .await?
+            .devices(query, accepts_stale)
+            .await;
         let devices = devices.map_err(|error| self.file_refusal(error))?;
         Ok(devices.into_iter().map(|device| shown(device, reader)).collect())
     }
@@ -125,7 +133,8 @@ async fn device(
     Path(name): Path<String>,
 ) -> Result<Json<BootDevice>, ErrorResponse> {
     let found = admin
-        .inventory(reader)?
+        .inventory_for(reader)
+        .await?
         .device(name.clone(), accepts_stale(&headers))
         .await;
     let found = found.map_err(|error| admin.file_refusal(error))?;
@@ -148,7 +157,7 @@ async fn edit(
         let error = format!("a request may have at most {PAGE_DEVICES_MAX} edits");
         return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, error));
     }
-    let edited = admin.inventory(Reader::Authorized)?.edit(edits).await;
+    let edited = admin.inventory()?.edit(edits).await;
     edited.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
@@ -157,7 +166,11 @@ async fn profiles(
     reader: Reader,
     headers: HeaderMap,
 ) -> Result<Json<BootProfiles>, ErrorResponse> {
-    let profiles = admin.inventory(reader)?.profiles(accepts_stale(&headers)).await;
+    let profiles = admin
+        .inventory_for(reader)
+        .await?
+        .profiles(accepts_stale(&headers))
+        .await;
     profiles.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
@@ -168,7 +181,8 @@ async fn profile(
     Path(name): Path<String>,
 ) -> Result<Json<BootProfile>, ErrorResponse> {
     let found = admin
-        .inventory(reader)?
+        .inventory_for(reader)
+        .await?
         .profile(name.clone(), accepts_stale(&headers))
         .await;
     let found = found.map_err(|error| admin.file_refusal(error))?;
@@ -186,10 +200,7 @@ async fn put_profile(
     Path(name): Path<String>,
     Body(profile): Body<BootProfile, REQUEST_BYTES_MAX>,
 ) -> Result<Json<ProfileStored>, ErrorResponse> {
-    let stored = admin
-        .inventory(Reader::Authorized)?
-        .put_profile(name, profile)
-        .await;
+    let stored = admin.inventory()?.put_profile(name, profile).await;
     stored.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
@@ -198,7 +209,7 @@ async fn remove_profile(
     _: Authorized,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ErrorResponse> {
-    let done = admin.inventory(Reader::Authorized)?.remove_profile(name).await;
+    let done = admin.inventory()?.remove_profile(name).await;
     done.map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
 }
@@ -209,10 +220,7 @@ async fn declare_device(
     Path(name): Path<String>,
     Body(device): Body<DeclaredDevice, REQUEST_BYTES_MAX>,
 ) -> Result<StatusCode, ErrorResponse> {
-    let done = admin
-        .inventory(Reader::Authorized)?
-        .declare_device(name, Some(device))
-        .await;
+    let done = admin.inventory()?.declare_device(name, Some(device)).await;
     done.map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
 }
@@ -222,10 +230,7 @@ async fn release_device(
     _: Authorized,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ErrorResponse> {
-    let done = admin
-        .inventory(Reader::Authorized)?
-        .declare_device(name, None)
-        .await;
+    let done = admin.inventory()?.declare_device(name, None).await;
     done.map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
 }
@@ -236,10 +241,7 @@ async fn declare_profile(
     Path(name): Path<String>,
     Body(profile): Body<DeclaredProfile, REQUEST_BYTES_MAX>,
 ) -> Result<Json<ProfileProgress>, ErrorResponse> {
-    let done = admin
-        .inventory(Reader::Authorized)?
-        .declare_profile(name, profile)
-        .await;
+    let done = admin.inventory()?.declare_profile(name, profile).await;
     done.map(Json).map_err(|error| admin.file_refusal(error))
 }
 
@@ -248,7 +250,7 @@ async fn release_profile(
     _: Authorized,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ErrorResponse> {
-    let done = admin.inventory(Reader::Authorized)?.release_profile(name).await;
+    let done = admin.inventory()?.release_profile(name).await;
     done.map(|()| StatusCode::NO_CONTENT)
         .map_err(|error| admin.file_refusal(error))
 }

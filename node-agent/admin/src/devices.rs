@@ -42,7 +42,7 @@ impl Admin {
                 format!("the {} service has no devices", self.service),
             )
         })?;
-        if self.restricted(reader).is_some() {
+        if self.view(reader).await?.is_restricted() {
             return Err(needs_token(
                 "the group has access rules, so the history of its devices",
             ));

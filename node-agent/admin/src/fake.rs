@@ -10,7 +10,7 @@ use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, Store
 use replication::{BackupHeader, MemberInfo};
 use serde_json::json;
 
-use super::files::{Author, ByteStream, FileError};
+use super::files::{Author, ByteStream, FileError, FileView};
 use super::*;
 
 /// A fake Raft node that leads or follows, and records the calls that it gets.
@@ -120,6 +120,7 @@ pub(crate) struct OneFile {
     content: Mutex<Option<Bytes>>,
     /// How many of the next responses are truncated.
     breaks: Mutex<u32>,
+    views: Mutex<std::vec::IntoIter<Result<FileView, FileError>>>,
 }
 
 impl OneFile {
@@ -152,11 +153,9 @@ impl FileStore for OneFile {
         let page = Vec::from_iter(after.is_none().then(|| info("boot/a b", 3)));
         Box::pin(async { self.check("").map(|()| page) })
     }
-    fn has_access_rules(&self) -> bool {
-        false
-    }
-    fn is_public(&self, path: &str, _: IpAddr) -> bool {
-        path != "secret"
+    fn view(&self, _: IpAddr) -> BoxFuture<'_, Result<FileView, FileError>> {
+        let next = self.views.lock().unwrap().next();
+        Box::pin(std::future::ready(next.unwrap_or(Ok(FileView::All))))
     }
     fn put(
         &self,
@@ -242,6 +241,8 @@ pub(crate) struct Setup {
     pub(crate) admin_address: String,
     /// How many file responses are truncated.
     pub(crate) breaks: u32,
+    /// The results of the first calls of [`FileStore::view`]. Later calls permit all files.
+    pub(crate) views: Vec<Result<FileView, FileError>>,
 }
 
 impl Setup {
@@ -285,6 +286,7 @@ impl Setup {
             token,
             admin_address: own_address.to_owned(),
             breaks: 0,
+            views: Vec::new(),
         }
     }
 
@@ -303,6 +305,7 @@ impl Setup {
             leads,
             content: Mutex::default(),
             breaks: Mutex::new(self.breaks),
+            views: Mutex::new(self.views.into_iter()),
         };
         let admin = Admin {
             service: ServiceKind::Tftp,

@@ -19,7 +19,6 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
-use serde_json::Value;
 
 use super::access::needs_token;
 pub use super::body::ByteStream;
@@ -28,6 +27,7 @@ use super::boot::BootInventory;
 pub use super::file_error::FileError;
 pub use super::file_query::Author;
 use super::file_query::{SourceQuery, author, source};
+pub use super::file_view::FileView;
 use super::trash::Trash;
 use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
 
@@ -39,11 +39,9 @@ pub trait FileStore: Send + Sync + 'static {
     /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
     /// Without `after` the read is linearizable; with it, even if empty, it uses this member's copy.
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
-    /// Whether any access rules are configured.
-    fn has_access_rules(&self) -> bool;
-    /// Whether `client` may learn about `path` without the token. That is so if the service would send `client` exactly
-    /// this file, or tell it that the file does not exist.
-    fn is_public(&self, path: &str, client: IpAddr) -> bool;
+    /// What `client` may see without the token. Waits up to 2 s for the access rules to be in force, and then fails with
+    /// [`FileError::Unavailable`].
+    fn view(&self, client: IpAddr) -> BoxFuture<'_, Result<FileView, FileError>>;
     /// Stores a file, replacing the one at that path. A sync source can replace only the files that it uploaded.
     /// `length` is the size that the client announced. A body that ends with an error changes nothing.
     fn put(
@@ -102,15 +100,16 @@ async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Resul
     }
     let first = admin.files()?.list(is_stale.then(String::new)).await;
     let first = first.map_err(|error| admin.file_refusal(error))?;
-    let is_filtered = admin.restricted(reader).is_some();
-    let items = stream::try_unfold((first, ""), move |(page, mut comma)| {
+    let view = admin.view(reader).await?;
+    let is_filtered = view.is_restricted();
+    let items = stream::try_unfold((first, view, ""), move |(page, view, mut comma)| {
         let admin = admin.clone();
         async move {
             let (Some(last), Some(files)) = (page.last(), &admin.files) else {
                 return Ok(None);
             };
             let mut json = Vec::new();
-            for file in page.iter().filter(|file| admin.shows(&file.path, reader)) {
+            for file in page.iter().filter(|file| view.shows(&file.path)) {
                 json.extend_from_slice(std::mem::replace(&mut comma, ",").as_bytes());
                 serde_json::to_writer(&mut json, file)?;
             }
@@ -121,7 +120,14 @@ async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Resul
                 .list(Some(last.path.clone()))
                 .await
                 .map_err(io::Error::other)?;
-            io::Result::Ok(Some((Bytes::from(json), (next, comma))))
+            // The page may have files that only newer rules protect. The headers are sent, so only an aborted body can
+            // tell the caller that the list is incomplete.
+            match admin.view(reader).await {
+                Ok(view) if is_filtered || !view.is_restricted() => {
+                    Ok(Some((Bytes::from(json), (next, view, comma))))
+                }
+                _ => Err(io::Error::other("the access rules changed during the listing")),
+            }
         }
     });
     let bracket = |text| stream::iter([Ok(Bytes::from_static(text))]);
@@ -142,10 +148,10 @@ async fn explain(
 ) -> Result<axum::Json<NamePreview>, ErrorResponse> {
     let Query(asked) =
         asked.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let (from, restricted) = (asked.from, admin.restricted(reader));
+    let (from, is_restricted) = (asked.from, admin.view(reader).await?.is_restricted());
     // A rendered file may hold passwords, and the rules may ask its clients for one.
-    let mut preview = admin.files()?.explain(asked, restricted.is_none()).await;
-    if let Some(client) = restricted {
+    let mut preview = admin.files()?.explain(asked, !is_restricted).await;
+    if is_restricted && let Reader::Anonymous(client) = reader {
         if from.to_canonical() != client {
             return Err(needs_token(&format!(
                 "a query for an address other than yours ({client})"
@@ -175,7 +181,7 @@ async fn read(
 ) -> Result<Response, ErrorResponse> {
     let found = admin.files()?.get(path.clone()).await;
     // Check access after the read, because the rules for a name depend on which files the member has.
-    if !admin.shows(&path, reader) {
+    if !admin.view(reader).await?.shows(&path) {
         return Err(needs_token(
             "the access rules deny your address this file, so reading it",
         ));
@@ -249,38 +255,6 @@ impl Admin {
                 format!("the {} service has no files", self.service),
             )
         })
-    }
-
-    /// Returns the caller's IP address if access rules limit what the caller may read; `None` if it may read
-    /// everything.
-    pub(super) fn restricted(&self, reader: Reader) -> Option<IpAddr> {
-        match reader {
-            Reader::Anonymous(client) if self.files.as_ref()?.has_access_rules() => Some(client),
-            _ => None,
-        }
-    }
-
-    fn shows(&self, path: &str, reader: Reader) -> bool {
-        match (reader, &self.files) {
-            (Reader::Anonymous(client), Some(files)) => files.is_public(path, client),
-            _ => true,
-        }
-    }
-
-    /// Redacts each `file` field of the service's status that names a file which the caller may not read.
-    pub(super) fn hide_files(&self, detail: &mut Value, reader: Reader) {
-        if let Some(Value::String(path)) = detail.get_mut("file")
-            && !self.shows(path, reader)
-        {
-            "(needs the token)".clone_into(path);
-        }
-        match detail {
-            Value::Array(rows) => rows.iter_mut().for_each(|row| self.hide_files(row, reader)),
-            Value::Object(fields) => fields
-                .values_mut()
-                .for_each(|field| self.hide_files(field, reader)),
-            _ => {}
-        }
     }
 
     pub(super) fn file_refusal(&self, error: FileError) -> ErrorResponse {

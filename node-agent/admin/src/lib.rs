@@ -15,6 +15,7 @@ pub mod devices;
 mod file_batch;
 mod file_error;
 mod file_query;
+mod file_view;
 pub mod files;
 pub mod hub;
 mod keys;
@@ -355,7 +356,7 @@ impl Admin {
     fn status_for(&self, reader: Reader) -> MemberStatus {
         let mut status = self.status();
         if let Some(detail) = &mut status.detail {
-            self.hide_files(&mut detail.service_detail, reader);
+            self.status_view(reader).redact(&mut detail.service_detail);
         }
         status
     }

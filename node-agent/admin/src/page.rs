@@ -2,8 +2,8 @@
 
 use axum::response::Response;
 use futures::future::BoxFuture;
-use operator_api::admin::boot::{BootDevicesQuery, Selection};
-use operator_api::admin::devices::DevicesQuery;
+use operator_api::admin::boot::{BootDevice, BootDevicesQuery, Selection};
+use operator_api::admin::devices::{Devices, DevicesQuery};
 use prometheus::proto::MetricFamily;
 use replication::{NodeStatus, RecentEntry};
 use status_page::{DEVICES_SHOWN, Page};
@@ -11,11 +11,26 @@ use status_page::{DEVICES_SHOWN, Page};
 use super::{Admin, Reader};
 
 pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Response {
+    let devices = devices(admin, reader).await;
+    let lacks_rules = admin
+        .config
+        .as_ref()
+        .is_some_and(|config| config.node().rules().is_err());
+    let is_restricted = lacks_rules || admin.status_view(reader).is_restricted();
+    page.response(admin.status_for(reader), devices, is_restricted)
+        .await
+}
+
+async fn devices(admin: &Admin, reader: Reader) -> Option<(Devices, Vec<BootDevice>)> {
+    // On a member without rules, the queries below would delay the page.
+    if admin.status_view(reader).is_restricted() {
+        return None;
+    }
     let query = DevicesQuery {
         limit: Some(DEVICES_SHOWN),
         ..DevicesQuery::default()
     };
-    let devices = admin.devices_for(reader, query).await.ok();
+    let devices = admin.devices_for(reader, query).await.ok()?;
     let mut boots = Vec::new();
     for only in [Selection::Recent, Selection::Waiting] {
         let query = BootDevicesQuery {
@@ -31,16 +46,7 @@ pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Resp
                 .take(DEVICES_SHOWN),
         );
     }
-    page.response(
-        admin.status_for(reader),
-        devices.map(|devices| (devices, boots)),
-        admin.restricted(reader).is_some()
-            || admin
-                .config
-                .as_ref()
-                .is_some_and(|config| config.node().rules().is_err()),
-    )
-    .await
+    Some((devices, boots))
 }
 
 impl status_page::Member for Admin {

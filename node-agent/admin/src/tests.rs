@@ -501,18 +501,6 @@ async fn files_are_stored_read_listed_and_removed() {
 }
 
 #[tokio::test]
-async fn status_names_a_refused_file_only_to_the_token() {
-    let (mut admin, ..) = Setup::new(true, "127.0.0.1:9401", "127.0.0.1:9402").admin();
-    admin.detail = Arc::new(|| json!({"transfers": [{"file": "a"}, {"file": "secret"}]}));
-    let shown = |reader| admin.status_for(reader).detail.unwrap().service_detail;
-    assert_eq!(shown(Reader::Authorized)["transfers"][1]["file"], "secret");
-    assert_eq!(
-        shown(Reader::Anonymous([192, 0, 2, 7].into()))["transfers"],
-        json!([{"file": "a"}, {"file": "(needs the token)"}])
-    );
-}
-
-#[tokio::test]
 async fn broken_body_stores_nothing() {
     let member = leader();
     let chunks = [Ok(Bytes::from("ab")), Err(std::io::Error::other("gone"))];

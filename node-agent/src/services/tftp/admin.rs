@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use admin_server::boot::BootInventory;
-use admin_server::files::{Author, Batch, ByteStream, FileError, FileStore};
+use admin_server::files::{Author, Batch, ByteStream, FileError, FileStore, FileView};
 use admin_server::trash::Trash;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -184,19 +184,20 @@ impl FileStore for Adapter {
         })
     }
 
-    fn has_access_rules(&self) -> bool {
-        self.replica.rules().is_err() || self.controls.settings().naming.has_access_rules()
-    }
-
-    fn is_public(&self, path: &str, client: IpAddr) -> bool {
-        let Ok(path) = FilePath::try_new(path) else {
-            // No file can have an invalid name, so there is nothing to hide.
-            return true;
-        };
-        self.replica.rules().is_ok()
-            && self
-                .replica
-                .local(|state| self.controls.settings().naming.is_public(state, &path, client))
+    fn view(&self, client: IpAddr) -> BoxFuture<'_, Result<FileView, FileError>> {
+        Box::pin(async move {
+            let rules = self.replica.await_rules().await;
+            rules.map_err(|why| FileError::Unavailable(why.to_string()))?;
+            let (naming, replica) = (self.controls.settings().naming.clone(), self.replica.clone());
+            if !naming.has_access_rules() {
+                return Ok(FileView::All);
+            }
+            Ok(FileView::Only(Box::new(move |path| {
+                // No file can have an invalid name, so there is nothing to hide.
+                let path = FilePath::try_new(path).ok();
+                path.is_none_or(|path| replica.local(|state| naming.is_public(state, &path, client)))
+            })))
+        })
     }
 
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
@@ -288,8 +289,6 @@ impl FileStore for Adapter {
             // The client may have picked this member because it was the leader a moment ago, so catch up before
             // reading.
             self.replica.caught_up().await;
-            // The caller checks the rules afterwards, and must not meet a change that is under way.
-            self.replica.await_rules().await.ok();
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
                 GetError::NotFound(_) if self.replica.is_joining() => {
                     FileError::Unavailable("this member does not have its group's data yet".to_owned())
