@@ -72,11 +72,7 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
         .reset_backoff([id])
         .await
         .map_err(|_| MembershipError::Stopping)?;
-    // The metrics lag slightly, and a learner is often promoted right after it was added. So query Raft's own state.
-    let is_known = running
-        .raft
-        .with_raft_state(move |state| state.membership_state.effective().get_node(&id).is_some());
-    if !is_known.await.map_err(|_| MembershipError::Stopping)? {
+    if recorded(running, id).await?.is_none() {
         return Err(MembershipError::Invalid(format!(
             "node {id} is not a member: add it as a learner first"
         )));
@@ -118,13 +114,23 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
     })
 }
 
+/// A member's name and addresses. Only the leader returns `None`, because a follower may lack the member's log entry.
+async fn recorded(running: &Running, id: NodeId) -> Step<Option<MemberNode>> {
+    // The metrics lag slightly, and a learner is often promoted right after it was added. So query Raft's own state.
+    let state = running.raft.with_raft_state(move |state| {
+        let node = state.membership_state.effective().get_node(&id).cloned();
+        (node, state.server_state == ServerState::Leader)
+    });
+    match state.await.map_err(|_| MembershipError::Stopping)? {
+        (None, false) => Err(not_leader(&running.raft.metrics().borrow_watched())),
+        (node, _) => Ok(node),
+    }
+}
+
 pub(crate) async fn record(member: &Arc<Member>, id: NodeId, node: MemberNode) -> Step<()> {
     take(member, move |member| async move {
         let running = running(&member)?;
-        let recorded = running
-            .raft
-            .with_raft_state(move |state| state.membership_state.effective().get_node(&id).cloned());
-        match recorded.await.map_err(|_| MembershipError::Stopping)? {
+        match recorded(running, id).await? {
             None => return Err(MembershipError::Invalid(format!("node {id} is not a member"))),
             Some(recorded) if recorded == node => return Ok(()),
             Some(_) => {}

@@ -421,6 +421,13 @@ async fn membership_refuses_what_makes_no_sense() {
         panic!("a follower changes no membership");
     };
     assert_eq!(address, leader.options.admin_advertise);
+    assert!(
+        matches!(
+            follower.node.promote(99).await,
+            Err(MembershipError::NotLeader { .. })
+        ),
+        "only the leader knows that a node is no member"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -198,7 +198,6 @@ impl Group {
 async fn at_the_leader<T>(members: &[Member], step: impl AsyncFn(&Node) -> Result<T, MembershipError>) -> T {
     within("a step of membership", async {
         loop {
-            // A follower that lags would refuse to promote a learner that it does not know yet.
             for member in members.iter().filter(|member| member.leads()) {
                 match step(&member.node).await {
                     Ok(done) => return done,
