@@ -55,15 +55,7 @@ impl ThroughMember {
             return Ok(*route);
         }
         let entry = self.status.get_or_try_init(|| self.entry.status()).await?;
-        // Behind a tunnel, the same address can belong to another group, which must get neither the token nor a command.
-        let direct = async {
-            let found = self.entry.at(address).status().await.map_err(drop)?;
-            let group = |status: &MemberStatus| status.detail.as_ref()?.group_id.clone();
-            let is_other = group(&found)
-                .zip(group(entry))
-                .is_some_and(|(one, other)| one != other);
-            if is_other { Err(()) } else { Ok(Route::Direct) }
-        };
+        let direct = self.probe_directly(address, entry);
         let relayed = async {
             tokio::time::sleep(DIRECT_HEAD_START).await;
             let path = ["v1", "members", address, "v1", "status"];
@@ -79,6 +71,16 @@ impl ThroughMember {
             .map_err(|()| self.no_route())?;
         self.routes.lock().await.insert(address.to_owned(), route);
         Ok(route)
+    }
+
+    async fn probe_directly(&self, address: &str, entry: &MemberStatus) -> Result<Route, ()> {
+        let found = self.entry.at(address).status().await.map_err(drop)?;
+        // Behind a tunnel, the same address can belong to another group, which must get neither the token nor a command.
+        let group = |status: &MemberStatus| status.detail.as_ref()?.group_id.clone();
+        let is_other = group(&found)
+            .zip(group(entry))
+            .is_some_and(|(one, other)| one != other);
+        if is_other { Err(()) } else { Ok(Route::Direct) }
     }
 
     fn no_route(&self) -> TransportError {
@@ -113,6 +115,17 @@ impl Transport for ThroughMember {
                 }
                 result => result,
             };
+            // The relay needs a token. It may have been chosen only because the member was restarting or slow.
+            if route == Route::Relayed
+                && result
+                    .as_ref()
+                    .is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED)
+                && let Some(entry) = self.status.get()
+                && let Ok(direct) = self.probe_directly(&address, entry).await
+            {
+                self.routes.lock().await.insert(address, direct);
+                return Err("it did not respond at first: retry".into());
+            }
             // A direct route stays, because `recover` gives its member another group ID.
             if result.is_err() && route == Route::Relayed {
                 self.routes.lock().await.remove(&address);

@@ -121,4 +121,20 @@ mod tests {
             assert_eq!(response.status(), expected, "{path}");
         }
     }
+
+    #[tokio::test]
+    async fn client_without_a_token_leaves_the_relay_when_the_leader_responds_again() {
+        let bind = async || server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let (entry, leader) = (bind().await, bind().await);
+        let [own, other] = [&entry, &leader].map(|listener| listener.local_addr().unwrap().to_string());
+        let [follows, leads] = [false, true].map(|leads| router(Setup::new(leads, &own, &other).admin().0));
+        let mut servers = JoinSet::from_iter([server::serve(entry, follows, None, Shutdown::new())]);
+        servers.spawn(async move {
+            drop(leader.accept().await);
+            server::serve(leader, leads, None, Shutdown::new()).await
+        });
+        let group = admin_client::leader::Leader::through(own, None, Duration::from_mins(1));
+        let listed = group.ask(|client, _| async move { client.files().await });
+        assert_eq!(listed.await.unwrap().0.len(), 1);
+    }
 }
