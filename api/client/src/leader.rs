@@ -136,18 +136,34 @@ impl Leader {
 
     /// The status of the leader, or of the member of [`Self::stale_at`].
     pub async fn status(&self) -> anyhow::Result<MemberStatus> {
+        self.ask(|client, _| async move { self.status_if_leading(&client).await })
+            .await
+    }
+
+    /// Like [`Self::ask`], for a route that every member serves from its own copy. After a restart, the members name their
+    /// former leader before it has applied its log, so this waits until the member leads.
+    pub async fn read<T, F>(&self, request: impl Fn(AdminClient) -> F) -> anyhow::Result<T>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let request = &request;
         self.ask(|client, _| async move {
-            let status = client.status().await?;
-            if status.leads() || self.is_stale() {
-                return Ok(status);
-            }
-            // This member has just lost leadership. The error triggers a new search for the leader.
-            Err(ClientError::NotLeader {
-                address: client.address().to_owned(),
-                leader: None,
-            })
+            self.status_if_leading(&client).await?;
+            request(client).await
         })
         .await
+    }
+
+    async fn status_if_leading(&self, client: &AdminClient) -> Result<MemberStatus, ClientError> {
+        let status = client.status().await?;
+        if status.leads() || self.is_stale() {
+            return Ok(status);
+        }
+        // The error triggers a new search for the leader.
+        Err(ClientError::NotLeader {
+            address: client.address().to_owned(),
+            leader: None,
+        })
     }
 
     /// Requests all members' statuses concurrently, and returns the leader's admin address.

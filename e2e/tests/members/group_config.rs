@@ -5,6 +5,7 @@ mod caches;
 mod closed;
 mod effects;
 mod probes;
+mod restart;
 mod stalls;
 mod store;
 

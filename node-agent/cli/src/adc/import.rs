@@ -181,7 +181,7 @@ async fn forbid_nicks(leader: &Leader, found: &mut Found, is_dry_run: bool) -> a
         return Ok(Vec::new());
     }
     let shown = leader
-        .ask(|client, _| async move { client.config(None).await })
+        .read(|client| async move { client.config(None).await })
         .await?;
     let listed = shown
         .config

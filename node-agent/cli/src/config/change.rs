@@ -127,7 +127,7 @@ fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
 }
 
 pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -> anyhow::Result<String> {
-    let (preview, merges) = group.ask(|client, _| preview(client, edit.clone())).await?;
+    let (preview, merges) = group.read(|client| preview(client, edit.clone())).await?;
     ensure!(
         merges || edit.writer == Writer::Apply && terms.try_for.is_none(),
         "`config edit` and --try need all members upgraded"
@@ -171,7 +171,7 @@ pub(super) async fn rollback(
     check: ServiceCheck,
 ) -> anyhow::Result<String> {
     let history = group
-        .ask(|client, _| async move { client.config_history().await })
+        .read(|client| async move { client.config_history().await })
         .await?;
     let current = history
         .last()

@@ -18,6 +18,8 @@ pub(super) async fn edit(
     terms: &Terms,
     check: ServiceCheck,
 ) -> anyhow::Result<String> {
+    // Until a member leads, all copies may be stale, and an edit of one would be refused.
+    group.status().await?;
     let (mut shown, _) = newest(group, None).await?;
     let kind = shown
         .config

@@ -53,7 +53,7 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
 /// Fails unless the group still has these access rules. A rule may have been removed together with its files.
 async fn expect_rules(leader: &Leader, mut rules: Vec<String>) -> anyhow::Result<()> {
     if !rules.is_empty() {
-        let shown = leader.ask(|client, _| async move { client.config(None).await });
+        let shown = leader.read(|client| async move { client.config(None).await });
         let current =
             member_config::restrictions(&shown.await.context("reading the group's access rules")?.config);
         rules.retain(|rule| !current.contains(rule));
