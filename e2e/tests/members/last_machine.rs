@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::clock::{DEADLINE, now};
-use e2e::data::{MIB, ensure_identical, random_bytes};
+use e2e::data::{MIB, ensure_identical, random_bytes, sha256};
 use e2e::firmware::{Firmware, Switch};
 use e2e::machines::Machines;
 use e2e::namespace::{ip, isolated};
@@ -38,11 +38,17 @@ fn one_machine_boots_the_site_and_yields_to_the_quorum() {
         // A member stores its commit index with the next entry, or when it has been idle for a moment.
         machines.put(1, "later", b"later")?;
         let committed = machines.status(machines.leader(&ALL, 3)?)?.commit_index;
-        eventually("machine 1 has all files", DEADLINE, || {
+        eventually("machine 1 lists all files", DEADLINE, || {
             let status = machines.status(1)?;
             ensure!(status.applied_index >= committed && status.detail.is_some_and(|detail| detail.ready));
             Ok(())
         })?;
+        // A ready member may still be fetching the newest content.
+        for file in std::fs::read_dir(&root)? {
+            let hash = sha256(&std::fs::read(file?.path())?);
+            let stored = machines.disk(1).join("tftp/content").join(&hash[..2]).join(&hash);
+            eventually("machine 1 has the content", DEADLINE, || Ok(stored.metadata()?))?;
+        }
         let switch = Switch::of_machines(VIRTUAL_IP, place.path())?;
 
         for number in ALL {
