@@ -198,14 +198,13 @@ impl Group {
 async fn at_the_leader<T>(members: &[Member], step: impl AsyncFn(&Node) -> Result<T, MembershipError>) -> T {
     within("a step of membership", async {
         loop {
-            for member in members.iter().filter(|member| member.leads()) {
+            for member in members {
                 match step(&member.node).await {
                     Ok(done) => return done,
-                    Err(MembershipError::NotLeader { .. }) => {}
+                    Err(MembershipError::NotLeader { .. }) => tokio::task::yield_now().await,
                     Err(error) => panic!("{error}"),
                 }
             }
-            tokio::task::yield_now().await;
         }
     })
     .await
