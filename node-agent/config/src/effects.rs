@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
+use crate::baseline::digests;
 use crate::writers::SOURCES;
 
 /// The options that decide who may read a file or a key. Edge caches inherit them.
 pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignoreCase", CLIENT_HOSTS];
 
 pub(super) const NAMES: &str = "service.names";
+const UPLOADS: &str = "service.uploads";
 const TOKENS: &str = "service.tokensFile";
 const USERS: &str = "service.usersFile";
 pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
@@ -97,6 +99,44 @@ pub fn effects(
     effects
 }
 
+/// Whether `option` in a member's `own` files would open what the group has closed between an `earlier` version and its
+/// `current` one. Files that only close more do not: they may be newer than a restored backup.
+pub(super) fn reopens(option: &str, own: &GroupConfig, current: &GroupConfig, earlier: &GroupConfig) -> bool {
+    let repeats = || digests(own).get(option) == digests(earlier).get(option);
+    match option {
+        TOKENS | USERS | CLIENT_HOSTS => {
+            let [own, current, earlier] = [own, current, earlier].map(|config| grants(config, option));
+            gone(own.iter(), current.iter()).any(|grant| earlier.contains(grant))
+        }
+        NAMES => gone(access_rules(current), access_rules(own)).next().is_some() && repeats(),
+        UPLOADS => gone(write_only(current), write_only(own)).next().is_some() && repeats(),
+        // Any line of a map file can change what a later line refuses.
+        MAP_FILE => repeats(),
+        _ => false,
+    }
+}
+
+/// The tokens, users or host names that `option` admits.
+fn grants(config: &GroupConfig, option: &str) -> Vec<Value> {
+    let text = config
+        .files
+        .get(option)
+        .map_or("", |text| text.trim_start_matches('\u{feff}'));
+    match option {
+        TOKENS => {
+            let file: Value = serde_json::from_str(text).unwrap_or_default();
+            file["tokens"].as_array().cloned().unwrap_or_default()
+        }
+        USERS => text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+            .map(Value::from)
+            .collect(),
+        _ => items(config, option).cloned().collect(),
+    }
+}
+
 /// An edge cache's own `names`, between two copies of the group's access rules. The first copy has the rules that the cache
 /// lacks. The second judges the names that the cache has rewritten.
 pub(super) fn guarded_names(own: &GroupConfig, group: &GroupConfig) -> Value {
@@ -142,7 +182,7 @@ fn access_rules(config: &GroupConfig) -> impl Iterator<Item = &Value> {
 }
 
 fn write_only(config: &GroupConfig) -> impl Iterator<Item = &Value> {
-    items(config, "service.uploads")
+    items(config, UPLOADS)
         .filter(|rule| rule["writeOnly"] == true)
         .map(|rule| &rule["prefix"])
 }
@@ -152,6 +192,51 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn outdated_files_reopen_access_and_newer_files_do_not() {
+        for option in [TOKENS, USERS, CLIENT_HOSTS, NAMES, UPLOADS] {
+            // A configuration under which these of the letters a, b and c are open.
+            let config = |open: &str| -> GroupConfig {
+                let closed = "abc".chars().filter(|name| !open.contains(*name));
+                let (value, text): (Value, Option<String>) = match option {
+                    TOKENS => (
+                        json!("file"),
+                        Some(json!({"tokens": Vec::from_iter(open.chars())}).to_string()),
+                    ),
+                    USERS => (
+                        json!("file"),
+                        Some(open.chars().flat_map(|name| [name, '\n']).collect()),
+                    ),
+                    NAMES => (
+                        closed
+                            .map(|name| json!({"pattern": name, "refuse": true}))
+                            .collect(),
+                        None,
+                    ),
+                    UPLOADS => (
+                        closed
+                            .map(|name| json!({"prefix": name, "writeOnly": true}))
+                            .collect(),
+                        None,
+                    ),
+                    _ => (open.chars().map(String::from).collect(), None),
+                };
+                let mut config = GroupConfig::default();
+                config.options.insert(option.to_owned(), value);
+                config.files.extend(text.map(|text| (option.to_owned(), text)));
+                config
+            };
+            for (earlier, current, own, expected) in [
+                ("ab", "a", "ab", true),
+                ("a", "ab", "a", false),
+                ("a", "b", "c", false),
+            ] {
+                let found = reopens(option, &config(own), &config(current), &config(earlier));
+                assert_eq!(found, expected, "{option}: {earlier}, {current}, {own}");
+            }
+        }
+    }
 
     #[test]
     fn rewrite_of_an_edge_cache_passes_a_rule_only_if_it_does_in_the_group() {

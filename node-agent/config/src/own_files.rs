@@ -11,7 +11,7 @@ use replication::NoRules;
 
 use crate::baseline::{self, Digests, OwnFiles};
 use crate::effective::{Part, stored_text};
-use crate::effects::restricts_access;
+use crate::effects::{reopens, restricts_access};
 use crate::live::LiveConfig;
 use crate::version::Version;
 use crate::writers::{SOURCES, Writers};
@@ -140,6 +140,13 @@ impl LiveConfig {
             let may_write =
                 writers.leave_to_files(&option) || writers.admit_files(&option) && base.contains_key(&option);
             if self.0.part == Part::Member && may_write {
+                if !base.contains_key(&option) && self.is_outdated(&option, &named, group) {
+                    problems.push(format!(
+                        "this machine's {option} is ignored, because it would open access that the group has closed: update \
+                         it from `quorate-agent config show`, or run `quorate-agent config apply` with the file"
+                    ));
+                    continue;
+                }
                 files.edited.copy(&option, &named);
                 files
                     .edits
@@ -167,6 +174,15 @@ impl LiveConfig {
         });
         files.baseline = Some(base);
         problems
+    }
+
+    /// Whether `option` in the `own` files [`reopens`] access, as on a machine that was rebuilt from an old image.
+    fn is_outdated(&self, option: &str, own: &GroupConfig, group: &GroupConfig) -> bool {
+        let history = self.node().config().borrow().versions().to_vec();
+        let mut earlier = history
+            .iter()
+            .filter_map(|version| self.open(version).ok()?.config);
+        group.options.contains_key(option) && earlier.any(|earlier| reopens(option, own, group, &earlier))
     }
 
     fn running_digests(&self, version: &Version) -> Option<Digests> {
