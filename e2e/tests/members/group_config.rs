@@ -6,6 +6,7 @@ mod closed;
 mod effects;
 mod probes;
 mod restart;
+mod restore;
 mod stalls;
 mod store;
 

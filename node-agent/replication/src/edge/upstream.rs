@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, join_all};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -77,6 +78,7 @@ struct LinkState {
     channels: Mutex<BTreeMap<ConnectionKey, Channel>>,
     /// The group whose files or keys the cache holds, if it is known.
     followed: Mutex<Option<Uuid>>,
+    accepted: Notify,
 }
 
 /// Identifies a connection by the index of its seed and its lane (class of traffic).
@@ -101,6 +103,7 @@ impl UpstreamLink {
             window,
             at: AtomicUsize::new(first),
             followed: Mutex::new(followed),
+            accepted: Notify::new(),
             is_per_stream: AtomicBool::default(),
             channels: Mutex::default(),
         }))
@@ -209,6 +212,7 @@ impl UpstreamLink {
     /// it.
     pub fn accept_group(&self, group: Option<Uuid>) {
         self.0.cache.health.well(FOLLOWED);
+        self.0.accepted.notify_one();
         let former = self.followed_group();
         let Some(group) = group.filter(|group| Some(*group) != former) else {
             return;
@@ -221,6 +225,11 @@ impl UpstreamLink {
             warn!(%error, "cannot record the followed group in followed.json; after a restart this edge cache may not \
                  notice that its upstream group was replaced");
         }
+    }
+
+    /// Resolves after a call of [`UpstreamLink::accept_group`], which shows that the group is reachable.
+    pub(crate) async fn accepted(&self) {
+        self.0.accepted.notified().await;
     }
 
     /// Raises an alarm because the seeds belong to an unrelated, empty group, and switches to the next seed. Returns

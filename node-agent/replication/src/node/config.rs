@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tracing::debug;
 
 use super::Node;
@@ -140,7 +140,8 @@ impl Node {
                 if began.elapsed() > WATCH_RETRY_MAX {
                     pause = WATCH_RETRY_MIN;
                 }
-                sleep(pause).await;
+                // New files wait for the configuration, so the backoff ends once the group responds.
+                timeout(pause, upstream.accepted()).await.ok();
                 (pause, attempt) = ((pause * 2).min(WATCH_RETRY_MAX), attempt.wrapping_add(1));
             }
         })

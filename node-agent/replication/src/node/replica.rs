@@ -12,6 +12,7 @@ use openraft::error::{LinearizableReadError, RaftError};
 use openraft::{Instant as _, LinearizerOption, ServerState};
 use tokio::sync::{mpsc, watch};
 
+use crate::contract::config::ExportTo;
 use crate::contract::errors::{MembershipError, ProposeError, ReadError};
 use crate::contract::features::Feature;
 use crate::contract::group::{Leadership, NodeId, Peer};
@@ -23,6 +24,7 @@ use crate::contract::rules::{NoRules, RulesInForce};
 use crate::contract::state::State;
 use crate::member::Member;
 use crate::member::commit::commit;
+use crate::member::rules::stamp;
 use crate::member::status::status;
 use crate::membership::transfer::transfer;
 use crate::node::volatile::VolatileTable;
@@ -203,6 +205,18 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn is_current(&self) -> bool {
         status(&self.member).leader.is_some()
+    }
+
+    /// The version and the Unix time in milliseconds of the newest configuration; `None` if edge caches get none. An edge
+    /// cache that has copied it returns the same.
+    #[must_use]
+    pub fn config_stamp(&self) -> Option<(u64, u64)> {
+        let newest = self.member.applied.config().borrow().newest().cloned()?;
+        let exported = self
+            .member
+            .exported(&newest, ExportTo::EdgeCache)
+            .unwrap_or(newest);
+        (exported.version > 0).then(|| stamp(Some(&exported)))
     }
 
     /// Time since a quorum last responded to this member as the leader, or since it last heard from a leader or started.

@@ -331,14 +331,15 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             () = self.inner.complete.notified() => return Ok(()),
             Ok(()) = sharing.changed() => return Ok(()),
         };
-        let (index, group) = match first {
-            Some(Ok(message)) => decode_listed(&message)?,
+        let head = match first {
+            Some(Ok(message)) => message,
             Some(Err(error)) => {
                 self.inner.link.turn();
                 return Err(error.to_string());
             }
             None => return Err("the response ended early".to_owned()),
         };
+        let (index, group, stamp) = decode_listed(&head)?;
         if self.is_behind(index) {
             sleep(RETRY_AFTER).await;
             return Ok(());
@@ -364,21 +365,24 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 return Err(self.inner.link.refuse_empty_group());
             }
         }
-        // The group withholds protected files from a cache without rules, which does not mean that they are gone.
-        if !knows_rules
-            && self
-                .inner
-                .list
-                .borrow()
-                .keys()
-                .any(|path| !list.contains_key(path))
-        {
-            self.inner.link.accept_group(group);
-            return Err("this edge cache removes no file until it has its group's rules".to_owned());
-        }
-        self.take_list(list, index, group);
+        self.inner.link.accept_group(group);
+        self.expect_rules(&list, knows_rules, stamp)?;
+        self.take_list(list, index);
         lock(&self.inner.cache).has_list |= heard.is_ok();
         heard
+    }
+
+    /// Fails if `list` must wait for the group's rules. `knew_rules` is whether this cache had rules at its request.
+    fn expect_rules(&self, list: &List, knew_rules: bool, stamp: &[u8]) -> Result<(), String> {
+        let known = &self.inner.list;
+        // The group withholds protected files from a cache without rules, which does not mean that they are gone.
+        if !knew_rules && known.borrow().keys().any(|path| !list.contains_key(path)) {
+            return Err("this edge cache removes no file until it has its group's rules".to_owned());
+        }
+        // Removals do not wait, because the awaited configuration may lack the rules of the removed files.
+        self.inner.files.expect_config(stamp).inspect_err(|_| {
+            known.send_modify(|known| Arc::make_mut(known).retain(|path, _| list.contains_key(path)));
+        })
     }
 
     fn list_request(&self, list: &List, parts: usize) -> Bytes {
@@ -403,10 +407,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             .sum()
     }
 
-    /// Accepts the file list of `group` as of its log index `index`.
-    fn take_list(&self, list: List, index: u64, group: Option<Uuid>) {
+    /// Accepts the group's file list as of its log index `index`.
+    fn take_list(&self, list: List, index: u64) {
         self.note_success();
-        self.inner.link.accept_group(group);
         self.inner.list.send_if_modified(|known| {
             let is_new = **known != list;
             if is_new {

@@ -25,6 +25,10 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn uuid(&self) -> Option<Uuid> {
         None
     }
+    /// See [`Replica::config_stamp`].
+    fn config_stamp(&self) -> Option<(u64, u64)> {
+        None
+    }
     /// The newest log format that all members are known to read; 0 if it is unknown.
     fn format(&self) -> u32 {
         0
@@ -67,6 +71,9 @@ impl Group for Replica<TftpState> {
     }
     fn uuid(&self) -> Option<Uuid> {
         Some(Uuid::from_u128(self.group())).filter(|group| !group.is_nil())
+    }
+    fn config_stamp(&self) -> Option<(u64, u64)> {
+        Self::config_stamp(self)
     }
     fn format(&self) -> u32 {
         self.group_format()

@@ -78,7 +78,7 @@ impl<G: Group> FilesOf<G> {
                 ))])
                 .boxed();
             }
-            let messages = std::iter::once(postcard::to_stdvec(&head))
+            let messages = std::iter::once(postcard::to_stdvec(&head).map(|head| self.stamped(head)))
                 .chain(records.into_iter().map(|record| postcard::to_stdvec(&record)));
             stream::iter(messages.map(|message| {
                 message
@@ -180,7 +180,9 @@ impl<G: Group> FilesOf<G> {
             .map_err(|error| error.to_string())?;
         let first = timeout(2 * LIST_WAIT, replies.next()).await.ok().flatten();
         let first = first.ok_or("no response")?.map_err(|error| error.to_string())?;
-        let head: Head = postcard::from_bytes(&first).map_err(|error| error.to_string())?;
+        let (head, stamp): (Head, _) =
+            postcard::take_from_bytes(&first).map_err(|error| error.to_string())?;
+        self.expect_config(stamp)?;
         // The file list decides which group is this cache's, and refuses an unrelated, empty one.
         let groups = link.followed_group().zip(head.cursor.group);
         if !groups.is_some_and(|(followed, group)| same_lineage(followed, group)) {

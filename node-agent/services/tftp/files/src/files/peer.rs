@@ -180,19 +180,18 @@ pub(super) fn encode_response(response: &ContentResponse) -> Bytes {
         .into()
 }
 
-fn encode_listed(index: u64, group: Option<Uuid>) -> Bytes {
+fn encode_listed(index: u64, group: Option<Uuid>) -> Vec<u8> {
     let group = group.as_ref().map_or(&[][..], |group| &group.as_bytes()[..]);
-    [&encode_response(&ContentResponse::Listed { index })[..], group]
-        .concat()
-        .into()
+    [&encode_response(&ContentResponse::Listed { index })[..], group].concat()
 }
 
-/// Decodes the log index and the group UUID from the first message of the response to `List`.
-pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), String> {
+/// Decodes the log index, the group UUID and the configuration's stamp from the head of the response to `List`.
+pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>, &[u8]), String> {
     match postcard::take_from_bytes(message) {
-        Ok((ContentResponse::Listed { index }, rest)) => {
-            Ok((index, rest.first_chunk().copied().map(Uuid::from_bytes)))
-        }
+        Ok((ContentResponse::Listed { index }, rest)) => Ok(match rest.split_first_chunk() {
+            Some((group, stamp)) => (index, Some(Uuid::from_bytes(*group)), stamp),
+            None => (index, None, rest),
+        }),
         Ok((other, _)) => Err(format!("unexpected response {other:?}")),
         Err(error) => Err(format!("response does not decode: {error}")),
     }
@@ -351,7 +350,7 @@ impl<G: Group> FilesOf<G> {
                     let part = postcard::to_stdvec(part);
                     part.map(Bytes::from).map_err(|error| AskError(error.to_string()))
                 });
-                let head = Ok(encode_listed(index, group.uuid()));
+                let head = Ok(self.stamped(encode_listed(index, group.uuid())).into());
                 return std::iter::once(head).chain(parts).collect();
             }
             while files_changed() == seen && !wait.is_elapsed() {

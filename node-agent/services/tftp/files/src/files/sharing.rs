@@ -1,6 +1,9 @@
 //! Decides which files a member withholds from edge caches.
 //!
 //! A cache without access rules appends the byte [`WITHOUT_RULES`] to its `List` request. Older members ignore it.
+//!
+//! The configuration reaches a cache apart from the data, and may arrive later. So a member appends the stamp of its
+//! configuration to the head of a file list or an inventory. Older caches ignore it.
 
 use std::fmt;
 
@@ -41,6 +44,23 @@ impl<G: Group> FilesOf<G> {
         match &*self.inner.sharing.borrow() {
             Some(sharing) if !sharing.has_rules => [&request[..], &[WITHOUT_RULES]].concat().into(),
             _ => request,
+        }
+    }
+
+    /// Appends the configuration's stamp to the `head` of a response. Call it after reading the data, so that the stamp is
+    /// not older.
+    pub(super) fn stamped(&self, head: Vec<u8>) -> Vec<u8> {
+        postcard::to_extend(&self.inner.group.config_stamp(), head)
+            .expect("serializing into a Vec cannot fail")
+    }
+
+    /// Fails if `stamp`, which [`Self::stamped`] has appended, names another configuration than this cache's.
+    pub(super) fn expect_config(&self, stamp: &[u8]) -> Result<(), String> {
+        match postcard::from_bytes(stamp) {
+            Ok(Some(stamp)) if Some(stamp) != self.inner.group.config_stamp() => {
+                Err("this edge cache copies nothing until it has its group's configuration".to_owned())
+            }
+            _ => Ok(()),
         }
     }
 

@@ -39,6 +39,7 @@ struct Net {
     asked: Mutex<Vec<NodeId>>,
     format: Mutex<u32>,
     lacks_rules: Mutex<bool>,
+    config_stamp: Mutex<Option<(u64, u64)>>,
 }
 
 struct Member {
@@ -79,6 +80,7 @@ impl Net {
             asked: Mutex::default(),
             format: Mutex::new(replication::LOG_FORMAT),
             lacks_rules: Mutex::default(),
+            config_stamp: Mutex::default(),
         })
     }
 
@@ -146,6 +148,9 @@ impl Group for TestGroup {
         let ended = ended.recv_timeout(DEADLOCK_AFTER);
         assert_eq!(ended, Ok(false), "the asker holds a lock on who leads");
         self.member().leadership.subscribe()
+    }
+    fn config_stamp(&self) -> Option<(u64, u64)> {
+        *lock(&self.net.config_stamp)
     }
     fn is_current(&self) -> bool {
         !*lock(&self.net.lacks_rules)

@@ -108,6 +108,28 @@ async fn each_byte_is_fetched_once_however_often_the_link_fails() {
 }
 
 #[tokio::test]
+async fn cache_with_another_configuration_removes_files_and_adds_none() {
+    let (group, link, edge) = connected().await;
+    let has = |name: &str| edge.net.members[&1].has(name).is_some();
+    // All files share one blob, so the cache could add `new` before it removes `old`.
+    for name in ["kept", "old"] {
+        group.put(name, b"same").await.unwrap();
+    }
+    let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
+    run_until(&cache, || has("old")).await;
+
+    *lock(&edge.net.config_stamp) = Some((2, 1000));
+    *lock(&group.net.config_stamp) = Some((2, 2000));
+    group.put("new", b"same").await.unwrap();
+    group.files[&1].remove(path("old")).await.unwrap();
+    run_until(&cache, || !has("old")).await;
+    assert!(has("kept") && !has("new"));
+
+    *lock(&edge.net.config_stamp) = Some((2, 2000));
+    run_until(&cache, || has("new")).await;
+}
+
+#[tokio::test]
 async fn cache_gets_no_file_that_it_must_not_serve() {
     for (has_rules, expected) in [(true, &["open", "refused"][..]), (false, &["open"])] {
         let (group, link, edge) = connected().await;
