@@ -115,7 +115,9 @@ async fn user_logs_in_at_an_edge_cache_and_is_known_there_at_once() {
     call(&group, "", "user/grant", json!({"user": "late", "role": "root"})).await;
     enable(&group).await;
     assert_eq!(login("wrong").await.json["message"], Error::AuthFailed.text());
-    let token = login("pw").await.json["token"].as_str().unwrap().to_owned();
+    let accepted = login("pw").await;
+    assert_eq!(accepted.status, 200, "{accepted:?}");
+    let token = accepted.json["token"].as_str().unwrap().to_owned();
     let queued = group
         .ask_as(&token, cache, "PUT", "/v1/kv/k?consistent=false", "v")
         .await;
