@@ -297,7 +297,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     async fn watch_list(&self) -> Infallible {
         let mut failures = 0_u32;
         loop {
-            let Err(why) = self.poll_list().await else {
+            let Err(why) = self.poll_list(failures > 0).await else {
                 failures = 0;
                 continue;
             };
@@ -311,14 +311,14 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     }
 
     /// Long-polls the upstream group for changes to the file list, and applies them.
-    async fn poll_list(&self) -> Result<(), String> {
+    async fn poll_list(&self, is_retry: bool) -> Result<(), String> {
         let mut list = List::clone(&self.inner.list.borrow());
         let parts = list::parts(list.len());
         let (mut sharing, knows_rules) = (
             self.inner.files.inner.sharing.subscribe(),
             self.inner.files.inner.group.is_current(),
         );
-        let request = self.list_request(&list, parts);
+        let request = self.list_request(&list, parts, is_retry);
         let asked = self
             .inner
             .link
@@ -385,12 +385,15 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         })
     }
 
-    fn list_request(&self, list: &List, parts: usize) -> Bytes {
+    fn list_request(&self, list: &List, parts: usize, is_retry: bool) -> Bytes {
         let mut known = list::digests(list, parts);
         if list.is_empty() && !lock(&self.inner.cache).has_connected {
             // Force an immediate response. If the upstream group is empty too, the first poll would otherwise wait a
             // minute.
             known.fill(NO_DIGEST);
+        } else if let Some(last) = known.last_mut().filter(|_| is_retry) {
+            // Only a response reveals a restored group, which may have the same files and other rules.
+            *last = NO_DIGEST;
         }
         let request = encode_request(&Request::List {
             prefixes: self.inner.options.prefixes.clone(),
