@@ -1,7 +1,7 @@
 //! Fetches the archived backup from which a new group is restored. Only the member that bootstraps the group fetches
 //! it, when the admin API or the seeds trigger the bootstrap.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -77,12 +77,8 @@ impl Archived {
             return Err(failed(why));
         }
         if download.task.is_empty() {
-            let place = &self.from.archive.place;
-            if self.must_exist && !place.contains("://") && matches!(Path::new(place).try_exists(), Ok(false))
-            {
-                return Err(failed(&format!(
-                    "the directory {place} does not exist: mount or create it"
-                )));
+            if self.must_exist {
+                backup::expect_directory(&self.from.archive.place).map_err(|why| failed(&why.to_string()))?;
             }
             let (from, to, file) = (self.from.clone(), self.to, self.file.clone());
             download.task.spawn(async move {
@@ -163,7 +159,7 @@ mod tests {
 
     use super::*;
 
-    fn archived(dir: &Path, optional: bool) -> Archived {
+    fn archived(dir: &std::path::Path, optional: bool) -> Archived {
         let archive = ArchiveConfig {
             place: dir.join("archive").display().to_string(),
             ..ArchiveConfig::default()

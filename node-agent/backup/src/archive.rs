@@ -136,6 +136,12 @@ impl Archive {
         })
     }
 
+    /// Like [`Self::open`], but fails for a missing directory, which would look like an empty archive.
+    pub(super) fn open_existing(config: &ArchiveConfig) -> anyhow::Result<Self> {
+        crate::expect_directory(&config.place)?;
+        Self::open(config)
+    }
+
     pub(super) fn place(&self) -> &str {
         &self.storage.place
     }

@@ -28,6 +28,16 @@ pub(super) async fn write_file(file: &Path, mut chunks: Chunks<'_>) -> io::Resul
     staged.commit(file, Fsync::IfSupported)
 }
 
+/// Fails if an archive's `place` is a directory that does not exist, such as one on a file system that is not mounted.
+/// A URL passes.
+pub fn expect_directory(place: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        place.contains("://") || !matches!(Path::new(place).try_exists(), Ok(false)),
+        "the directory {place} does not exist: mount or create it"
+    );
+    Ok(())
+}
+
 /// Removes a file durably. A file that does not exist counts as removed.
 #[expect(
     clippy::disallowed_methods,

@@ -51,7 +51,7 @@ impl Part {
             names.prefix.is_some(),
             "name a --prefix; an empty one selects everything"
         );
-        let archive = Archive::open(&from.archive)?;
+        let archive = Archive::open_existing(&from.archive)?;
         let (history, scratch) = (Catalog::read(&archive).await?.history(), &dir.join("backup"));
         let state = if let Some(to) = selection.target() {
             Recovery {
@@ -82,8 +82,13 @@ impl Part {
         crate::describe(self.state.replay.header())
     }
 
-    /// The names of the access rules at that moment.
-    pub fn access_rules(&self) -> Vec<String> {
+    /// The moment, in milliseconds since the Unix epoch.
+    pub fn unix_ms(&self) -> u64 {
+        self.state.replay.header().unix_ms
+    }
+
+    /// The access rules at that moment.
+    pub fn access_rules(&self) -> Vec<keys::Restriction> {
         crate::access_rules(self.state.replay.config())
     }
 

@@ -95,6 +95,11 @@ async fn record(args: &Args, is_complete: bool) -> anyhow::Result<()> {
 
 async fn execute(args: &Args) -> anyhow::Result<()> {
     if let Some(config) = args.archive.config() {
+        if args.list
+            && let Err(why) = backup::expect_directory(&config.place)
+        {
+            writeln!(output::stderr(), "quorate-agent: warning: {why}")?;
+        }
         return in_archive(args, &Archive::open(&config)?).await;
     }
     let file = args.file.as_ref().context("name a file, or an --archive")?;

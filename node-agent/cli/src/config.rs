@@ -89,14 +89,22 @@ enum Command {
 /// The exit code of `diff` when there are differences. 1 and 2 are taken by errors.
 const EXIT_DIFFERS: u8 = 3;
 
+/// Prints the warnings about a valid file, and returns the verdict.
+fn report_valid(file: &Path, document: &document::Document) -> anyhow::Result<String> {
+    warn(&document.warnings)?;
+    if let Some(option) = document.config.options.get("continuousBackup")
+        && let Some(Err(why)) = option["archive"]["place"].as_str().map(backup::expect_directory)
+    {
+        warn(&[format!("continuousBackup: on this machine, {why}")])?;
+    }
+    Ok(format!("{} is valid\n", file.display()))
+}
+
 /// Runs the command. `check` validates a configuration as its service would.
 pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     let text = match &args.command {
-        Command::Check { file } => {
-            warn(&document::check(file, args.target.service, check)?.warnings)?;
-            format!("{} is valid\n", file.display())
-        }
+        Command::Check { file } => report_valid(file, &document::check(file, args.target.service, check)?)?,
         Command::Show { version, file } => {
             let group = args.group().await?;
             warn_without_leader(&group).await?;

@@ -1,7 +1,6 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
-use std::collections::BTreeSet;
-
+use keys::{RefusedClients, Restriction};
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use serde_json::Value;
 
@@ -41,16 +40,46 @@ pub(super) fn restricts_access(config: &GroupConfig) -> bool {
     !restrictions(config).is_empty()
 }
 
-/// Names each option and rule that keeps some clients from some data. Backups store these texts, so they must not change.
-pub fn restrictions(config: &GroupConfig) -> BTreeSet<String> {
+/// Each option and rule that keeps some clients from some data. Backups store the names, so they must not change.
+pub fn restrictions(config: &GroupConfig) -> Vec<Restriction> {
     let options = [TOKENS, REGISTERED_ONLY, MAP_FILE, CLIENT_HOSTS]
         .into_iter()
         .filter(|option| config.options.contains_key(*option));
+    let texts = |list: &Value| list.as_array().into_iter().flatten().map(text).collect();
+    let rules = access_rules(config).map(|rule| Restriction {
+        name: format!("the access rule for `{}`", text(&rule["pattern"])),
+        clients: Some(RefusedClients {
+            from: texts(&rule["from"]),
+            except: if rule["refuse"] == true {
+                Vec::new()
+            } else {
+                texts(&rule["users"])
+            },
+        }),
+    });
     options
         .map(|option| format!("`{option}`"))
-        .chain(access_rules(config).map(|rule| format!("the access rule for `{}`", text(&rule["pattern"]))))
         .chain(write_only(config).map(|prefix| format!("the write-only prefix `{}`", text(prefix))))
+        .chain(refusing_lines(config).map(|line| format!("the map file's line `{line}`")))
+        .map(Restriction::named)
+        .chain(rules)
         .collect()
+}
+
+/// The flags and the pattern of each line of the map file that aborts a request.
+fn refusing_lines(config: &GroupConfig) -> impl Iterator<Item = String> {
+    file_text(config, MAP_FILE).lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let (flags, pattern) = (words.next()?, words.next()?);
+        (flags.contains('a') && !flags.contains('#')).then(|| base::printable(&format!("{flags} {pattern}")))
+    })
+}
+
+fn file_text<'a>(config: &'a GroupConfig, option: &str) -> &'a str {
+    config
+        .files
+        .get(option)
+        .map_or("", |text| text.trim_start_matches('\u{feff}'))
 }
 
 fn text(value: &Value) -> String {
@@ -82,6 +111,13 @@ pub fn effects(
             text(&rule["pattern"])
         ));
     }
+    if next.files.contains_key(MAP_FILE) {
+        effects.extend(
+            lost_rules(MAP_FILE, current, next)
+                .iter()
+                .map(|line| format!("removes {line}")),
+        );
+    }
     for prefix in gone(write_only(current), write_only(next)) {
         effects.push(format!(
             "lets clients read the write-only files under `{}`",
@@ -99,29 +135,50 @@ pub fn effects(
     effects
 }
 
-/// Whether `option` in a member's `own` files would open what the group has closed between an `earlier` version and its
-/// `current` one. Files that only close more do not: they may be newer than a restored backup.
+/// Whether `option` in a member's `own` files would weaken a rule of the group's `current` version, or admit someone whom only
+/// an `earlier` one admitted. Files that only close more do not: they may be newer than a restored backup.
 pub(super) fn reopens(option: &str, own: &GroupConfig, current: &GroupConfig, earlier: &GroupConfig) -> bool {
-    let repeats = || digests(own).get(option) == digests(earlier).get(option);
     match option {
         TOKENS | USERS | CLIENT_HOSTS => {
             let [own, current, earlier] = [own, current, earlier].map(|config| grants(config, option));
             gone(own.iter(), current.iter()).any(|grant| earlier.contains(grant))
         }
-        NAMES => gone(access_rules(current), access_rules(own)).next().is_some() && repeats(),
-        UPLOADS => gone(write_only(current), write_only(own)).next().is_some() && repeats(),
+        NAMES | UPLOADS => !lost_rules(option, current, own).is_empty(),
         // Any line of a map file can change what a later line refuses.
-        MAP_FILE => repeats(),
+        MAP_FILE => {
+            digests(own).get(option) == digests(earlier).get(option)
+                || !lost_rules(option, current, own).is_empty()
+        }
         _ => false,
     }
 }
 
+/// The rules in `option` of `former` that `next` lacks or weakens.
+pub(super) fn lost_rules(option: &str, former: &GroupConfig, next: &GroupConfig) -> Vec<Restriction> {
+    let [former, next] = [former, next].map(|config| {
+        let mut only = GroupConfig::default();
+        only.copy(option, config);
+        restrictions(&only)
+    });
+    Restriction::lost(former, &next)
+}
+
+/// The options in which `next` admits tokens, users or host names that `former` does not.
+pub(super) fn further_grants(former: &GroupConfig, next: &GroupConfig) -> Vec<&'static str> {
+    let admits_more = |option: &&str| {
+        gone(grants(next, option).iter(), grants(former, option).iter())
+            .next()
+            .is_some()
+    };
+    [TOKENS, USERS, CLIENT_HOSTS]
+        .into_iter()
+        .filter(admits_more)
+        .collect()
+}
+
 /// The tokens, users or host names that `option` admits.
 fn grants(config: &GroupConfig, option: &str) -> Vec<Value> {
-    let text = config
-        .files
-        .get(option)
-        .map_or("", |text| text.trim_start_matches('\u{feff}'));
+    let text = file_text(config, option);
     match option {
         TOKENS => {
             let file: Value = serde_json::from_str(text).unwrap_or_default();
@@ -194,6 +251,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn map_file_loses_a_restriction_only_with_a_refusing_line() {
+        let of = |text: &str| {
+            let mut config = GroupConfig::default();
+            config.store(MAP_FILE, text.to_owned());
+            config
+        };
+        let former = of("\u{feff}ai ^key no\r\n#a old\r\na ^pin\r\nr a b\r\n");
+        assert_eq!(
+            effects(&former, &of("ai\t^key\n"), &|_| None),
+            ["removes the map file's line `a ^pin`"]
+        );
+    }
+
+    #[test]
     fn outdated_files_reopen_access_and_newer_files_do_not() {
         for option in [TOKENS, USERS, CLIENT_HOSTS, NAMES, UPLOADS] {
             // A configuration under which these of the letters a, b and c are open.
@@ -230,7 +301,7 @@ mod tests {
             for (earlier, current, own, expected) in [
                 ("ab", "a", "ab", true),
                 ("a", "ab", "a", false),
-                ("a", "b", "c", false),
+                ("a", "b", "c", [NAMES, UPLOADS].contains(&option)),
             ] {
                 let found = reopens(option, &config(own), &config(current), &config(earlier));
                 assert_eq!(found, expected, "{option}: {earlier}, {current}, {own}");

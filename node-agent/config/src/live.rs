@@ -20,7 +20,7 @@ use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
 use super::effects::CLIENT_HOSTS;
-use super::restore::{export, keeps_config};
+use super::restore::{ConfigSource, config_source, export};
 use super::startup::Hints;
 use super::version::Version;
 
@@ -88,6 +88,8 @@ pub(super) struct State {
     awaits_edits: bool,
     /// Whether it has started without data.
     is_new: bool,
+    /// Set on the member that has restored a backup with a configuration.
+    config_source: Option<ConfigSource>,
     /// Whether this is a store's edge cache whose rules decide about client certificates.
     checks_certificates: bool,
     is_reloaded: bool,
@@ -142,8 +144,11 @@ impl LiveConfig {
         node.export_config_with(Arc::new(move |bytes, to| {
             export(&keys, bytes, to).map(Into::into)
         }));
+        let state = live.0.state.clone();
         node.restore_config_if(Arc::new(move |newest| {
-            keeps_config(newest, &setup.keys, &setup.own, setup.restores_config)
+            let source = config_source(newest, &setup.keys, &setup.own, setup.restores_config)?;
+            state.send_modify(|state| state.config_source = Some(source));
+            Ok(source == ConfigSource::Backup)
         }));
         live
     }
@@ -151,6 +156,17 @@ impl LiveConfig {
     /// Sets how the effects of a change count the files of a source. Only the first call has an effect.
     pub fn count_files_with(&self, count: impl Fn(&str) -> usize + Send + Sync + 'static) {
         self.0.files_of.get_or_init(|| Box::new(count));
+    }
+
+    /// Whether this is a member on a machine that has started without data.
+    pub fn is_new(&self) -> bool {
+        self.0.state.borrow().is_new
+    }
+
+    /// Whether a restore has found the backup's access rules in this member's files. They must become the first version,
+    /// because other members' files may lack them.
+    pub fn has_checked_files(&self) -> bool {
+        self.0.state.borrow().config_source == Some(ConfigSource::CheckedFiles)
     }
 
     /// Lets the member serve although the edits in its file are not committed.
@@ -257,7 +273,7 @@ impl LiveConfig {
             }
             if self.0.state.borrow().awaits_edits {
                 self.compare_own_files();
-                if self.has_urgent_edits() || self.0.state.borrow().is_new && !self.is_of_group() {
+                if self.has_urgent_edits() || self.is_new() && !self.is_of_group() {
                     return false;
                 }
                 // A member that was killed may not know yet that the first version is committed.

@@ -37,12 +37,14 @@ impl LiveConfig {
         self.0.state.borrow().own_files.stale.clone()
     }
 
-    /// Whether a starting member should wait for its edits: they restrict access, or need no other member's consent.
+    /// Whether a starting member should wait for its edits: they restrict access, need no other member's consent, or
+    /// may adapt a restored group to its new site.
     pub(super) fn has_urgent_edits(&self) -> bool {
-        let decides_alone =
-            self.own().deployment() == Deployment::Local || self.node().status().members.len() <= 1;
+        let awaits_all = self.is_new()
+            || self.own().deployment() == Deployment::Local
+            || self.node().status().members.len() <= 1;
         let files = &self.0.state.borrow().own_files;
-        restricts_access(&files.edited) || decides_alone && !files.edits.is_empty()
+        restricts_access(&files.edited) || awaits_all && !files.edits.is_empty()
     }
 
     /// Whether an option such as `tokensFile` has just been added. If that file is unusable, a start from the stored
@@ -226,7 +228,7 @@ impl LiveConfig {
 }
 
 /// The group's options in a member's file, and those whose files cannot be read.
-fn read(own: &MemberConfig) -> (GroupConfig, Vec<(&'static str, anyhow::Error)>) {
+pub(super) fn read(own: &MemberConfig) -> (GroupConfig, Vec<(&'static str, anyhow::Error)>) {
     let (mut named, mut unreadable) = (GroupConfig::of_member(own, false), Vec::new());
     for (option, path) in named.clone().file_options() {
         match stored_text(option, &Path::new(path).into()) {

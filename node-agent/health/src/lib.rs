@@ -151,20 +151,20 @@ impl Monitor {
     }
 
     /// Whether this member and those that `agree` are most of the members. Witnesses do not count. `agree` gets a
-    /// member's report and the edits in its files.
-    pub fn has_majority(&self, agree: impl Fn(&MemberReport, &Digests) -> bool) -> bool {
-        self.are_most(|report| agree(&report.member, &report.edits))
+    /// member's report and the edits in its files. The group counts as having at least `size` members.
+    pub fn has_majority(&self, size: usize, agree: impl Fn(&MemberReport, &Digests) -> bool) -> bool {
+        self.are_most(size, |report| agree(&report.member, &report.edits))
     }
 
     /// The options in which most members' files agree with this one's, and differ from the group's configuration.
     pub fn overruled_options(&self) -> Vec<String> {
         let mut stale = self.0.observed.config.stale_options();
-        stale.retain(|option, digest| self.are_most(|report| report.stale.get(option) == Some(digest)));
+        stale.retain(|option, digest| self.are_most(0, |report| report.stale.get(option) == Some(digest)));
         stale.into_keys().collect()
     }
 
-    fn are_most(&self, agree: impl Fn(&Report) -> bool) -> bool {
-        let (mut members, mut agreeing) = (self.0.observed.node.status().members.len(), 1);
+    fn are_most(&self, size: usize, agree: impl Fn(&Report) -> bool) -> bool {
+        let (mut members, mut agreeing) = (self.0.observed.node.status().members.len().max(size), 1);
         for peer in lock(&self.0.peers).values() {
             match peer {
                 Peer::Reported(report, _) if report.member.is_witness => members = members.saturating_sub(1),

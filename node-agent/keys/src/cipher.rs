@@ -8,6 +8,8 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 
+use crate::Restriction;
+
 pub(crate) type Key = [u8; 32];
 
 const FORMAT: u8 = 1;
@@ -15,6 +17,8 @@ const FORMAT: u8 = 1;
 const FORMAT_RESTRICTED: u8 = 2;
 /// Names those rules too: a line for each, a zero byte, and then all of [`FORMAT`].
 const FORMAT_LABELLED: u8 = 3;
+/// Like [`FORMAT_LABELLED`], but each line is a [`Restriction`] in JSON.
+const FORMAT_DETAILED: u8 = 4;
 /// HKDF salt, which separates these keys from other uses of the token. Stored configurations depend on it.
 const SALT: &[u8] = b"quorate group configuration 1";
 /// Length of a digest. It only has to tell a few values apart.
@@ -64,28 +68,33 @@ pub(super) fn seal(key: &Key, mut bytes: Vec<u8>) -> Vec<u8> {
     [&[FORMAT], &nonce[..], &bytes].concat()
 }
 
-/// Adds the unencrypted names of its access rules to an encrypted configuration. They must have no control characters.
-/// Commit 693aa96 cannot read the result.
-pub fn with_restrictions(sealed: &[u8], names: &[String]) -> Vec<u8> {
+/// Adds its access rules, unencrypted, to an encrypted configuration. Commit 693aa96 cannot read the result.
+pub fn with_restrictions(sealed: &[u8], rules: &[Restriction]) -> Vec<u8> {
+    let lines = Vec::from_iter(rules.iter().map(|rule| serde_json::json!(rule).to_string()));
     [
-        &[FORMAT_LABELLED],
-        names.join("\n").as_bytes(),
+        &[FORMAT_DETAILED],
+        lines.join("\n").as_bytes(),
         &[0],
         split_label(sealed).1,
     ]
     .concat()
 }
 
-/// The names that [`with_restrictions`] has added; `None` if no access rules are known. Older backups have no names.
-pub fn restrictions_of(sealed: &[u8]) -> Option<Vec<String>> {
-    let names = String::from_utf8_lossy(split_label(sealed).0);
-    matches!(sealed, [FORMAT_RESTRICTED | FORMAT_LABELLED, ..])
-        .then(|| names.lines().map(str::to_owned).collect())
+/// The rules that [`with_restrictions`] has added; `None` if no access rules are known. The oldest backups name none.
+pub fn restrictions_of(sealed: &[u8]) -> Option<Vec<Restriction>> {
+    let label = String::from_utf8_lossy(split_label(sealed).0);
+    // An unreadable line becomes a rule that no group has, which stops a restore.
+    let parse = |line| serde_json::from_str(line).unwrap_or_else(|_| Restriction::named(line));
+    match *sealed.first()? {
+        FORMAT_RESTRICTED | FORMAT_LABELLED => Some(label.lines().map(Restriction::named).collect()),
+        FORMAT_DETAILED => Some(label.lines().map(parse).collect()),
+        _ => None,
+    }
 }
 
 fn split_label(bytes: &[u8]) -> (&[u8], &[u8]) {
     match (bytes, bytes.iter().position(|byte| *byte == 0)) {
-        ([FORMAT_LABELLED, ..], Some(end)) => (&bytes[1..end], &bytes[end + 1..]),
+        ([FORMAT_LABELLED | FORMAT_DETAILED, ..], Some(end)) => (&bytes[1..end], &bytes[end + 1..]),
         _ => (&[], bytes),
     }
 }
@@ -111,14 +120,21 @@ mod tests {
 
     #[test]
     fn configuration_of_each_format_opens_and_names_its_rules_without_the_key() {
-        let (key, names) = ([7; 32], vec!["a".to_owned(), "b".to_owned()]);
+        let (key, names) = ([7; 32], ["a", "b"].map(Restriction::named).to_vec());
         let plain = seal(&key, b"options".to_vec());
-        let labelled = with_restrictions(&plain, &names);
-        assert!(labelled.starts_with(b"\x03a\nb\0\x01"));
+        let mut rules = names.clone();
+        rules[1].clients = Some(crate::RefusedClients {
+            from: vec!["::/0".to_owned()],
+            except: vec!["u\0\n".to_owned()],
+        });
+        let stored = br#"{"name":"a"}
+{"name":"b","clients":{"from":["::/0"],"except":["u\u0000\n"]}}"#;
         for (bytes, names) in [
             ([&[2], &plain[1..]].concat(), Some(vec![])),
+            ([&b"\x03a\nb\0"[..], &plain].concat(), Some(names)),
+            ([&[4], &stored[..], &[0], &plain].concat(), Some(rules.clone())),
+            (with_restrictions(&plain, &rules), Some(rules)),
             (plain, None),
-            (labelled, Some(names)),
         ] {
             assert_eq!(
                 (open(&[key], &bytes).unwrap(), restrictions_of(&bytes)),

@@ -8,6 +8,7 @@
 //! | `secret.rs` | derives certificates and keys from the machines' secret |
 //! | `credentials.rs` | reads the member's files |
 //! | `cipher.rs`, `keyring.rs` | encrypt, and wrap the data keys |
+//! | `restriction.rs` | compares the access rules that a backup names |
 //! | `agreement.rs` | decides when the group rotates |
 //! | `rotation.rs` | the task that carries it out |
 
@@ -15,6 +16,7 @@ mod agreement;
 mod cipher;
 mod credentials;
 mod keyring;
+mod restriction;
 pub mod rotation;
 pub mod secret;
 
@@ -30,6 +32,7 @@ pub use credentials::CredentialFiles;
 use credentials::{Credentials, InFiles};
 pub use keyring::DataKeys;
 use keyring::Stored;
+pub use restriction::{RefusedClients, Restriction};
 
 /// How many credentials a member remembers. The group may rotate to some that have just left this member's files.
 const RECENT_MAX: usize = 6;

@@ -73,6 +73,7 @@ async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
         .archived
         .config(false)
         .context("name a file, or an --archive")?;
+    backup::expect_directory(&from.archive.place)?;
     let purpose = match (args.check, args.trial) {
         (true, _) => Purpose::Check,
         (_, true) => Purpose::Trial,
@@ -109,7 +110,7 @@ async fn restore_from(
         writeln!(
             output::stderr(),
             "quorate-agent: warning: a local group has only its own options, and does not inherit {}",
-            base::printable(&rules.join(" and "))
+            keys::Restriction::list(&rules)
         )?;
     }
     // Free the memory of a converted etcd snapshot: the group may run for days.

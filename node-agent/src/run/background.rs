@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::addresses::VirtualIps;
+use super::config_changes;
 use super::continuous_backup::ContinuousTask;
 use super::read_only::LastMember;
 use crate::machine::describe;
@@ -94,6 +95,7 @@ impl BackgroundTasks {
             })
         });
         let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
+        let seeds = start.machine.as_ref().map_or(0, |machine| machine.seeds().len());
         let tracked = super::stale_connections::gauge(registry)?;
         let holding = monitor.clone().map(|monitor| {
             let last = LastMember::new(node.clone(), live.clone(), monitor, start.read_only);
@@ -121,7 +123,7 @@ impl BackgroundTasks {
             node.enable_state_checks(build());
             monitor.register(registry)?;
             tasks.spawn(monitor.clone().run(start.are_sources_agreed));
-            tasks.spawn(super::config_changes::follow(live.clone(), monitor.clone()));
+            tasks.spawn(config_changes::follow(live.clone(), monitor.clone(), seeds));
         }
         if let Some(upstream) = start.started.upstream {
             tasks.spawn(health::check_in(live.clone(), lacks, upstream.clone()));

@@ -18,31 +18,39 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a starting member that has a leader waits for its files to be committed, before it serves clients anyway.
 const START_WAIT: Duration = Duration::from_secs(5);
+/// The same while seeds have yet to join. They report their edits only once they have the restored data.
+const SEEDS_WAIT: Duration = Duration::from_secs(60);
 
 const HEALTH_PART: &str = "edited files";
 
-/// Returns at once in a pod, where the operator is the only writer.
-pub(super) async fn follow(live: LiveConfig, monitor: Monitor) {
+/// Returns at once in a pod, where the operator is the only writer. `seeds` is how many this machine names.
+pub(super) async fn follow(live: LiveConfig, monitor: Monitor, seeds: usize) {
     if live.effective().config.deployment() != Deployment::Pod {
-        tokio::join!(write_files(&live, &monitor), roll_back(&live, &monitor));
+        tokio::join!(write_files(&live, &monitor, seeds), roll_back(&live, &monitor));
     }
 }
 
-async fn write_files(live: &LiveConfig, monitor: &Monitor) {
+async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
     let (health, mut settled_at) = (live.node().health(), Instant::now());
     // All members of `local` have the same files.
     let is_local = live.effective().config.deployment() == Deployment::Local;
     let mut unready_at = Instant::now();
+    // The first seed of a restored group is its only member at first, and must not decide for the others.
+    let mut awaited = (live.is_new() && seeds > 1).then_some(seeds);
     loop {
         base::next_tick(CHECK_INTERVAL).await;
-        if !live.node().status().ready {
+        let is_complete = awaited
+            .take_if(|seeds| have_joined(*seeds, live, monitor))
+            .is_some();
+        if is_complete || !live.node().status().ready {
             unready_at = Instant::now();
-        } else if unready_at.elapsed() >= START_WAIT {
+        } else if unready_at.elapsed() >= awaited.map_or(START_WAIT, |_| SEEDS_WAIT) {
             live.stop_awaiting_edits();
         }
+        let size = awaited.unwrap_or(0);
         let problem = match live.is_of_group() {
-            true => submit_edits(live, monitor, is_local).await,
-            false => store_first(live, monitor, is_local).await,
+            true => submit_edits(live, monitor, is_local, size).await,
+            false => store_first(live, monitor, is_local, size).await,
         };
         match problem {
             None => {
@@ -55,10 +63,27 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor) {
     }
 }
 
-/// Returns why the members' files cannot be stored.
-async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
+/// Whether the group has `seeds` members with data. Learners count, because one may vote only after it has begun to serve.
+fn have_joined(seeds: usize, live: &LiveConfig, monitor: &Monitor) -> bool {
+    let (status, reports) = (live.node().status(), monitor.reports());
+    let has_data = |id| {
+        reports
+            .iter()
+            .any(|report| report.node_id == id && report.applied_index > 0)
+    };
+    let joined = status
+        .members
+        .iter()
+        .filter(|member| member.voter || status.node_id == Some(member.id) || has_data(Some(member.id)));
+    joined.count() >= seeds
+}
+
+/// Returns why the members' files cannot be stored. The group counts as having at least `size` members.
+async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Option<String> {
     let (node, own) = (live.node(), live.digests());
-    let is_agreed = is_local || own.is_some() && monitor.has_majority(|other, _| other.options == own);
+    let is_agreed = is_local
+        || live.has_checked_files()
+        || own.is_some() && monitor.has_majority(size, |other, _| other.options == own);
     if !(is_agreed && node.supports(Feature::ConfigWriters)) {
         return None;
     }
@@ -71,8 +96,8 @@ async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Op
     Some(format!("the group cannot store the members' options: {error}"))
 }
 
-/// Returns why edits of this member's files are not in force.
-async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> Option<String> {
+/// Returns why edits of this member's files are not in force. The group counts as having at least `size` members.
+async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Option<String> {
     let options = Vec::from_iter(live.edits().into_keys());
     if options.is_empty() {
         let overruled = monitor.overruled_options().join(", ");
@@ -85,7 +110,7 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool) -> O
         ))
     };
     let agreed = live.agreed_edit(|option, digest| {
-        is_local || monitor.has_majority(|_, edits| edits.get(option) == Some(digest))
+        is_local || monitor.has_majority(size, |_, edits| edits.get(option) == Some(digest))
     });
     let Some(edit) = agreed else {
         return problem(

@@ -25,7 +25,7 @@ fn refusing(patterns: &[&str]) -> Value {
 fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<()> {
     let name = "continuous_backup::boot_server::file_does_not_return_without_the_rule_that_protected_it";
     isolated(name, || {
-        const RULE: &str = "the access rule for `^key`";
+        const RULE: &str = "the access rule for `^key` (refusing all clients)";
         let (place, archive) = (tempfile::tempdir()?, TestArchive::directory()?);
         let mut machines = Machines::connect(1, place.path())?;
         let file = |patterns: &[&str]| json!({"seeds": ["10.0.0.1"], "service": {"kind": "tftp", "names": refusing(patterns)}, "continuousBackup": archive.continuous_backup()});
@@ -37,8 +37,12 @@ fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<(
         machines.put(1, "key", b"secret")?;
         machines.put(1, "public", b"public")?;
         machines.run(1, &["files", "rm", "key"])?;
-        machines.configure(1, &file(&["^later"]))?;
-        machines.run(1, &["config", "apply", "--yes", CONFIG_FILE])?;
+        let mut weakened = file(&["^key", "^later"]);
+        weakened["service"]["names"][0]["from"] = json!(["192.0.2.0/24"]);
+        for next in [file(&["^interim"]), weakened] {
+            machines.configure(1, &next)?;
+            machines.run(1, &["config", "apply", "--yes", CONFIG_FILE])?;
+        }
         e2e::archive::await_archived_by(&e2e::Admin::new()?, || machines.status(1))?;
         let moment = format!(
             "{} --to {}",
@@ -49,6 +53,13 @@ fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<(
         let copy = format!("files restore --prefix key --yes {moment}");
         let (code, said) = machines.outcome(1, &Vec::from_iter(copy.split(' ')))?;
         ensure!(code == 1 && said.contains(RULE), "{said}");
+        let check = format!("restore --check {moment}");
+        for said in [said, machines.outcome(1, &Vec::from_iter(check.split(' ')))?.1] {
+            ensure!(
+                said.contains("added and removed the access rule for `^interim`"),
+                "{said}"
+            );
+        }
 
         let restore = |machines: &mut Machines, option: &str| {
             machines.kill(1);
@@ -127,5 +138,33 @@ fn restore_names_a_device_that_would_boot_its_former_profile() -> anyhow::Result
         said.contains("brings back: the boot of 52:54:00:00:00:02 with the profile installer"),
         "{said}"
     );
+    Ok(())
+}
+
+#[test]
+fn missing_directory_and_leading_slash_are_named() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Tftp)?;
+    let said = format!("{:?}", archive.run("changes --prefix /phones"));
+    ensure!(said.contains("no leading slash"), "{said}");
+
+    let missing = group.scratch().join("missing");
+    let file = json!({"service": {"kind": "tftp"}, "continuousBackup": {"archive": {"place": missing}}});
+    fs::write(group.scratch().join("file.json"), file.to_string())?;
+    for (line, code) in [
+        ("changes --archive missing", 1),
+        ("restore --check --archive missing", 1),
+        ("backup --list --archive missing", 0),
+        ("config check file.json", 0),
+    ] {
+        let output = Command::new(e2e::program::agent()?)
+            .args(line.split(' '))
+            .current_dir(group.scratch())
+            .output()?;
+        let is_named = String::from_utf8_lossy(&output.stderr).contains("missing does not exist");
+        ensure!(
+            is_named && output.status.code() == Some(code),
+            "{line}: {output:?}"
+        );
+    }
     Ok(())
 }

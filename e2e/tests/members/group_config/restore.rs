@@ -92,3 +92,93 @@ fn cache_gets_a_restored_rule_before_the_restored_file() {
         Ok(())
     });
 }
+
+#[test]
+fn cache_follows_a_restored_group_that_has_the_same_files() {
+    let name = "restore::cache_follows_a_restored_group_that_has_the_same_files";
+    let refusing = |pattern| json!({"kind": "tftp", "names": [{"pattern": pattern, "refuse": true}]});
+    on_three(name, &refusing("^key"), |machines| {
+        machines.put(1, "key", b"key")?;
+        machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
+        apply(machines, &refusing("^other"))?;
+        start_cache(
+            machines,
+            &json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}),
+        )?;
+        eventually("the cache serves", DEADLINE, || {
+            machines.serves(CACHE, "key", b"key")
+        })?;
+
+        restore(machines, &refusing("^key"))?;
+        // The cache's long poll ends by itself after a whole `DEADLINE`.
+        eventually("the cache has the restored rule", DEADLINE * 3 / 4, || {
+            let response = curl(&["http://10.0.0.4/key"])?;
+            ensure!(response.ends_with("403"), "{response}");
+            Ok(())
+        })
+    });
+}
+
+#[test]
+fn first_seed_commits_only_the_edits_that_most_seeds_have() {
+    let name = "restore::first_seed_commits_only_the_edits_that_most_seeds_have";
+    // With an access rule, the backup holds the configuration.
+    let closed = json!({"kind": "tftp", "names": [{"pattern": "^key", "refuse": true}]});
+    on_three(name, &closed, |machines| {
+        machines.put(1, "file", b"file")?;
+        machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
+        ALL.into_iter().for_each(|number| machines.kill(number));
+        // The first seed reaches the others, but they cannot join yet.
+        machines.block(1, "ip saddr 10.0.0.2-10.0.0.3 tcp dport 7401")?;
+        for number in ALL {
+            fs::remove_dir_all(machines.disk(number).join("tftp"))?;
+            let mut service = closed.clone();
+            service["ignoreCase"] = json!(true);
+            if number == 1 {
+                service["uploads"] = json!([{"prefix": "slip/"}]);
+            }
+            machines.configure(number, &file(&service))?;
+            machines.start(
+                number,
+                &["run", "--config", CONFIG_FILE, "--restore-archive", ARCHIVE],
+            )?;
+        }
+        eventually("the first seed waits for the others", DEADLINE, || {
+            let log = machines.agent(1)?.output();
+            ensure!(log.contains("make the same edit on most members"), "{log}");
+            Ok(())
+        })?;
+        machines.unblock(1)?;
+        await_file(machines, &ALL, "FILE", b"file")?;
+        let history = machines.run(1, &["config", "history"])?;
+        ensure!(!history.contains("service.uploads"), "{history}");
+        await_status(machines, 4, "edit of service.uploads is not in force")
+    });
+}
+
+#[test]
+fn weaker_files_on_most_seeds_open_no_restored_file() {
+    let name = "restore::weaker_files_on_most_seeds_open_no_restored_file";
+    let refusing = |from| json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}, "names": [{"pattern": "^key", "from": [from], "refuse": true}]});
+    let (strict, weak) = (refusing("0.0.0.0/0"), refusing("192.0.2.0/24"));
+    on_three(name, &strict, |machines| {
+        machines.put(1, "key", b"secret")?;
+        machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
+        for (first, flag) in [(&weak, ""), (&strict, "--restore-without-config")] {
+            ALL.into_iter().for_each(|number| machines.kill(number));
+            let line = format!("run --config {CONFIG_FILE} --restore-archive {ARCHIVE} {flag}");
+            for (number, service) in ALL.into_iter().zip([first, &weak, &weak]) {
+                fs::remove_dir_all(machines.disk(number).join("tftp"))?;
+                machines.configure(number, &file(service))?;
+                machines.start(number, &Vec::from_iter(line.split_whitespace()))?;
+            }
+            machines.leader(&ALL, 3)?;
+            await_status(machines, 4, "would open access that the group has closed")?;
+            for number in ALL {
+                let response = curl(&[&format!("http://10.0.0.{number}/key")])?;
+                ensure!(response.ends_with("403"), "{flag}, machine {number}: {response}");
+            }
+        }
+        Ok(())
+    });
+}

@@ -1,6 +1,7 @@
 //! Keeps the access rules when a restore goes back in time, and names the credentials that change.
 //! No I/O.
 
+use keys::Restriction;
 use replication::{ArchivedChange, ArchivedEntry, ConfigHistory, ConfigVersion, Credentials, Replay};
 use uuid::Uuid;
 
@@ -34,17 +35,19 @@ impl LatestAccess {
 pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow::Result<Vec<String>> {
     // Going back must not need a secret that has been rotated away.
     restored.reencrypt(latest.config.versions());
-    let mut lines = Vec::new();
+    let (mut lines, moment) = (Vec::new(), restored.header().unix_ms);
     if let Some((newest, older)) = latest.config.versions().split_last()
         && let Some(rules) = keys::restrictions_of(&newest.bytes)
         && restored.config().newest() != Some(newest)
     {
-        let (mut removed, mut newest) = (access_rules(restored.config()), newest.clone());
-        removed.retain(|rule| !rules.contains(rule));
+        let (removed, mut newest) = (
+            Restriction::lost(access_rules(restored.config()), &rules),
+            newest.clone(),
+        );
         if !removed.is_empty() {
             lines.push(format!(
-                "this moment's data was protected by {}, which the latest configuration lacks: a new group needs that in its options",
-                base::printable(&removed.join(" and "))
+                "this moment's data was protected by {}, which the latest configuration lacks: a new group needs that in its options, and on machines --restore-without-config",
+                Restriction::list(&removed)
             ));
             // A member refuses to restore a backup without all the rules that its label names.
             newest.bytes = keys::with_restrictions(&newest.bytes, &[rules, removed].concat()).into();
@@ -66,6 +69,16 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
             newest.version
         ));
     }
+    let later = latest
+        .config
+        .versions()
+        .iter()
+        .filter(|version| version.unix_ms >= moment);
+    let later = later
+        .filter_map(|version| keys::restrictions_of(&version.bytes))
+        .flatten();
+    let interim = interim_rules_warning(later.collect(), &access_rules(restored.config()));
+    lines.extend(interim.map(|warning| format!("warning: {warning}")));
     #[cfg(feature = "kv")]
     if let Some(users) = latest
         .users
@@ -79,8 +92,20 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
     Ok(lines)
 }
 
-/// The names of the access rules in a backup's configuration. Older backups name none.
-pub fn access_rules(config: &ConfigHistory) -> Vec<String> {
+/// A warning if `kept` lacks some of the rules that a group had `later` than a restored moment. It is no error, because
+/// such a rule may itself have been a mistake.
+pub fn interim_rules_warning(later: Vec<Restriction>, kept: &[Restriction]) -> Option<String> {
+    let lost = Restriction::lost(later, kept);
+    (!lost.is_empty()).then(|| {
+        format!(
+            "after this moment, the group added and removed {}: add that again if the restored data needs it",
+            Restriction::list(&lost)
+        )
+    })
+}
+
+/// The access rules in a backup's configuration. Older backups name none.
+pub fn access_rules(config: &ConfigHistory) -> Vec<Restriction> {
     config
         .newest()
         .and_then(|newest| keys::restrictions_of(&newest.bytes))
@@ -95,7 +120,7 @@ fn credentials(replay: &Replay) -> anyhow::Result<Credentials> {
         all.extend(
             access_rules(replay.config())
                 .into_iter()
-                .map(|rule| (rule, Vec::new())),
+                .map(|rule| (rule.name, Vec::new())),
         );
         let version = [config.version, config.unix_ms].map(u64::to_le_bytes).concat();
         all.insert(

@@ -7,11 +7,10 @@ mod bases;
 mod stream;
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use jiff::Timestamp;
 use operator_api::config::ContinuousBackup;
 use operator_api::verdict::ContinuousStatus;
@@ -98,12 +97,15 @@ impl Archiver {
 }
 
 impl Session {
+    fn expect_directory(&self) -> anyhow::Result<()> {
+        match self.of.must_exist {
+            true => crate::expect_directory(&self.of.options.archive.place),
+            false => Ok(()),
+        }
+    }
+
     fn archive(&self) -> anyhow::Result<Rc<Archive>> {
-        let place = &self.of.options.archive.place;
-        ensure!(
-            !self.of.must_exist || place.contains("://") || Path::new(place).is_dir(),
-            "the directory {place} does not exist: mount or create it"
-        );
+        self.expect_directory()?;
         self.archive.borrow().clone().context("the archive is not open")
     }
 

@@ -48,7 +48,7 @@ impl ChangesArgs {
             self.until.is_none() || self.since <= self.until,
             "--since is later than --until"
         );
-        let archive = &Archive::open(&self.archive.config().context("name an --archive")?)?;
+        let archive = &Archive::open_existing(&self.archive.config().context("name an --archive")?)?;
         let (history, scratch) = (&Catalog::read(archive).await?.history(), &dir.join("backup"));
         let (recovery, mut is_whole) = (
             Recovery {
@@ -92,6 +92,10 @@ impl ChangesArgs {
             let mut state = Replayed::open(recovery.archive, &base.name, recovery.scratch).await?;
             state.replay.describe_changes();
             let noun = if state.replay.header().service == ServiceKind::Tftp.name() {
+                ensure!(
+                    !self.names.prefix().starts_with('/'),
+                    "no file matches this --prefix: names have no leading slash"
+                );
                 "file"
             } else {
                 "key"

@@ -8,6 +8,7 @@ use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use backup::Part;
 use hyper::StatusCode;
+use keys::Restriction;
 use tftp::files::ImportedFile;
 use tftp::path::FilePath;
 
@@ -19,7 +20,7 @@ use crate::copy_back::{Action, CopyArgs, Plan, Tally};
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     copy: CopyArgs,
-    /// Copy although the group has lost an access rule since that moment. Clients may then read what it protected.
+    /// Copy although the group has removed or weakened an access rule since that moment. Clients may then read what it protected.
     #[arg(long)]
     ignore_removed_rules: bool,
     /// Also store templates and tables that the group finds faulty.
@@ -38,6 +39,16 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
     if plan.keys().any(|path| path.starts_with(tftp::boot::PROFILES)) {
         warn(&["this copies the files of boot profiles, but no profile or device".to_owned()])?;
     }
+    let interim = interim_rules(leader, &part).await;
+    warn(
+        interim
+            .unwrap_or_else(|error| {
+                Some(format!(
+                    "cannot check for access rules that were added and removed after this moment: {error:#}"
+                ))
+            })
+            .as_slice(),
+    )?;
     let plan = copy.preview(&part.describe(), plan)?;
     if !args.ignore_removed_rules {
         expect_rules(leader, part.access_rules()).await?;
@@ -51,19 +62,37 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
 }
 
 /// Fails unless the group still has these access rules. A rule may have been removed together with its files.
-async fn expect_rules(leader: &Leader, mut rules: Vec<String>) -> anyhow::Result<()> {
+async fn expect_rules(leader: &Leader, mut rules: Vec<Restriction>) -> anyhow::Result<()> {
     if !rules.is_empty() {
-        let shown = leader.read(|client| async move { client.config(None).await });
-        let current =
-            member_config::restrictions(&shown.await.context("reading the group's access rules")?.config);
-        rules.retain(|rule| !current.contains(rule));
+        rules = Restriction::lost(rules, &rules_of(leader, None).await?);
     }
     ensure!(
         rules.is_empty(),
         "the group lacks {}, which it had at that moment: add that again, or pass --ignore-removed-rules",
-        base::printable(&rules.join(" and "))
+        Restriction::list(&rules)
     );
     Ok(())
+}
+
+/// A warning about the rules that the group had only between the moment of `part` and now.
+async fn interim_rules(leader: &Leader, part: &Part) -> anyhow::Result<Option<String>> {
+    let history = leader.read(|client| async move { client.config_history().await });
+    let mut later = Vec::new();
+    for revision in history.await? {
+        if revision.unix_ms >= part.unix_ms() {
+            later.extend(rules_of(leader, Some(revision.version)).await?);
+        }
+    }
+    let known = [part.access_rules(), rules_of(leader, None).await?].concat();
+    Ok(backup::interim_rules_warning(later, &known))
+}
+
+/// The access rules of a `version` of the group's configuration, by default the current one.
+async fn rules_of(leader: &Leader, version: Option<u64>) -> anyhow::Result<Vec<Restriction>> {
+    let shown = leader.read(|client| async move { client.config(version).await });
+    Ok(member_config::restrictions(
+        &shown.await.context("reading the group's access rules")?.config,
+    ))
 }
 
 /// `dir` has each content under its SHA-256.

@@ -27,7 +27,8 @@ impl Session {
             let checked = self.check().await;
             self.report_outcome(Loop::Bases, &checked);
             let has_problem = self.status().problem.is_some();
-            pause = if has_problem {
+            // Looking for a missing directory costs no request, so it needs no backoff.
+            pause = if has_problem && self.expect_directory().is_ok() {
                 CHECK_INTERVAL.min(pause * 2)
             } else {
                 PAUSE_MIN

@@ -16,7 +16,7 @@ impl Site {
         site.log[2].change = ArchivedChange::Config(ConfigVersion {
             version: 1,
             unix_ms: 3000,
-            bytes: keys::with_restrictions(&[1], &["a rule".to_owned()]).into(),
+            bytes: keys::with_restrictions(&[1], &[keys::Restriction::named("a rule")]).into(),
         });
         site.base(0, 0).await;
         site.segment(1..=1).await;
@@ -71,7 +71,7 @@ async fn later_rule_stays_after_a_new_backup_has_superseded_a_drill() {
     site.log[4].change = ArchivedChange::Config(ConfigVersion {
         version: 2,
         unix_ms: 5000,
-        bytes: keys::with_restrictions(&[1], &["the drill's rule".to_owned()]).into(),
+        bytes: keys::with_restrictions(&[1], &[keys::Restriction::named("the drill's rule")]).into(),
     });
     site.base(4, 4).await;
     site.segment(5..=5).await;
