@@ -41,5 +41,6 @@ pub use change::ChangeError;
 pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
 pub use effects::{effects, restrictions};
+pub use keys::Restriction;
 pub use live::{LiveConfig, Reconfigure, Setup};
 pub use startup::timing;

@@ -1,16 +1,13 @@
 //! The member's own files as a writer. An edit is committed once most members have it, so that a slip on one machine
 //! changes nothing.
 
-use std::path::Path;
-
-use operator_api::MemberConfig;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
 use replication::NoRules;
 
 use crate::baseline::{self, Digests, OwnFiles};
-use crate::effective::{Part, stored_text};
+use crate::effective::{Part, read_own_files};
 use crate::effects::{reopens, restricts_access};
 use crate::live::LiveConfig;
 use crate::version::Version;
@@ -109,7 +106,7 @@ impl LiveConfig {
     /// Fills in the edits and the baseline of `files`. Returns the conflicts, and why files cannot be read.
     fn find_edits(&self, files: &mut OwnFiles, group: &GroupConfig, writers: &Writers) -> Vec<String> {
         let (own, mut problems) = (self.own(), Vec::new());
-        let (named, unreadable) = read(&own);
+        let (named, unreadable) = read_own_files(&own);
         let (mut digests, of_group) = (baseline::digests(&named), baseline::digests(group));
         let (shared, shared_of_group) = (
             self.shared_digests(named.clone()),
@@ -225,16 +222,4 @@ impl LiveConfig {
         }
         baseline::digests_with(&group, |text| self.keys().digest(text))
     }
-}
-
-/// The group's options in a member's file, and those whose files cannot be read.
-pub(super) fn read(own: &MemberConfig) -> (GroupConfig, Vec<(&'static str, anyhow::Error)>) {
-    let (mut named, mut unreadable) = (GroupConfig::of_member(own, false), Vec::new());
-    for (option, path) in named.clone().file_options() {
-        match stored_text(option, &Path::new(path).into()) {
-            Ok(text) => named.store(option, text),
-            Err(error) => unreadable.push((option, error)),
-        }
-    }
-    (named, unreadable)
 }

@@ -7,6 +7,7 @@ use operator_api::config::group::GroupConfig;
 use replication::{ConfigVersion, ExportTo};
 use tracing::warn;
 
+use crate::effective::read_own_files;
 use crate::effects::{further_grants, lost_rules, restrictions};
 use crate::version::Version;
 
@@ -55,7 +56,7 @@ pub(super) fn config_source(
     let opened = keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
         Version::open(&keys, &newest.bytes)
     });
-    let (files, _) = crate::own_files::read(own);
+    let (files, _) = read_own_files(own);
     // A restore trial has neither the secret nor the rules, and only its own machine can reach it.
     let is_private = own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback();
     let former = match &opened {

@@ -8,7 +8,7 @@ use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use backup::Part;
 use hyper::StatusCode;
-use keys::Restriction;
+use member_config::Restriction;
 use tftp::files::ImportedFile;
 use tftp::path::FilePath;
 
