@@ -8,15 +8,29 @@ use etcd_api::Error;
 use kv::AccessFiles;
 use serde_json::{Value, json};
 
-use crate::support::{Events, Group, eventually};
+use crate::support::{Answer, Events, Group, eventually, within};
 
 /// The only token in the tokens file.
 const ADMIN: &str = "0123456789abcdef";
 
+/// Retries like etcd's clients, because a busy machine causes elections and missed deadlines. A login is idempotent, and
+/// a request that found no leader had no effect.
+async fn post(group: &Group, member: usize, token: &str, path: &str, body: &Value) -> Answer {
+    let (url, body) = (format!("/v3/auth/{path}"), body.to_string());
+    within(&url, async {
+        loop {
+            let answer = group.ask_as(token, member, "POST", &url, &body).await;
+            let is_repeatable = path == "authenticate" || answer.json["message"] == Error::NoLeader.text();
+            if answer.status != 503 || !is_repeatable {
+                return answer;
+            }
+        }
+    })
+    .await
+}
+
 async fn call(group: &Group, token: &str, path: &str, body: Value) -> Value {
-    let answer = group
-        .ask_as(token, 0, "POST", &format!("/v3/auth/{path}"), &body.to_string())
-        .await;
+    let answer = post(group, 0, token, path, &body).await;
     assert_eq!(answer.status, 200, "{path}: {answer:?}");
     answer.json
 }
@@ -107,8 +121,8 @@ async fn user_logs_in_at_an_edge_cache_and_is_known_there_at_once() {
     let cache = group.start_cache("").await;
     eventually("the first copy", async || group.has_copied(cache)).await;
     let login = async |password: &str| {
-        let body = json!({"name": "late", "password": password}).to_string();
-        group.ask(cache, "POST", "/v3/auth/authenticate", &body).await
+        let body = json!({"name": "late", "password": password});
+        post(&group, cache, "", "authenticate", &body).await
     };
     assert_eq!(login("pw").await.json["message"], Error::AuthNotEnabled.text());
     call(&group, "", "user/add", json!({"name": "late", "password": "pw"})).await;
