@@ -46,7 +46,7 @@ pub(super) enum ConfigSource {
     AgreedFiles,
 }
 
-/// Decides that for a backup's `newest` version. An error stops the restore.
+/// Chooses the restored group's configuration, given the backup's `newest` version. An error stops the restore.
 pub(super) fn config_source(
     newest: &ConfigVersion,
     keys: &Keys,

@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a starting member that has a leader waits for its files to be committed, before it serves clients anyway.
 const START_WAIT: Duration = Duration::from_secs(5);
-/// The same while seeds have yet to join. They report their edits only once they have the restored data.
+/// Replaces `START_WAIT` until all seeds have joined. They report their edits only once they have the restored data.
 const SEEDS_WAIT: Duration = Duration::from_secs(60);
 
 const HEALTH_PART: &str = "edited files";
