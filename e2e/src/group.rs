@@ -4,7 +4,7 @@ mod faults;
 mod fixed_ports;
 
 use std::fs::{self, File};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -22,6 +22,7 @@ use crate::clock::{DEADLINE, eventually};
 use crate::ports::free_run;
 use crate::process::{Process, all_running_on, signal};
 use crate::program::agent;
+use crate::site::Site;
 
 /// How much of each log is shown when a test fails.
 const LOG_LINES_SHOWN: usize = 40;
@@ -380,14 +381,7 @@ impl Group {
     /// Runs `quorate-agent ARGS --dir DIR` and returns its output. A failure is an error that includes the command's
     /// message.
     pub fn succeed(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let output = self.command(arguments)?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.success(),
-            "quorate-agent {arguments:?} ended with {}: {error}",
-            output.status
-        );
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        crate::process::run(self.agent_command(arguments)?, None)
     }
 
     /// Stores a file in the group.
@@ -498,6 +492,37 @@ impl Group {
                 eprintln!("{line}");
             }
         }
+    }
+}
+
+impl Site for Group {
+    fn service(&self) -> ServiceKind {
+        self.options.service
+    }
+
+    fn size(&self) -> usize {
+        self.options.replicas.into()
+    }
+
+    fn admin_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        Ok((Ipv4Addr::LOCALHOST, self.admin_port(u16::try_from(member - 1)?)).into())
+    }
+
+    fn client_address(&self) -> anyhow::Result<SocketAddr> {
+        Ok(self
+            .options
+            .listen
+            .unwrap_or((Ipv4Addr::LOCALHOST, self.client_port).into()))
+    }
+
+    fn member_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        let offset = self.options.service.local_member_port_offset();
+        let first = self.client_port + offset.context("these members have no client port of their own")?;
+        Ok((Ipv4Addr::LOCALHOST, first + u16::try_from(member - 1)?).into())
+    }
+
+    fn admin_command(&self, words: &[&str]) -> anyhow::Result<Command> {
+        self.agent_command(words)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The harness that the end-to-end tests and the benchmarks share. It runs real processes and real clients.
 //!
-//! Start with [`Group`] (three agents on loopback), [`Client`] (stock TFTP clients), [`Proxy`] (a UDP proxy that
+//! Start with [`Setup`] and [`Site`] (a group on loopback, on machines or in pods), [`Client`] (stock TFTP clients), [`Proxy`] (a UDP proxy that
 //! observes and disturbs traffic), [`kv::campaign`] (a key-value group under faults), [`adc::Meeting`] (three clients
 //! on a hub) and [`eventually`], the only way that tests wait for a state.
 
@@ -13,6 +13,7 @@ pub mod boot_site;
 pub mod client;
 pub mod clock;
 mod compat;
+pub mod curl;
 pub mod data;
 pub mod disk;
 pub mod etcd;
@@ -34,6 +35,7 @@ pub mod proxy;
 pub mod raw;
 pub mod scenario;
 pub mod serving;
+pub mod site;
 pub mod stored;
 pub mod wan;
 pub mod wire;
@@ -44,8 +46,10 @@ pub use client::Client;
 pub use clock::eventually;
 #[doc(hidden)]
 pub use compat::line;
+pub use curl::curl;
 pub use group::{Group, GroupOptions};
 pub use proxy::{Link, Proxy};
+pub use site::{ServiceClient, Setup, Site};
 
 /// Reads a number that scales a test from an environment variable, or returns `default` if it is not set.
 ///

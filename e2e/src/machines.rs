@@ -1,6 +1,7 @@
 //! Emulated machines: network namespaces on a bridge, each with one agent that finds the others through seed addresses.
 //! The test must run in its own network, mount and PID namespaces ([`crate::namespace::isolated`]).
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -8,16 +9,17 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use operator_api::{MemberStatus, ServiceKind};
 use rustix::process::Signal;
+use tempfile::TempDir;
 
 use crate::clock::{DEADLINE, now};
 use crate::data::ensure_same_bytes;
 use crate::firmware::{Firmware, Switch};
 use crate::namespace::{ip, run};
-use crate::process::Process;
+use crate::process::{self, Process};
 use crate::program::agent;
 use crate::scenario::DOWNLOAD_WITHIN;
 use crate::wan::{LinkQuality, WanLink};
-use crate::{Admin, Client, Link, Proxy, eventually};
+use crate::{Client, Link, Proxy, Site, curl, eventually};
 
 /// The initial address of a machine. Machines are numbered from 1.
 #[must_use]
@@ -31,12 +33,20 @@ const CLIENTS: &str = "10.0.0.254/24";
 /// Where a machine finds the file that [`Machines::configure`] writes.
 pub const CONFIG_FILE: &str = "/var/lib/quorate/member.json";
 
+/// The arguments that start an agent from its [`CONFIG_FILE`].
+pub const RUN: [&str; 3] = ["run", "--config", CONFIG_FILE];
+
 /// Machines that can all reach each other.
 pub struct Machines {
     agents: Vec<Option<Process>>,
     addresses: Vec<String>,
     place: PathBuf,
     service: ServiceKind,
+    /// The number of the group's members, which are on the first machines.
+    members: usize,
+    virtual_ip: Option<&'static str>,
+    /// Removes `place`, unless the caller owns it.
+    _temp: Option<TempDir>,
 }
 
 /// The ways in which a machine can fail.
@@ -97,7 +107,33 @@ impl Machines {
             addresses: (1..=count).map(address).collect(),
             place: place.to_owned(),
             service: ServiceKind::Tftp,
+            members: count,
+            virtual_ip: None,
+            _temp: None,
         })
+    }
+
+    /// Connects `count` machines, of which the first `members` are for a group.
+    pub(crate) fn of_group(
+        service: ServiceKind,
+        (members, count): (usize, usize),
+        virtual_ip: Option<&'static str>,
+    ) -> anyhow::Result<Self> {
+        let temp = tempfile::tempdir().context("creating a directory")?;
+        let machines = Self::connect(count, temp.path())?;
+        Ok(Self {
+            service,
+            members,
+            virtual_ip,
+            _temp: Some(temp),
+            ..machines
+        })
+    }
+
+    /// A directory for the test's own files, which all machines see.
+    #[must_use]
+    pub fn scratch(&self) -> &Path {
+        &self.place
     }
 
     /// Sets the service that the machines run; by default TFTP.
@@ -115,9 +151,54 @@ impl Machines {
             .context("writing a configuration")
     }
 
+    /// Changes a machine's [`CONFIG_FILE`]. A running agent does not notice before [`Self::reload`].
+    pub fn edit(&self, number: usize, change: impl FnOnce(&mut serde_json::Value)) -> anyhow::Result<()> {
+        let mut fields = serde_json::from_slice(&std::fs::read(self.disk(number).join("member.json"))?)?;
+        change(&mut fields);
+        self.write_file(number, "member.json", format!("{fields:#}\n"))
+            .map(drop)
+    }
+
+    /// Makes a machine's agent read its files again.
+    pub fn reload(&self, number: usize) -> anyhow::Result<()> {
+        self.agent(number)?.signal(Signal::HUP)
+    }
+
+    /// Writes a file on a machine's disk, with its directories. Returns its path on that machine.
+    pub fn write_file(&self, number: usize, name: &str, content: impl AsRef<[u8]>) -> anyhow::Result<String> {
+        let path = self.disk(number).join(name);
+        std::fs::create_dir_all(path.parent().context("no directory")?)?;
+        std::fs::write(&path, content).with_context(|| format!("writing {}", path.display()))?;
+        Ok(format!("/var/lib/quorate/{name}"))
+    }
+
+    /// The data directory of a machine's agent.
+    #[must_use]
+    pub fn data(&self, number: usize) -> PathBuf {
+        self.disk(number).join(self.service.name())
+    }
+
     /// Starts the agent of a machine from its [`CONFIG_FILE`].
     pub fn start_configured(&mut self, number: usize) -> anyhow::Result<()> {
-        self.start(number, &["run", "--config", CONFIG_FILE])
+        self.start_with(number, &[])
+    }
+
+    /// Like [`Self::start_configured`], with further flags.
+    pub fn start_with(&mut self, number: usize, flags: &[&str]) -> anyhow::Result<()> {
+        self.start(number, &[&RUN, flags].concat())
+    }
+
+    /// Starts the agents of these machines from their [`CONFIG_FILE`].
+    pub fn start_all(&mut self, numbers: impl IntoIterator<Item = usize>) -> anyhow::Result<()> {
+        numbers
+            .into_iter()
+            .try_for_each(|number| self.start_configured(number))
+    }
+
+    /// The same group for an administrator who works on another machine than the first.
+    #[must_use]
+    pub const fn at(&self, number: usize) -> AtMachine<'_> {
+        AtMachine(self, number)
     }
 
     /// Makes a machine drop the incoming packets that match this nftables expression, such as `udp dport 69`.
@@ -195,33 +276,17 @@ impl Machines {
 
     /// Runs an agent command on a machine, which must succeed, and returns its output.
     pub fn run(&self, number: usize, words: &[&str]) -> anyhow::Result<String> {
-        let output = self
-            .command(number, words)?
-            .output()
-            .context("running the agent")?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        ensure!(
-            output.status.success(),
-            "{words:?} on machine {number}: {}",
-            text(&output.stderr)
-        );
-        Ok(text(&output.stdout))
+        process::run(self.command(number, words)?, None)
     }
 
     /// Runs an agent command on a machine. Returns its exit code, and its output followed by its errors.
     pub fn outcome(&self, number: usize, words: &[&str]) -> anyhow::Result<(i32, String)> {
-        let output = self
-            .command(number, words)?
-            .output()
-            .context("running the agent")?;
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        Ok((output.status.code().context("a signal ended the command")?, text))
+        process::outcome(self.command(number, words)?)
     }
 
     /// Stores a file in the group, by a command on a machine.
     pub fn put(&self, number: usize, name: &str, content: &[u8]) -> anyhow::Result<()> {
-        std::fs::write(self.disk(number).join(name), content).context("writing a file")?;
-        let file = format!("/var/lib/quorate/{name}");
+        let file = self.write_file(number, name, content)?;
         self.run(number, &["files", "put", &file, name]).map(drop)
     }
 
@@ -337,21 +402,13 @@ impl Machines {
         WanLink::start(&format!("port{number}"), &format!("far{number}"), quality)
     }
 
-    /// Downloads a file on a machine from the TFTP server there.
-    fn fetch(&self, number: usize, name: &str) -> anyhow::Result<Vec<u8>> {
-        let url = format!("tftp://{}/{name}", self.address(number));
-        let output = on(number, "curl", &["-sS", "--tftp-blksize", "1428", &url])?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.success(),
-            "fetching {name} on machine {number}: {error}"
-        );
-        Ok(output.stdout)
-    }
-
     /// Checks that the TFTP server on a machine serves `expected` to a local client.
     pub fn serves(&self, number: usize, name: &str, expected: &[u8]) -> anyhow::Result<()> {
-        ensure_same_bytes(&self.fetch(number, name)?, expected)
+        let request = curl(format!("tftp://{}/{name}", self.address(number)));
+        ensure_same_bytes(
+            &request.args(["--tftp-blksize", "1428"]).on(number).bytes()?,
+            expected,
+        )
     }
 
     /// Tries to upload a file to the TFTP server on a machine from a local client. Returns the client's output.
@@ -365,39 +422,13 @@ impl Machines {
 
     /// The status of the member on a machine.
     pub fn status(&self, number: usize) -> anyhow::Result<MemberStatus> {
-        Admin::new()?.status_at(&format!(
-            "{}:{}",
-            self.address(number),
-            self.service.local_admin_port()
-        ))
+        self.member_status(number)
     }
 
     /// Waits until these machines are ready members of one group with that many voters, and returns the leader's
     /// number.
     pub fn leader(&self, numbers: &[usize], voters: usize) -> anyhow::Result<usize> {
-        eventually("one group", DEADLINE, || {
-            let mut leader = None;
-            let mut groups = Vec::new();
-            for number in numbers {
-                let status = self.status(*number)?;
-                let detail = status.detail.as_ref().context("no detail")?;
-                let votes = detail.members.iter().filter(|member| member.voter).count();
-                ensure!(
-                    detail.ready && votes == voters,
-                    "machine {number}: {votes} vote, {:?}",
-                    detail.alarm
-                );
-                groups.push(detail.group_id.clone());
-                if status.leads() {
-                    leader = Some(*number);
-                }
-            }
-            ensure!(
-                groups.windows(2).all(|pair| pair[0] == pair[1]),
-                "several groups: {groups:?}"
-            );
-            leader.context("no member leads")
-        })
+        eventually("one group", DEADLINE, || self.leader_among(numbers, voters))
     }
 
     /// Makes a machine fail in the given way.
@@ -484,6 +515,72 @@ impl Machines {
         self.bring_back(leader, how, line)?;
         ended.with_context(|| format!("{} while the leader is {how:?}", client.name()))?;
         Ok(proxy.conversation()?.longest_silence_since(since))
+    }
+}
+
+/// The group of some [`Machines`], whose commands run on this machine.
+#[derive(Clone, Copy)]
+pub struct AtMachine<'a>(&'a Machines, usize);
+
+/// Commands run on the first machine; see [`Machines::at`].
+impl Site for Machines {
+    fn service(&self) -> ServiceKind {
+        self.service
+    }
+
+    fn size(&self) -> usize {
+        self.members
+    }
+
+    fn admin_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        Ok(SocketAddr::new(
+            self.address(member).parse()?,
+            self.service.local_admin_port(),
+        ))
+    }
+
+    /// The virtual IP, or else the present leader.
+    fn client_address(&self) -> anyhow::Result<SocketAddr> {
+        let host = match self.virtual_ip {
+            Some(virtual_ip) => virtual_ip,
+            None => self.address(self.await_leader()?),
+        };
+        Ok(SocketAddr::new(host.parse()?, self.service.service_port()))
+    }
+
+    fn member_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        let port = self.service.service_port() + u16::from(self.service == ServiceKind::Kv);
+        Ok(SocketAddr::new(self.address(member).parse()?, port))
+    }
+
+    fn admin_command(&self, words: &[&str]) -> anyhow::Result<Command> {
+        self.command(1, words)
+    }
+}
+
+impl Site for AtMachine<'_> {
+    fn service(&self) -> ServiceKind {
+        self.0.service
+    }
+
+    fn size(&self) -> usize {
+        self.0.members
+    }
+
+    fn admin_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        self.0.admin_address(member)
+    }
+
+    fn client_address(&self) -> anyhow::Result<SocketAddr> {
+        self.0.client_address()
+    }
+
+    fn member_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        self.0.member_address(member)
+    }
+
+    fn admin_command(&self, words: &[&str]) -> anyhow::Result<Command> {
+        self.0.command(self.1, words)
     }
 }
 

@@ -35,6 +35,12 @@ pub fn isolated(test: &str, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow
     ran.with_context(|| format!("{test} in its own network:\n{end}"))
 }
 
+/// Like [`isolated`], for the test that this thread runs.
+pub fn isolate(body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    // The test harness names each test's thread after the test.
+    isolated(std::thread::current().name().context("this is no test")?, body)
+}
+
 /// Runs `body` in new namespaces, as [`isolated`] does for a test. It re-executes the running binary with `arguments`,
 /// which must lead to this call again.
 pub fn run_isolated(arguments: &[OsString], body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {

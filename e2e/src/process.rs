@@ -1,6 +1,7 @@
 //! Child processes that are killed on drop, and helpers to signal and inspect other processes.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -111,6 +112,37 @@ impl Drop for Process {
         self.child.kill().ok();
         self.child.wait().ok();
     }
+}
+
+/// Runs a command to completion and returns its standard output. An error includes the command's error output.
+pub fn run(mut command: Command, input: Option<&str>) -> anyhow::Result<String> {
+    let told = format!("{command:?}").replace('"', "");
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.stdin(if input.is_some() {
+        Stdio::piped()
+    } else {
+        Stdio::null()
+    });
+    let mut child = command.spawn().with_context(|| format!("starting {told}"))?;
+    if let Some(input) = input {
+        let mut pipe = child.stdin.take().context("the command takes no input")?;
+        pipe.write_all(input.as_bytes())
+            .with_context(|| format!("writing to {told}"))?;
+    }
+    let output = child
+        .wait_with_output()
+        .with_context(|| format!("waiting for {told}"))?;
+    if !output.status.success() {
+        bail!("{told}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Runs a command to completion. Returns its exit code, and its output followed by its errors.
+pub fn outcome(mut command: Command) -> anyhow::Result<(i32, String)> {
+    let output = command.output().with_context(|| format!("running {command:?}"))?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    Ok((output.status.code().context("a signal ended the command")?, text))
 }
 
 /// Sends a signal to a process.

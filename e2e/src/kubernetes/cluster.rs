@@ -1,16 +1,16 @@
 //! Access to the cluster of KUBECONFIG through kubectl, so that tests exercise what users type.
 
 use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::OnceLock;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use rustix::fs::{FlockOperation, flock};
 use serde_json::Value;
 
 use super::reader::Reader;
+pub use crate::process::run;
 use crate::program::source_root;
 
 /// The cluster under test.
@@ -187,27 +187,3 @@ pub fn until_certain<T>(mut attempt: impl FnMut(bool) -> anyhow::Result<T>) -> a
 
 /// How often the store may lose a member during one step of a test.
 const STORE_LOSSES_MAX: usize = 5;
-
-/// Runs a command to completion and returns its standard output. An error includes the command's error output.
-pub fn run(mut command: Command, input: Option<&str>) -> anyhow::Result<String> {
-    let told = format!("{command:?}").replace('"', "");
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.stdin(if input.is_some() {
-        Stdio::piped()
-    } else {
-        Stdio::null()
-    });
-    let mut child = command.spawn().with_context(|| format!("starting {told}"))?;
-    if let Some(input) = input {
-        let mut pipe = child.stdin.take().context("the command takes no input")?;
-        pipe.write_all(input.as_bytes())
-            .with_context(|| format!("writing to {told}"))?;
-    }
-    let output = child
-        .wait_with_output()
-        .with_context(|| format!("waiting for {told}"))?;
-    if !output.status.success() {
-        bail!("{told}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}

@@ -1,14 +1,18 @@
 //! A custom resource of any kind under test, and the members of its group.
 
+use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use operator_api::{MemberStatus, Role};
+use operator_api::{MemberStatus, Role, ServiceKind};
 use serde_json::Value;
+use tempfile::NamedTempFile;
 
 use super::{DEADLINE, Namespace};
-use crate::Admin;
 use crate::clock::eventually_slowly;
+use crate::program::agent;
+use crate::{Admin, Site};
 
 /// Where every member's admin port is.
 pub const ADMIN_PORT: u16 = 9400;
@@ -27,6 +31,8 @@ pub struct Resource<'a> {
     name: String,
     slice: String,
     admin: Admin,
+    /// Holds the admin token for commands.
+    token_file: NamedTempFile,
 }
 
 impl<'a> Resource<'a> {
@@ -46,6 +52,7 @@ impl<'a> Resource<'a> {
             name: name.to_owned(),
             slice: format!("{name}-leader-{family}"),
             admin: Admin::new()?,
+            token_file: NamedTempFile::new()?,
         };
         resource.await_ready()?;
         Ok(resource)
@@ -221,6 +228,74 @@ impl<'a> Resource<'a> {
             );
         }
         Ok(())
+    }
+}
+
+impl Resource<'_> {
+    /// The name of a member's pod.
+    #[must_use]
+    pub fn pod(&self, member: usize) -> String {
+        format!("{}-{}", self.name, member - 1)
+    }
+
+    fn port_of(&self, member: usize, port: u16) -> anyhow::Result<SocketAddr> {
+        Ok(SocketAddr::new(
+            self.address_of(&self.pod(member))?.parse()?,
+            port,
+        ))
+    }
+}
+
+impl Site for Resource<'_> {
+    fn service(&self) -> ServiceKind {
+        match self.kind {
+            "tftpcluster" => ServiceKind::Tftp,
+            "kvcluster" => ServiceKind::Kv,
+            _ => ServiceKind::Adc,
+        }
+    }
+
+    fn size(&self) -> usize {
+        let replicas = self
+            .get()
+            .ok()
+            .and_then(|resource| resource["spec"]["replicas"].as_u64());
+        replicas
+            .and_then(|replicas| replicas.try_into().ok())
+            .unwrap_or(3)
+    }
+
+    fn admin_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        self.port_of(member, ADMIN_PORT)
+    }
+
+    /// The Service's node port at the first node, or else the pod that the Service routes to.
+    fn client_address(&self) -> anyhow::Result<SocketAddr> {
+        let service = self.space.get("service", &self.name)?;
+        let cluster = self.space.cluster();
+        let (host, port) = match service["spec"]["ports"][0]["nodePort"].as_u64() {
+            Some(port) => (cluster.node_address(&cluster.nodes()?[0])?, port.try_into()?),
+            None => (self.address_of(&self.leader()?)?, self.service().client_port()),
+        };
+        Ok(SocketAddr::new(host.parse()?, port))
+    }
+
+    fn member_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
+        self.port_of(member, self.service().client_port())
+    }
+
+    /// The command contacts the leader directly, because only pods can resolve the name that members redirect to.
+    fn admin_command(&self, words: &[&str]) -> anyhow::Result<Command> {
+        std::fs::write(self.token_file.path(), self.token()?)?;
+        let leader = SocketAddr::new(self.address_of(&self.leader()?)?.parse()?, ADMIN_PORT);
+        let mut command = Command::new(agent()?);
+        command.args(words).env("QUORATE_ADMIN", leader.to_string());
+        command.env("QUORATE_TOKEN_FILE", self.token_file.path());
+        Ok(command)
+    }
+
+    fn deadline(&self) -> Duration {
+        DEADLINE
     }
 }
 
