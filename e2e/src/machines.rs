@@ -346,6 +346,19 @@ impl Machines {
         self.agents[number - 1] = None;
     }
 
+    /// Kills the agents of these machines.
+    pub fn kill_all(&mut self, numbers: impl IntoIterator<Item = usize>) {
+        numbers.into_iter().for_each(|number| self.kill(number));
+    }
+
+    /// Waits until a machine's agent has logged `part` since its start.
+    pub fn await_log(&self, number: usize, part: &str) -> anyhow::Result<()> {
+        eventually(&format!("machine {number} logs `{part}`"), DEADLINE, || {
+            ensure!(self.agent(number)?.output().contains(part), "it has not");
+            Ok(())
+        })
+    }
+
     /// Takes a machine off the network, or connects it again.
     pub fn plug(&self, number: usize, is_connected: bool) -> anyhow::Result<()> {
         let state = if is_connected { "up" } else { "down" };
@@ -409,6 +422,13 @@ impl Machines {
             &request.args(["--tftp-blksize", "1428"]).on(number).bytes()?,
             expected,
         )
+    }
+
+    /// Waits until [`Self::serves`] succeeds.
+    pub fn await_served(&self, number: usize, name: &str, expected: &[u8]) -> anyhow::Result<()> {
+        eventually(&format!("machine {number} serves {name}"), DEADLINE, || {
+            self.serves(number, name, expected)
+        })
     }
 
     /// Tries to upload a file to the TFTP server on a machine from a local client. Returns the client's output.

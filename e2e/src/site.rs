@@ -160,6 +160,23 @@ pub trait Site {
         run(self.admin_command(&Vec::from_iter(line.split(' ')))?, None)
     }
 
+    /// Like [`Self::cli`], with a file that has this content as the last argument.
+    fn cli_with_file(&self, line: &str, content: &serde_json::Value) -> anyhow::Result<String> {
+        let file = tempfile::Builder::new().suffix(".json").tempfile()?;
+        std::fs::write(&file, content.to_string())?;
+        self.cli(&format!("{line} {}", file.path().display()))
+    }
+
+    /// Runs a command that must exit with `code` and print `part`. Returns what it printed.
+    fn cli_says(&self, line: &str, code: i32, part: &str) -> anyhow::Result<String> {
+        let (found, said) = self.cli_outcome(line)?;
+        ensure!(
+            found == code && said.contains(part),
+            "`{line}` exits with {found}: {said}"
+        );
+        Ok(said)
+    }
+
     /// Runs a command that must fail with a message that contains `part`.
     fn cli_refuses(&self, line: &str, part: &str) -> anyhow::Result<()> {
         let (code, said) = self.cli_outcome(line)?;
@@ -173,9 +190,7 @@ pub trait Site {
     /// Repeats a command until it exits with `code` and prints `part`. Returns what it printed.
     fn await_cli(&self, line: &str, code: i32, part: &str) -> anyhow::Result<String> {
         eventually(&format!("`{line}` says `{part}`"), self.deadline(), || {
-            let (found, said) = self.cli_outcome(line)?;
-            ensure!(found == code && said.contains(part), "exit code {found}: {said}");
-            Ok(said)
+            self.cli_says(line, code, part)
         })
     }
 
