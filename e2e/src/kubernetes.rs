@@ -1,5 +1,5 @@
 //! Test tools for a real Kubernetes: a [`Cluster`], a namespace for each test ([`Namespace`]), clients in pods
-//! ([`ClientPod`]) and fault injection ([`faults`]).
+//! ([`ClientPod`]) and fault injection ([`faults`]). Most tests begin with [`ClusterTest`].
 //!
 //! `e2e/run kubernetes` starts the cluster and runs the tests of `e2e/tests/kubernetes` on the node network, where they
 //! act as clients outside the pod network.
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 mod clients;
 mod cluster;
+mod cluster_test;
 pub mod faults;
 mod hub;
 mod kv;
@@ -27,6 +28,7 @@ mod watch;
 
 pub use clients::{ClientPod, PodDownload};
 pub use cluster::{Cluster, image, run, until_certain};
+pub use cluster_test::ClusterTest;
 pub use hub::{AdcHub, OwnAddress};
 pub use kv::{KvCluster, end_and_check};
 pub use operator::Operator;

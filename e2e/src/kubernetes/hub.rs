@@ -1,19 +1,17 @@
 //! An AdcHub resource under test, and source addresses for its clients.
 
-use std::io::Write;
 use std::net::Ipv4Addr;
 use std::ops::Deref;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 use operator_api::admin::hub::HubUser;
-use tempfile::NamedTempFile;
 
 use super::cluster::run;
 use super::{ADMIN_PORT, DEADLINE, Namespace, Resource};
-use crate::Admin;
+use crate::adc_user::AdcIdentity;
 use crate::clock::eventually_slowly;
-use crate::program::agent;
+use crate::{AdcUser, Admin, Site as _};
 
 /// The network that joins the nodes of `e2e/cluster`, where clients outside the pod network are.
 const LAB: &str = "lab0";
@@ -42,31 +40,25 @@ impl<'a> AdcHub<'a> {
         })
     }
 
-    /// Runs `quorate-agent adc` with these arguments and this input, and returns its output. It contacts the leader
-    /// directly, because only pods can resolve the name that members redirect to. Each attempt looks the leader up
-    /// again.
+    /// Runs `quorate-agent adc` with these arguments and this input, and returns its output. Each attempt looks the
+    /// leader up again.
     pub fn moderate(&self, words: &[&str], input: Option<&str>) -> anyhow::Result<String> {
-        let mut token = NamedTempFile::new().context("creating a file")?;
-        token
-            .write_all(self.token()?.as_bytes())
-            .context("writing the token")?;
+        let words = [&["adc", "--wait", "5"], words].concat();
         eventually_slowly("the leader takes the command", DEADLINE, || {
-            let leader = self.address_of(&self.leader()?)?;
-            let mut command = Command::new(agent()?);
-            command.args(["adc", "--wait", "5", "--admin", &format!("{leader}:{ADMIN_PORT}")]);
-            command.arg("--token-file").arg(token.path()).args(words);
-            run(command, input)
+            run(self.admin_command(&words)?, input)
         })
+    }
+
+    /// Logs a user in at the leader's pod.
+    pub fn log_in(&self, who: &AdcIdentity) -> anyhow::Result<AdcUser> {
+        AdcUser::log_in_at(self.leader_address()?, who)
     }
 
     /// Waits until the newest generation is fully rolled out, with no pod left to replace.
     pub fn await_complete(&self) -> anyhow::Result<()> {
         self.space()
             .await_object("adchub", self.name(), DEADLINE, |object| {
-                let conditions = object["status"]["conditions"].as_array();
-                let mut progressing = conditions.into_iter().flatten();
-                let progressing = progressing.find(|found| found["type"] == "Progressing");
-                let progressing = progressing.context("it has no condition Progressing")?;
+                let progressing = super::condition(object, "Progressing")?;
                 ensure!(progressing["reason"] == "Complete", "{progressing}");
                 let generation = &object["metadata"]["generation"];
                 ensure!(

@@ -17,7 +17,6 @@ use crate::{Admin, ports};
 #[derive(Debug)]
 pub struct Operator {
     process: Process,
-    output: NamedTempFile,
     port: u16,
 }
 
@@ -72,11 +71,8 @@ impl Operator {
             command.env("KUBECONFIG", credentials);
         }
         let process = Process::start("quorate-operator", command, output.path().to_owned())?;
-        let operator = Self {
-            process,
-            output,
-            port,
-        };
+        space.keep_operator_log(output);
+        let operator = Self { process, port };
         eventually("an operator works", DEADLINE, || {
             let lease = space.get("lease", "quorate-operator")?;
             match lease["spec"]["holderIdentity"].as_str() {
@@ -118,17 +114,5 @@ impl Operator {
         let count = reply.body.lines().find_map(|line| line.strip_prefix(&name));
         let count = count.with_context(|| format!("no {name} in {}", reply.body))?;
         count.parse().with_context(|| format!("reading {count}"))
-    }
-}
-
-impl Drop for Operator {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!(
-                "--- the operator ({})\n{}",
-                self.output.path().display(),
-                self.process.output()
-            );
-        }
     }
 }

@@ -9,8 +9,10 @@ use operator_api::{MemberStatus, Role, ServiceKind};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
+use super::faults::kill_pod;
 use super::{DEADLINE, Namespace};
 use crate::clock::eventually_slowly;
+use crate::group::detail;
 use crate::program::agent;
 use crate::{Admin, Site};
 
@@ -78,19 +80,14 @@ impl<'a> Resource<'a> {
 
     /// Waits until one of its conditions is true for that reason, and returns its message.
     pub fn await_reason(&self, condition: &str, reason: &str, within: Duration) -> anyhow::Result<String> {
-        self.space.await_object(self.kind, &self.name, within, |object| {
-            let found = super::condition(object, condition)?;
-            ensure!(found["status"] == "True" && found["reason"] == reason, "{found}");
-            Ok(found["message"].as_str().unwrap_or_default().to_owned())
-        })
+        self.space
+            .await_reason(self.kind, &self.name, (condition, reason), within)
     }
 
     /// Changes its specification with a JSON merge patch.
     pub fn change(&self, spec: &Value) -> anyhow::Result<()> {
-        let patch = serde_json::json!({ "spec": spec }).to_string();
         self.space
-            .kubectl(&["patch", self.kind, &self.name, "--type=merge", "-p", &patch])
-            .map(drop)
+            .patch(self.kind, &self.name, &serde_json::json!({ "spec": spec }))
     }
 
     /// `kubectl scale`.
@@ -109,6 +106,11 @@ impl<'a> Resource<'a> {
     /// The pod that the leader's Service routes to.
     pub fn leader(&self) -> anyhow::Result<String> {
         named_in(&self.space.get("endpointslice", self.slice())?)
+    }
+
+    /// The client port of the pod that the leader's Service routes to.
+    pub fn leader_address(&self) -> anyhow::Result<SocketAddr> {
+        self.port_of(&self.leader()?, self.service().client_port())
     }
 
     /// The node that the leader's pod runs on.
@@ -144,6 +146,14 @@ impl<'a> Resource<'a> {
             })
     }
 
+    /// Deletes the leader's pod as [`kill_pod`] does, and waits until the Service routes to another pod.
+    pub fn kill_leader(&self) -> anyhow::Result<()> {
+        let leader = self.leader()?;
+        let uid = self.uid(&leader)?;
+        kill_pod(self.space, &leader)?;
+        self.await_leader_after(&uid).map(drop)
+    }
+
     /// Its pods as they are now.
     pub fn pods(&self) -> anyhow::Result<Vec<Value>> {
         let instance = format!("app.kubernetes.io/instance={}", self.name);
@@ -157,36 +167,22 @@ impl<'a> Resource<'a> {
 
     /// The status that a member reports.
     pub fn status_of(&self, pod: &str) -> anyhow::Result<MemberStatus> {
-        self.status_in(&self.space.get("pod", pod)?)
-    }
-
-    fn status_in(&self, pod: &Value) -> anyhow::Result<MemberStatus> {
-        self.admin
-            .status_at(&format!("{}:{ADMIN_PORT}", address_in(pod)?))
+        self.admin.status_at(&self.port_of(pod, ADMIN_PORT)?.to_string())
     }
 
     /// Waits until every member reports that all members vote and have caught up, and the Service routes to the leader.
     /// This queries the members, because the resource's conditions may be stale.
     pub fn await_settled(&self) -> anyhow::Result<()> {
         eventually_slowly(&format!("all of {} have caught up", self.name), DEADLINE, || {
-            let wanted = self.get()?["spec"]["replicas"].as_u64().unwrap_or(3);
-            let pods = self.pods()?;
-            ensure!(
-                pods.len() as u64 == wanted,
-                "{} of {wanted} pods are there",
-                pods.len()
-            );
+            let (wanted, pods) = (self.replicas()?, self.pods()?.len());
+            ensure!(pods == wanted, "{pods} of {wanted} pods are there");
             let route = self.leader()?;
-            for pod in &pods {
-                let status = self.status_in(pod)?;
-                let pod = pod["metadata"]["name"].as_str().unwrap_or_default();
-                let detail = status.detail.context("no detail")?;
+            for member in 1..=wanted {
+                let (pod, status) = (self.pod(member), self.member_status(member)?);
+                let detail = detail(&status)?;
                 ensure!(detail.ready, "{pod} is not ready");
                 let voters = detail.members.iter().filter(|member| member.voter).count();
-                ensure!(
-                    voters as u64 == wanted,
-                    "{pod} knows {voters} voters, not {wanted}"
-                );
+                ensure!(voters == wanted, "{pod} knows {voters} voters, not {wanted}");
                 let leads = status.role == Role::Leader && detail.serving;
                 ensure!(
                     leads == (pod == route),
@@ -238,11 +234,12 @@ impl Resource<'_> {
         format!("{}-{}", self.name, member - 1)
     }
 
-    fn port_of(&self, member: usize, port: u16) -> anyhow::Result<SocketAddr> {
-        Ok(SocketAddr::new(
-            self.address_of(&self.pod(member))?.parse()?,
-            port,
-        ))
+    fn port_of(&self, pod: &str, port: u16) -> anyhow::Result<SocketAddr> {
+        Ok(SocketAddr::new(self.address_of(pod)?.parse()?, port))
+    }
+
+    fn replicas(&self) -> anyhow::Result<usize> {
+        Ok(self.get()?["spec"]["replicas"].as_u64().unwrap_or(3).try_into()?)
     }
 }
 
@@ -256,17 +253,11 @@ impl Site for Resource<'_> {
     }
 
     fn size(&self) -> usize {
-        let replicas = self
-            .get()
-            .ok()
-            .and_then(|resource| resource["spec"]["replicas"].as_u64());
-        replicas
-            .and_then(|replicas| replicas.try_into().ok())
-            .unwrap_or(3)
+        self.replicas().unwrap_or(3)
     }
 
     fn admin_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
-        self.port_of(member, ADMIN_PORT)
+        self.port_of(&self.pod(member), ADMIN_PORT)
     }
 
     /// The Service's node port at the first node, or else the pod that the Service routes to.
@@ -281,13 +272,13 @@ impl Site for Resource<'_> {
     }
 
     fn member_address(&self, member: usize) -> anyhow::Result<SocketAddr> {
-        self.port_of(member, self.service().client_port())
+        self.port_of(&self.pod(member), self.service().client_port())
     }
 
     /// The command contacts the leader directly, because only pods can resolve the name that members redirect to.
     fn admin_command(&self, words: &[&str]) -> anyhow::Result<Command> {
         std::fs::write(self.token_file.path(), self.token()?)?;
-        let leader = SocketAddr::new(self.address_of(&self.leader()?)?.parse()?, ADMIN_PORT);
+        let leader = self.port_of(&self.leader()?, ADMIN_PORT)?;
         let mut command = Command::new(agent()?);
         command.args(words).env("QUORATE_ADMIN", leader.to_string());
         command.env("QUORATE_TOKEN_FILE", self.token_file.path());

@@ -1,12 +1,17 @@
 //! A namespace for one test.
 
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
+use tempfile::NamedTempFile;
 
 use super::cluster::{apply, run};
-use super::{Cluster, watch};
+use super::{Cluster, DEADLINE, watch};
+use crate::clock::eventually;
+use crate::program::release_program;
 
 /// How long a namespace may take to end.
 const END_WITHIN: Duration = Duration::from_secs(120);
@@ -27,6 +32,9 @@ pub fn condition<'a>(object: &'a Value, type_: &str) -> anyhow::Result<&'a Value
 pub struct Namespace<'a> {
     cluster: &'a Cluster,
     name: String,
+    has_failed: bool,
+    /// The output of each operator that was started for it.
+    operator_logs: Mutex<Vec<NamedTempFile>>,
 }
 
 impl<'a> Namespace<'a> {
@@ -45,7 +53,12 @@ impl<'a> Namespace<'a> {
             })
             .to_string(),
         )?;
-        Ok(Self { cluster, name })
+        Ok(Self {
+            cluster,
+            name,
+            has_failed: false,
+            operator_logs: Mutex::default(),
+        })
     }
 
     /// Admits all pods, also those in their nodes' networks, which `restricted` and `baseline` forbid.
@@ -72,11 +85,35 @@ impl<'a> Namespace<'a> {
         self.cluster.kubectl(&self.here(arguments))
     }
 
+    /// Prepares `kubectl quorate` in this namespace.
+    pub fn plugin(&self, arguments: &[&str]) -> anyhow::Result<Command> {
+        let mut command = Command::new(release_program("kubectl-quorate", "QUORATE_KUBECTL")?);
+        command.args(self.here(arguments));
+        Ok(command)
+    }
+
+    /// Changes an object with a JSON merge patch.
+    pub fn patch(&self, kind: &str, name: &str, patch: &Value) -> anyhow::Result<()> {
+        self.kubectl(&["patch", kind, name, "--type=merge", "-p", &patch.to_string()])
+            .map(drop)
+    }
+
     /// Applies manifests that name no namespace. If one write's outcome is unknown, all are applied again, so none may
     /// start something that invalidates another.
     pub fn apply(&self, manifests: &str) -> anyhow::Result<()> {
         let arguments = self.here(&["apply", "--server-side", "--force-conflicts", "-f", "-"]);
         apply(|| self.cluster.command(&arguments), manifests)
+    }
+
+    /// A token of a pod's service account, as the kubelet mounts it into the pod.
+    pub fn token_of(&self, pod: &str) -> anyhow::Result<String> {
+        let object = self.get("pod", pod)?;
+        let account = object["spec"]["serviceAccountName"].as_str();
+        let account = account.context("the pod has no service account")?;
+        let uid = object["metadata"]["uid"].as_str().context("the pod has no UID")?;
+        let create = ["create", "token", account, "--bound-object-kind=Pod"];
+        let bound = ["--bound-object-name", pod, "--bound-object-uid", uid];
+        Ok(self.kubectl(&[create, bound].concat())?.trim().to_owned())
     }
 
     /// Replaces an object with a single `kubectl replace`, authenticated with `token`.
@@ -128,6 +165,31 @@ impl<'a> Namespace<'a> {
         let timeout = format!("{}s", within.as_secs());
         self.kubectl(&["wait", kind, name, "--for=delete", "--timeout", &timeout])
             .map(drop)
+    }
+
+    /// Waits until no object of these kinds has labels that match `selector`.
+    pub fn await_none(&self, kinds: &str, selector: &str) -> anyhow::Result<()> {
+        eventually(&format!("no {kinds} are left"), DEADLINE, || {
+            let left = self.list(kinds, selector)?;
+            let names = Vec::from_iter(left.iter().map(|object| &object["metadata"]["name"]));
+            ensure!(names.is_empty(), "{names:?}");
+            Ok(())
+        })
+    }
+
+    /// Waits until a condition of an object is true for that reason, and returns its message.
+    pub fn await_reason(
+        &self,
+        kind: &str,
+        name: &str,
+        (type_, reason): (&str, &str),
+        within: Duration,
+    ) -> anyhow::Result<String> {
+        self.await_object(kind, name, within, |object| {
+            let found = condition(object, type_)?;
+            ensure!(found["status"] == "True" && found["reason"] == reason, "{found}");
+            Ok(found["message"].as_str().unwrap_or_default().to_owned())
+        })
     }
 
     /// Waits until a condition of an object is true, as users do.
@@ -184,6 +246,18 @@ impl<'a> Namespace<'a> {
         place.iter().chain(arguments).copied().collect()
     }
 
+    /// Keeps an operator's output beyond its end, to print it if the test fails.
+    pub(super) fn keep_operator_log(&self, log: NamedTempFile) {
+        let logs = self.operator_logs.lock();
+        logs.unwrap_or_else(PoisonError::into_inner).push(log);
+    }
+
+    /// Treats an error like a panic. It is printed at once, because the test may time out while the namespace ends.
+    pub(super) fn fail(&mut self, error: &anyhow::Error) {
+        eprintln!("{error:#}");
+        self.has_failed = true;
+    }
+
     fn watch<T>(
         &self,
         what: &str,
@@ -210,8 +284,16 @@ impl<'a> Namespace<'a> {
         self.await_gone("namespace", &self.name, END_WITHIN)
     }
 
-    /// Prints what explains most failures: objects, events, and the logs of pods.
-    fn show(&self) {
+    /// Prints what explains most failures: objects, events, and the logs of operators and pods.
+    fn show(&mut self) {
+        for log in self
+            .operator_logs
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
+            let output = std::fs::read(log.path()).unwrap_or_default();
+            eprintln!("--- the operator\n{}", String::from_utf8_lossy(&output));
+        }
         let questions: [&[&str]; 3] = [
             &["get", "all,endpointslices,persistentvolumeclaims", "-o", "wide"],
             &["get", "events", "--sort-by", ".lastTimestamp"],
@@ -252,7 +334,7 @@ impl<'a> Namespace<'a> {
 
 impl Drop for Namespace<'_> {
     fn drop(&mut self) {
-        let failing = std::thread::panicking();
+        let failing = self.has_failed || std::thread::panicking();
         if failing {
             self.show();
         }

@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::io::Write;
 use std::ops::Deref;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -12,9 +11,9 @@ use tempfile::NamedTempFile;
 
 use super::cluster::run;
 use super::{DEADLINE, Namespace, PodDownload, Resource};
+use crate::Site as _;
 use crate::client::Download;
 use crate::clock::eventually;
-use crate::program::agent;
 
 /// A TftpCluster in a namespace.
 #[derive(Debug)]
@@ -65,7 +64,8 @@ impl<'a> TftpCluster<'a> {
 
     /// Stores a file in the group with `quorate-agent files put`.
     pub fn put(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
-        let file = file_with(bytes)?;
+        let mut file = NamedTempFile::new().context("creating a file")?;
+        file.write_all(bytes).context("writing a file")?;
         self.store(&["put".as_ref(), file.path().as_os_str(), name.as_ref()])
     }
 
@@ -75,15 +75,10 @@ impl<'a> TftpCluster<'a> {
     }
 
     fn store(&self, what: &[&OsStr]) -> anyhow::Result<()> {
-        let token = file_with(self.token()?.as_bytes())?;
-        // Contact the leader directly, because only pods can resolve the name that members redirect to. On a busy
-        // machine it may change several times, so each attempt looks it up again.
+        // On a busy machine the leader may change several times, so each attempt looks it up again.
         eventually("files are stored", DEADLINE, || {
-            let address = self.address_of(&self.leader()?)?;
-            let mut command = Command::new(agent()?);
-            command.arg("files").args(what).args(["--wait", "5"]);
-            command.args(["--admin", &format!("{address}:9400"), "--token-file"]);
-            command.arg(token.path());
+            let mut command = self.admin_command(&["files"])?;
+            command.args(what).args(["--wait", "5"]);
             run(command, None).map(drop)
         })
     }
@@ -120,10 +115,4 @@ impl<'a> TftpCluster<'a> {
         }
         Ok(done)
     }
-}
-
-fn file_with(bytes: &[u8]) -> anyhow::Result<NamedTempFile> {
-    let mut file = NamedTempFile::new().context("creating a file")?;
-    file.write_all(bytes).context("writing a file")?;
-    Ok(file)
 }
