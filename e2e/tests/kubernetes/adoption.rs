@@ -3,7 +3,7 @@
 
 use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace};
 use serde_json::{Value, json};
 
 const GOOD: &str = r#"
@@ -65,58 +65,45 @@ fn restored(mut object: Value) -> Value {
 }
 
 #[test]
-fn orphaned_and_restored_objects_are_adopted() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "adoption").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let good = KvCluster::apply(&space, "good", GOOD).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    client.key("good", "colour", Some("red")).unwrap();
-    space
-        .await_condition("pod", "good-cache-harbour-0", "Ready", DEADLINE)
-        .unwrap();
-    let saved = objects(&space).unwrap();
-    let (pod, token) = (good.uid("good-0").unwrap(), good.token().unwrap());
+fn orphaned_and_restored_objects_are_adopted() -> anyhow::Result<()> {
+    ClusterTest::shared("adoption").run(|space, _operator| {
+        let good = KvCluster::apply(space, "good", GOOD)?;
+        let client = ClientPod::start(space, "client", None)?;
+        client.key("good", "colour", Some("red"))?;
+        space.await_condition("pod", "good-cache-harbour-0", "Ready", DEADLINE)?;
+        let saved = objects(space)?;
+        let (pod, token) = (good.uid("good-0")?, good.token()?);
 
-    space
-        .kubectl(&["delete", "kvcluster", "good", "--cascade=orphan"])
-        .unwrap();
-    let good = KvCluster::apply(&space, "good", GOOD).unwrap();
-    await_adopted(&good, saved.len());
-    assert_eq!(good.uid("good-0").unwrap(), pod);
+        space.kubectl(&["delete", "kvcluster", "good", "--cascade=orphan"])?;
+        let good = KvCluster::apply(space, "good", GOOD)?;
+        await_adopted(&good, saved.len());
+        assert_eq!(good.uid("good-0")?, pod);
 
-    // The adopted objects are deleted with the resource. The volumes stay.
-    space.kubectl(&["delete", "kvcluster", "good"]).unwrap();
-    eventually("the group's objects are gone", DEADLINE, || {
-        let left = space.list(&format!("{KINDS},endpointslices,pods"), OURS)?;
-        ensure!(left.is_empty(), "{} are left", left.len());
-        Ok(())
+        // The adopted objects are deleted with the resource. The volumes stay.
+        space.kubectl(&["delete", "kvcluster", "good"])?;
+        space.await_none(&format!("{KINDS},endpointslices,pods"), OURS)?;
+        let record = json!({
+            "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup",
+            "metadata": {
+                "name": "good-202601010000",
+                "labels": {"quorate.dev/scheduled": "true"}, "annotations": {"quorate.dev/generation": "1"},
+            },
+            "spec": {"of": {"kind": "KvCluster", "name": "good"}},
+        });
+        // The StatefulSets come last. Their leader raises the EndpointSlice's epoch, after which the API server refuses the
+        // saved slice, also when `apply` only retries it.
+        let items = saved.iter().cloned().map(restored).chain([record]);
+        let (sets, others): (Vec<_>, Vec<_>) = items.partition(|object| object["kind"] == "StatefulSet");
+        for items in [others, sets] {
+            let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+            space.apply(&list.to_string())?;
+        }
+        let good = KvCluster::apply(space, "good", GOOD)?;
+        await_adopted(&good, saved.len());
+        assert_eq!(good.token()?, token);
+        let labels = &space.get("statefulset", "good")?["metadata"]["labels"];
+        assert!(labels["example.com/outdated"].is_null(), "{labels}");
+        assert_eq!(client.key("good", "colour", None)?, "red");
+        space.await_gone("quoratebackup", "good-202601010000", DEADLINE)
     })
-    .unwrap();
-    let record = json!({
-        "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup",
-        "metadata": {
-            "name": "good-202601010000",
-            "labels": {"quorate.dev/scheduled": "true"}, "annotations": {"quorate.dev/generation": "1"},
-        },
-        "spec": {"of": {"kind": "KvCluster", "name": "good"}},
-    });
-    // The StatefulSets come last. Their leader raises the EndpointSlice's epoch, after which the API server refuses the
-    // saved slice, also when `apply` only retries it.
-    let items = saved.iter().cloned().map(restored).chain([record]);
-    let (sets, others): (Vec<_>, Vec<_>) = items.partition(|object| object["kind"] == "StatefulSet");
-    for items in [others, sets] {
-        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-        space.apply(&list.to_string()).unwrap();
-    }
-    let good = KvCluster::apply(&space, "good", GOOD).unwrap();
-    await_adopted(&good, saved.len());
-    assert_eq!(good.token().unwrap(), token);
-    let labels = &space.get("statefulset", "good").unwrap()["metadata"]["labels"];
-    assert!(labels["example.com/outdated"].is_null(), "{labels}");
-    assert_eq!(client.key("good", "colour", None).unwrap(), "red");
-    space
-        .await_gone("quoratebackup", "good-202601010000", DEADLINE)
-        .unwrap();
 }

@@ -4,7 +4,7 @@
 use anyhow::{Context, ensure};
 use e2e::eventually;
 use e2e::ipxe::{Ticket, request};
-use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator, TftpCluster, manifest};
+use e2e::kubernetes::{ClusterTest, DEADLINE, Namespace, TftpCluster, manifest};
 use serde_json::{Value, json};
 
 const SAMPLE: &str = include_str!("../../../crds/samples/bootdevice.yaml");
@@ -59,138 +59,119 @@ fn install(server: &str) {
 }
 
 #[test]
-fn device_installs_again_only_when_its_number_is_raised() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "installs").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    let (_racks, server) = racks(&space);
-    apply(&space, SAMPLE);
-    let (_, answers) = request(
-        &server,
-        &format!("for/{MACHINE}/profiles/debian/preseed.cfg"),
-        &[],
-    )
-    .unwrap();
-    assert!(
-        answers.contains("hostname string web1") && answers.contains("/dev/sda"),
-        "{answers}"
-    );
-    install(&server);
-    await_stage(&space, "started");
-    let table = space.kubectl(&["get", "bootdevices"]).unwrap();
-    assert!(
-        table.contains("LAST BOOT") && table.contains("local, after debian (once)"),
-        "{table}"
-    );
+fn device_installs_again_only_when_its_number_is_raised() -> anyhow::Result<()> {
+    ClusterTest::shared("installs").run(|space, operator| {
+        let (_racks, server) = racks(space);
+        apply(space, SAMPLE);
+        let (_, answers) = request(
+            &server,
+            &format!("for/{MACHINE}/profiles/debian/preseed.cfg"),
+            &[],
+        )?;
+        assert!(
+            answers.contains("hostname string web1") && answers.contains("/dev/sda"),
+            "{answers}"
+        );
+        install(&server);
+        await_stage(space, "started");
+        let table = space.kubectl(&["get", "bootdevices"])?;
+        assert!(
+            table.contains("LAST BOOT") && table.contains("local, after debian (once)"),
+            "{table}"
+        );
 
-    let _operator = operator.restart(&space).unwrap();
-    space
-        .kubectl(&["delete", "bootdevice,bootprofile", "--all"])
-        .unwrap();
-    eventually("the group has dropped the profile", DEADLINE, || {
-        let profiles = space.exec("racks-0", &["quorate-agent", "profiles", "ls"])?;
-        ensure!(
-            !profiles.lines().any(|line| line.starts_with("debian")),
-            "{profiles}"
+        let _operator = operator.restart(space)?;
+        space.kubectl(&["delete", "bootdevice,bootprofile", "--all"])?;
+        eventually("the group has dropped the profile", DEADLINE, || {
+            let profiles = space.exec("racks-0", &["quorate-agent", "profiles", "ls"])?;
+            ensure!(
+                !profiles.lines().any(|line| line.starts_with("debian")),
+                "{profiles}"
+            );
+            Ok(())
+        })?;
+        apply(space, SAMPLE);
+        assert!(Ticket::select(&server, MACHINE)?.is_none());
+        // The same machine under another name.
+        space.kubectl(&["delete", "bootdevice", "web1"])?;
+        space.apply(&SAMPLE.replace("web1", "renamed"))?;
+        space.await_condition("bootdevice", "renamed", "Ready", DEADLINE)?;
+        assert!(Ticket::select(&server, MACHINE)?.is_none());
+        space.kubectl(&["delete", "bootdevice", "renamed"])?;
+
+        apply(space, &SAMPLE.replace("installation: 1", "installation: 2"));
+        install(&server);
+        // A revert in Git.
+        apply(space, SAMPLE);
+        assert!(Ticket::select(&server, MACHINE)?.is_none());
+
+        space.kubectl(&["delete", "tftpcluster", "racks"])?;
+        let ready = space.await_status("bootdevice", "web1", ("Ready", "Unknown"), DEADLINE)?;
+        assert_eq!(
+            ready["message"],
+            "the operator cannot use the TftpCluster racks: it does not exist"
         );
         Ok(())
     })
-    .unwrap();
-    apply(&space, SAMPLE);
-    assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
-    // The same machine under another name.
-    space.kubectl(&["delete", "bootdevice", "web1"]).unwrap();
-    space.apply(&SAMPLE.replace("web1", "renamed")).unwrap();
-    space
-        .await_condition("bootdevice", "renamed", "Ready", DEADLINE)
-        .unwrap();
-    assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
-    space.kubectl(&["delete", "bootdevice", "renamed"]).unwrap();
-
-    apply(&space, &SAMPLE.replace("installation: 1", "installation: 2"));
-    install(&server);
-    // A revert in Git.
-    apply(&space, SAMPLE);
-    assert!(Ticket::select(&server, MACHINE).unwrap().is_none());
-
-    space.kubectl(&["delete", "tftpcluster", "racks"]).unwrap();
-    let ready = space
-        .await_status("bootdevice", "web1", ("Ready", "Unknown"), DEADLINE)
-        .unwrap();
-    assert_eq!(
-        ready["message"],
-        "the operator cannot use the TftpCluster racks: it does not exist"
-    );
 }
 
 #[test]
-fn installation_is_disarmed_while_its_edit_is_held_back_or_its_profile_is_gone() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "held-back").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let (_racks, server) = racks(&space);
-    let await_disarmed = || {
-        eventually("the installation is disarmed", DEADLINE, || {
-            ensure!(Ticket::select(&server, MACHINE)?.is_none(), "it is armed");
-            Ok(())
-        })
-        .unwrap();
-    };
-    apply(&space, SAMPLE);
-    let mistyped = SAMPLE
-        .replace("34:56", "34:57")
-        .replace("profile: debian", "profile: debain");
-    space.apply(&mistyped).unwrap();
-    await_disarmed();
-
-    apply(&space, SAMPLE);
-    assert!(Ticket::select(&server, MACHINE).unwrap().is_some());
-    space.kubectl(&["delete", "bootprofile", "debian"]).unwrap();
-    await_disarmed();
-    space
-        .await_status("bootdevice", "web1", ("Ready", "False"), DEADLINE)
-        .unwrap();
-    apply(&space, SAMPLE);
-    install(&server);
-}
-
-#[test]
-fn commands_work_in_a_pod_and_resources_leave_their_records_alone() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "by-hand").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let (racks, _) = racks(&space);
-    let kernel = std::fs::read(e2e::program::stock("vmlinuz", "linux-image-cloud-amd64").unwrap()).unwrap();
-    racks.put("linux", &kernel).unwrap();
-    let agent = |line: &str| {
-        let words = Vec::from_iter(["quorate-agent"].into_iter().chain(line.split(' ')));
-        space.exec("racks-0", &words).unwrap()
-    };
-    assert!(agent("status").contains("racks-0"));
-    assert!(agent("files ls").contains("linux"));
-    agent("config show");
-    agent("boot http://racks/linux --profile debian --device 52:54:00:12:34:56");
-    let before = (agent("profiles show debian"), agent("devices"));
-
-    // With the refused profile, the device would only wait.
-    let local = SAMPLE.replace("profile: debian\n  once: true", "profile: local");
-    space.apply(&local).unwrap();
-    for (kind, name) in [("bootprofile", "debian"), ("bootdevice", "web1")] {
-        let stalled = space
-            .await_status(kind, name, ("Stalled", "True"), DEADLINE)
+fn installation_is_disarmed_while_its_edit_is_held_back_or_its_profile_is_gone() -> anyhow::Result<()> {
+    ClusterTest::shared("held-back").run(|space, _operator| {
+        let (_racks, server) = racks(space);
+        let await_disarmed = || {
+            eventually("the installation is disarmed", DEADLINE, || {
+                ensure!(Ticket::select(&server, MACHINE)?.is_none(), "it is armed");
+                Ok(())
+            })
             .unwrap();
-        assert_eq!(stalled["reason"], "Refused", "{stalled}");
-    }
-    space
-        .kubectl(&["delete", "bootdevice,bootprofile", "--all"])
-        .unwrap();
-    let spec = json!({"cluster": {"name": "racks"}, "script": "#!ipxe\nexit\n"});
-    space.apply(&manifest("BootProfile", "later", &spec)).unwrap();
-    space
-        .await_condition("bootprofile", "later", "Ready", DEADLINE)
-        .unwrap();
-    assert_eq!((agent("profiles show debian"), agent("devices")), before);
+        };
+        apply(space, SAMPLE);
+        let mistyped = SAMPLE
+            .replace("34:56", "34:57")
+            .replace("profile: debian", "profile: debain");
+        space.apply(&mistyped)?;
+        await_disarmed();
+
+        apply(space, SAMPLE);
+        assert!(Ticket::select(&server, MACHINE)?.is_some());
+        space.kubectl(&["delete", "bootprofile", "debian"])?;
+        await_disarmed();
+        space.await_status("bootdevice", "web1", ("Ready", "False"), DEADLINE)?;
+        apply(space, SAMPLE);
+        install(&server);
+        Ok(())
+    })
+}
+
+#[test]
+fn commands_work_in_a_pod_and_resources_leave_their_records_alone() -> anyhow::Result<()> {
+    ClusterTest::shared("by-hand").run(|space, _operator| {
+        let (racks, _) = racks(space);
+        let kernel = std::fs::read(e2e::program::stock("vmlinuz", "linux-image-cloud-amd64")?)?;
+        racks.put("linux", &kernel)?;
+        let agent = |line: &str| {
+            let words = Vec::from_iter(["quorate-agent"].into_iter().chain(line.split(' ')));
+            space.exec("racks-0", &words).unwrap()
+        };
+        assert!(agent("status").contains("racks-0"));
+        assert!(agent("files ls").contains("linux"));
+        agent("config show");
+        agent("boot http://racks/linux --profile debian --device 52:54:00:12:34:56");
+        let before = (agent("profiles show debian"), agent("devices"));
+
+        // With the refused profile, the device would only wait.
+        let local = SAMPLE.replace("profile: debian\n  once: true", "profile: local");
+        space.apply(&local)?;
+        for (kind, name) in [("bootprofile", "debian"), ("bootdevice", "web1")] {
+            let stalled = space.await_status(kind, name, ("Stalled", "True"), DEADLINE)?;
+            assert_eq!(stalled["reason"], "Refused", "{stalled}");
+        }
+        space.kubectl(&["delete", "bootdevice,bootprofile", "--all"])?;
+        let spec = json!({"cluster": {"name": "racks"}, "script": "#!ipxe\nexit\n"});
+        space.apply(&manifest("BootProfile", "later", &spec))?;
+        space.await_condition("bootprofile", "later", "Ready", DEADLINE)?;
+        assert_eq!((agent("profiles show debian"), agent("devices")), before);
+        Ok(())
+    })
 }

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster};
+use e2e::kubernetes::{ClientPod, Cluster, ClusterTest, DEADLINE, KvCluster, Namespace, TftpCluster};
 use serde_json::{Value, json};
 
 const FILES: &str = include_str!("../../../crds/samples/tftpcluster-caches.yaml");
@@ -40,76 +40,67 @@ fn without_members(space: &Namespace<'_>, kind: &str, name: &str) {
 }
 
 #[test]
-fn cache_serves_when_all_members_are_gone() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "caches").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    // The second edge cache exists only to test its removal.
-    let sample = at_one_place(FILES, &cluster);
-    let offices = TftpCluster::apply(&space, "offices", &(sample + "    - name: pier\n")).unwrap();
-    let content = random_bytes(6, 100_000);
-    offices.put("boot/image", &content).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let spec = offices.get().unwrap()["spec"].clone();
-    offices.change(&json!({"caches": [spec["caches"][0]]})).unwrap();
-    let report = json!([{"name": "harbour", "replicas": 1, "readyReplicas": 1}]);
-    space
-        .await_object("tftpcluster", "offices", DEADLINE, |offices| {
+fn cache_serves_when_all_members_are_gone() -> anyhow::Result<()> {
+    ClusterTest::shared("caches").run(|space, _operator| {
+        // The second edge cache exists only to test its removal.
+        let sample = at_one_place(FILES, space.cluster());
+        let offices = TftpCluster::apply(space, "offices", &(sample + "    - name: pier\n"))?;
+        let content = random_bytes(6, 100_000);
+        offices.put("boot/image", &content)?;
+        let client = ClientPod::start(space, "client", None)?;
+        let spec = offices.get()?["spec"].clone();
+        offices.change(&json!({"caches": [spec["caches"][0]]}))?;
+        let report = json!([{"name": "harbour", "replicas": 1, "readyReplicas": 1}]);
+        space.await_object("tftpcluster", "offices", DEADLINE, |offices| {
             let caches = &offices["status"]["caches"];
             ensure!(*caches == report, "{caches}");
             Ok(())
-        })
-        .unwrap();
-    let fetch = || client.fetch("tftp://offices-cache-harbour/boot/image", &content, SOON);
-    eventually("the file at the cache", DEADLINE, fetch).unwrap();
-    for (kind, name) in [
-        ("service", "offices-cache-pier"),
-        ("statefulset", "offices-cache-pier"),
-        ("persistentvolumeclaim", "data-offices-cache-pier-0"),
-    ] {
-        space.await_gone(kind, name, DEADLINE).unwrap();
-    }
+        })?;
+        let fetch = || client.fetch("tftp://offices-cache-harbour/boot/image", &content, SOON);
+        eventually("the file at the cache", DEADLINE, fetch)?;
+        for (kind, name) in [
+            ("service", "offices-cache-pier"),
+            ("statefulset", "offices-cache-pier"),
+            ("persistentvolumeclaim", "data-offices-cache-pier-0"),
+        ] {
+            space.await_gone(kind, name, DEADLINE)?;
+        }
 
-    without_members(&space, "tftpcluster", "offices");
-    fetch().unwrap();
+        without_members(space, "tftpcluster", "offices");
+        fetch()
+    })
 }
 
 #[test]
-fn kv_cache_reads_and_queues_writes_when_all_members_are_gone() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "kv-caches").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let _branches = KvCluster::apply(&space, "branches", &at_one_place(KEYS, &cluster)).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let ask = |arguments: &[&str]| -> anyhow::Result<Value> {
-        let answer = client.run(&[&["curl", "-sS", "--max-time", "20"], arguments].concat())?;
-        Ok(serde_json::from_str(&answer)?)
-    };
-    let at_members = "http://branches:2390/v1/kv/colour?blocking=true";
-    let at_cache = "http://branches-cache-harbour:2390/v1/kv/colour?consistent=false";
-    let says = |url: &str, wanted: &str| {
-        let answer = ask(&[url])?;
-        ensure!(answer["value"] == wanted, "{answer} instead of {wanted}");
-        Ok(())
-    };
-    eventually("a key is set", DEADLINE, || {
-        let answer = ask(&["-X", "PUT", "-d", "red", at_members])?;
-        ensure!(answer["valid"] == true, "{answer}");
+fn kv_cache_reads_and_queues_writes_when_all_members_are_gone() -> anyhow::Result<()> {
+    ClusterTest::shared("kv-caches").run(|space, _operator| {
+        let _branches = KvCluster::apply(space, "branches", &at_one_place(KEYS, space.cluster()))?;
+        let client = ClientPod::start(space, "client", None)?;
+        let ask = |arguments: &[&str]| -> anyhow::Result<Value> {
+            let answer = client.run(&[&["curl", "-sS", "--max-time", "20"], arguments].concat())?;
+            Ok(serde_json::from_str(&answer)?)
+        };
+        let at_members = "http://branches:2390/v1/kv/colour?blocking=true";
+        let at_cache = "http://branches-cache-harbour:2390/v1/kv/colour?consistent=false";
+        let says = |url: &str, wanted: &str| {
+            let answer = ask(&[url])?;
+            ensure!(answer["value"] == wanted, "{answer} instead of {wanted}");
+            Ok(())
+        };
+        eventually("a key is set", DEADLINE, || {
+            let answer = ask(&["-X", "PUT", "-d", "red", at_members])?;
+            ensure!(answer["valid"] == true, "{answer}");
+            Ok(())
+        })?;
+        eventually("the cache has it", DEADLINE, || says(at_cache, "red"))?;
+        without_members(space, "kvcluster", "branches");
+        says(at_cache, "red")?;
+        let answer = ask(&["-X", "PUT", "-d", "blue", at_cache])?;
+        assert_eq!(answer["remembered"], true, "{answer}");
+        space.kubectl(&["annotate", "kvcluster", "branches", "quorate.dev/pause-"])?;
+        eventually("the members have the cache's queued write", DEADLINE, || {
+            says(at_members, "blue")
+        })?;
         Ok(())
     })
-    .unwrap();
-    eventually("the cache has it", DEADLINE, || says(at_cache, "red")).unwrap();
-    without_members(&space, "kvcluster", "branches");
-    says(at_cache, "red").unwrap();
-    let answer = ask(&["-X", "PUT", "-d", "blue", at_cache]).unwrap();
-    assert_eq!(answer["remembered"], true, "{answer}");
-    space
-        .kubectl(&["annotate", "kvcluster", "branches", "quorate.dev/pause-"])
-        .unwrap();
-    eventually("the members have the cache's queued write", DEADLINE, || {
-        says(at_members, "blue")
-    })
-    .unwrap();
 }

@@ -6,9 +6,11 @@ use anyhow::Context as _;
 use e2e::clock::DEADLINE as SOON;
 use e2e::clock::eventually;
 use e2e::data::random_bytes;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, Namespace, Operator, Resource, TftpCluster};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, Namespace, Resource, TftpCluster};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::json;
+
+use super::kv_access::keep;
 
 const BOOT: &str = r#"
 apiVersion: quorate.dev/v1alpha1
@@ -44,17 +46,8 @@ fn issue(space: &Namespace<'_>, ca: &Ca) {
     let key = KeyPair::generate().unwrap();
     let member = CertificateParams::new(vec![name]).unwrap();
     let certificate = member.signed_by(&key, ca).unwrap();
-    let secret = json!({
-        "apiVersion": "v1",
-        "kind": "Secret",
-        "metadata": {"name": "peers"},
-        "stringData": {
-            "ca.crt": ca.pem(),
-            "tls.crt": certificate.pem(),
-            "tls.key": key.serialize_pem(),
-        },
-    });
-    space.apply(&secret.to_string()).unwrap();
+    let files = json!({"ca.crt": ca.pem(), "tls.crt": certificate.pem(), "tls.key": key.serialize_pem()});
+    keep(space, "peers", &files);
 }
 
 /// What must not change: the pods, the leader and its term.
@@ -104,90 +97,78 @@ fn events(space: &Namespace<'_>, reason: &str) -> String {
 }
 
 #[test]
-fn renewed_certificates_are_reloaded_without_a_restart() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "renewal").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let ca = ca();
-    issue(&space, &ca);
-    let boot = TftpCluster::apply(&space, "boot", BOOT).unwrap();
-    boot.await_settled().unwrap();
-    let content = random_bytes(4, 100_000);
-    boot.put("image", &content).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
+fn renewed_certificates_are_reloaded_without_a_restart() -> anyhow::Result<()> {
+    ClusterTest::exclusive("renewal").run(|space, _operator| {
+        let ca = ca();
+        issue(space, &ca);
+        let boot = TftpCluster::apply(space, "boot", BOOT)?;
+        boot.await_settled()?;
+        let content = random_bytes(4, 100_000);
+        boot.put("image", &content)?;
+        let client = ClientPod::start(space, "client", None)?;
 
-    let (before, read) = (standing(&boot).unwrap(), await_read(&boot, ""));
-    issue(&space, &ca);
-    await_read(&boot, &read);
-    boot.await_settled().unwrap();
-    assert_eq!(standing(&boot).unwrap(), before);
-    client.fetch("tftp://boot/image", &content, SOON).unwrap();
+        let (before, read) = (standing(&boot)?, await_read(&boot, ""));
+        issue(space, &ca);
+        await_read(&boot, &read);
+        boot.await_settled()?;
+        assert_eq!(standing(&boot)?, before);
+        client.fetch("tftp://boot/image", &content, SOON)
+    })
 }
 
 #[test]
-fn operator_recreates_its_deleted_certificates_under_a_running_group() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "self-issued").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", SELF_ISSUED).unwrap();
-    boot.await_settled().unwrap();
-    let content = random_bytes(5, 100_000);
-    boot.put("image", &content).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let (before, first) = (standing(&boot).unwrap(), await_read(&boot, ""));
-    let ca = secret_file(&space, "boot-peer-tls", "ca.crt").unwrap();
+fn operator_recreates_its_deleted_certificates_under_a_running_group() -> anyhow::Result<()> {
+    ClusterTest::exclusive("self-issued").run(|space, _operator| {
+        let boot = TftpCluster::apply(space, "boot", SELF_ISSUED)?;
+        boot.await_settled()?;
+        let content = random_bytes(5, 100_000);
+        boot.put("image", &content)?;
+        let client = ClientPod::start(space, "client", None)?;
+        let (before, first) = (standing(&boot)?, await_read(&boot, ""));
+        let ca = secret_file(space, "boot-peer-tls", "ca.crt").unwrap();
 
-    // A renewal keeps the CA.
-    space.kubectl(&["delete", "secret", "boot-peer-tls"]).unwrap();
-    await_read(&boot, &first);
-    assert_eq!(secret_file(&space, "boot-peer-tls", "ca.crt").as_ref(), Some(&ca));
-    assert_eq!(standing(&boot).unwrap(), before);
-    client.fetch("tftp://boot/image", &content, SOON).unwrap();
+        // A renewal keeps the CA.
+        space.kubectl(&["delete", "secret", "boot-peer-tls"])?;
+        await_read(&boot, &first);
+        assert_eq!(secret_file(space, "boot-peer-tls", "ca.crt").as_ref(), Some(&ca));
+        assert_eq!(standing(&boot)?, before);
+        client.fetch("tftp://boot/image", &content, SOON)?;
 
-    // A CA rotation: members trust both CAs until each of them presents a certificate from the new one.
-    space.kubectl(&["delete", "secret", "boot-peer-ca"]).unwrap();
-    let waiting = boot
-        .await_reason("Progressing", "RenewingCertificates", DEADLINE)
-        .unwrap();
-    assert!(
-        waiting.contains("to load the newest peer certificates"),
-        "{waiting}"
-    );
-    eventually("the former CA is no longer trusted", DEADLINE * 5, || {
-        let trusted = secret_file(&space, "boot-peer-tls", "ca.crt").context("no Secret")?;
-        let count = trusted.matches("BEGIN CERTIFICATE").count();
-        anyhow::ensure!(count == 1 && trusted != ca, "{count} CAs are trusted");
-        Ok(())
-    })
-    .unwrap();
-    eventually("every member has read it", DEADLINE * 2, || {
-        let conditions = boot.get()?["status"]["conditions"].clone();
-        let is_complete = |condition: &serde_json::Value| condition["reason"] == "Complete";
-        anyhow::ensure!(
-            conditions
-                .as_array()
-                .is_some_and(|all| all.iter().any(is_complete)),
-            "{conditions}"
+        // A CA rotation: members trust both CAs until each of them presents a certificate from the new one.
+        space.kubectl(&["delete", "secret", "boot-peer-ca"])?;
+        let waiting = boot.await_reason("Progressing", "RenewingCertificates", DEADLINE)?;
+        assert!(
+            waiting.contains("to load the newest peer certificates"),
+            "{waiting}"
         );
-        Ok(())
-    })
-    .unwrap();
-    assert_eq!(standing(&boot).unwrap(), before);
-    assert!(events(&space, "CertificatesRepaired").contains("was missing and is regenerated"));
-    assert!(events(&space, "AuthorityReplaced").contains("is no longer trusted"));
+        eventually("the former CA is no longer trusted", DEADLINE * 5, || {
+            let trusted = secret_file(space, "boot-peer-tls", "ca.crt").context("no Secret")?;
+            let count = trusted.matches("BEGIN CERTIFICATE").count();
+            anyhow::ensure!(count == 1 && trusted != ca, "{count} CAs are trusted");
+            Ok(())
+        })?;
+        eventually("every member has read it", DEADLINE * 2, || {
+            let conditions = boot.get()?["status"]["conditions"].clone();
+            let is_complete = |condition: &serde_json::Value| condition["reason"] == "Complete";
+            anyhow::ensure!(
+                conditions
+                    .as_array()
+                    .is_some_and(|all| all.iter().any(is_complete)),
+                "{conditions}"
+            );
+            Ok(())
+        })?;
+        assert_eq!(standing(&boot)?, before);
+        assert!(events(space, "CertificatesRepaired").contains("was missing and is regenerated"));
+        assert!(events(space, "AuthorityReplaced").contains("is no longer trusted"));
 
-    // A new pod opens its connections under the new CA.
-    space
-        .kubectl(&["delete", "pod", "boot-0", "--wait=false"])
-        .unwrap();
-    boot.space()
-        .await_object("pod", "boot-0", DEADLINE, |pod| {
+        // A new pod opens its connections under the new CA.
+        space.kubectl(&["delete", "pod", "boot-0", "--wait=false"])?;
+        space.await_object("pod", "boot-0", DEADLINE, |pod| {
             anyhow::ensure!(pod["metadata"]["uid"] != before.0[0], "it is the former pod");
             Ok(())
-        })
-        .unwrap();
-    boot.await_settled().unwrap();
-    client.fetch("tftp://boot/image", &content, SOON).unwrap();
+        })?;
+        boot.await_settled()?;
+        client.fetch("tftp://boot/image", &content, SOON)
+    })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use e2e::kubernetes::{Cluster, Namespace, Release, Version};
+use e2e::kubernetes::{Cluster, Namespace, Release, Version, manifest};
 use serde_json::{Value, json};
 
 /// An environment variable of the operator, as its Deployment has it.
@@ -17,13 +17,12 @@ fn variable(space: &Namespace<'_>, name: &str) -> anyhow::Result<Value> {
 }
 
 fn store() -> String {
-    json!({
-        "apiVersion": "quorate.dev/v1alpha1",
-        "kind": "KvCluster",
-        "metadata": {"name": "settings"},
-        "spec": {"replicas": 1, "storage": {"type": "Ephemeral", "size": "256Mi", "whenDeleted": "Delete"}},
-    })
-    .to_string()
+    let storage = json!({"type": "Ephemeral", "size": "256Mi", "whenDeleted": "Delete"});
+    manifest(
+        "KvCluster",
+        "settings",
+        &json!({"replicas": 1, "storage": storage}),
+    )
 }
 
 fn await_ready(space: &Namespace<'_>) -> anyhow::Result<()> {

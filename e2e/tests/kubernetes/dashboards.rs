@@ -4,7 +4,6 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -12,7 +11,7 @@ use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
 use e2e::data::random_bytes;
 use e2e::kubernetes::{
-    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Prometheus, TftpCluster, manifest,
+    AdcHub, ClientPod, ClusterTest, DEADLINE, KvCluster, Prometheus, TftpCluster, manifest, run,
 };
 use e2e::panels::{self, Panel};
 use e2e::program::source_root;
@@ -38,13 +37,7 @@ pub(crate) fn dashboards() -> BTreeMap<String, Value> {
         "--show-only",
         "templates/dashboards.yaml",
     ]);
-    let output = helm.output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    let map: Value = serde_saphyr::from_slice(&output.stdout).unwrap();
+    let map: Value = serde_saphyr::from_str(&run(helm, None).unwrap()).unwrap();
     let files = map["data"].as_object().unwrap().iter();
     files
         .map(|(name, text)| {
@@ -139,51 +132,43 @@ fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow:
 }
 
 #[test]
-fn each_query_of_the_dashboards_finds_something() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "dashboards").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    let uploads = json!([{"prefix": "up/", "overwrite": true}]);
-    space
-        .kubectl(&["create", "configmap", "menus", "--from-literal=menu=local"])
-        .unwrap();
-    let sources = json!([{"name": "menus", "type": "ConfigMap", "configMap": {"name": "menus"}}]);
-    let spec = json!({"http": {}, "uploads": uploads, "sources": sources, "caches": [{"name": "far"}]});
-    let boot = manifest("TftpCluster", "boot", &spec);
-    let settings = manifest("KvCluster", "settings", &json!({"replicas": 1}));
-    let chat = manifest("AdcHub", "chat", &json!({"replicas": 1}));
-    for manifest in [&boot, &settings, &chat] {
-        space.apply(manifest).unwrap();
-    }
-    let boot = TftpCluster::apply(&space, "boot", &boot).unwrap();
-    KvCluster::apply(&space, "settings", &settings).unwrap();
-    let chat = AdcHub::apply(&space, "chat", &chat).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let kernel = random_bytes(5, 2_000_000);
-    boot.put("kernel", &kernel).unwrap();
-    let hub = chat.address_of(&chat.leader().unwrap()).unwrap();
-    let hub = SocketAddr::new(hub.parse().unwrap(), 1511);
-    let mut user = AdcUser::log_in_at(hub, &AdcIdentity::new("bob")).unwrap();
-    space
-        .await_condition("pod", "boot-cache-far-0", "Ready", DEADLINE)
-        .unwrap();
-    let prometheus = Prometheus::start(&space, &operator).unwrap();
-    let dashboards = dashboards();
-
-    // Rates need more than one scrape.
-    eventually("all services are used", DEADLINE, || {
-        use_all(&client, &kernel, &mut user)
-    })
-    .unwrap();
-    each_query_finds_something(&prometheus, &dashboards);
-
-    if let Some(into) = std::env::var_os("QUORATE_PICTURES") {
-        for _ in 0..PICTURE_ROUNDS {
-            use_all(&client, &kernel, &mut user).unwrap();
+fn each_query_of_the_dashboards_finds_something() -> anyhow::Result<()> {
+    ClusterTest::shared("dashboards").run(|space, operator| {
+        let uploads = json!([{"prefix": "up/", "overwrite": true}]);
+        space.kubectl(&["create", "configmap", "menus", "--from-literal=menu=local"])?;
+        let sources = json!([{"name": "menus", "type": "ConfigMap", "configMap": {"name": "menus"}}]);
+        let spec = json!({"http": {}, "uploads": uploads, "sources": sources, "caches": [{"name": "far"}]});
+        let boot = manifest("TftpCluster", "boot", &spec);
+        let settings = manifest("KvCluster", "settings", &json!({"replicas": 1}));
+        let chat = manifest("AdcHub", "chat", &json!({"replicas": 1}));
+        for manifest in [&boot, &settings, &chat] {
+            space.apply(manifest)?;
         }
-        draw(&prometheus, &dashboards, PICTURE_SECONDS, &into.into());
-    }
+        let boot = TftpCluster::apply(space, "boot", &boot)?;
+        KvCluster::apply(space, "settings", &settings)?;
+        let chat = AdcHub::apply(space, "chat", &chat)?;
+        let client = ClientPod::start(space, "client", None)?;
+        let kernel = random_bytes(5, 2_000_000);
+        boot.put("kernel", &kernel)?;
+        let mut user = chat.log_in(&AdcIdentity::new("bob"))?;
+        space.await_condition("pod", "boot-cache-far-0", "Ready", DEADLINE)?;
+        let prometheus = Prometheus::start(space, &operator)?;
+        let dashboards = dashboards();
+
+        // Rates need more than one scrape.
+        eventually("all services are used", DEADLINE, || {
+            use_all(&client, &kernel, &mut user)
+        })?;
+        each_query_finds_something(&prometheus, &dashboards);
+
+        if let Some(into) = std::env::var_os("QUORATE_PICTURES") {
+            for _ in 0..PICTURE_ROUNDS {
+                use_all(&client, &kernel, &mut user)?;
+            }
+            draw(&prometheus, &dashboards, PICTURE_SECONDS, &into.into());
+        }
+        Ok(())
+    })
 }
 
 /// How often the traffic is generated while data for the pictures is collected.

@@ -3,9 +3,9 @@
 
 use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use e2e::clock::eventually_slowly as eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, condition};
 use e2e::program::release_program;
 use serde_json::json;
 
@@ -30,10 +30,7 @@ fn quorate(space: &Namespace<'_>, arguments: &[&str]) -> (bool, String) {
 fn await_advice(store: &KvCluster<'_>, command: &str) -> String {
     let command = format!("`kubectl quorate -n {} {command}`", store.space().name());
     let advised = eventually("the advice", DEADLINE, || {
-        let resource = store.get()?;
-        let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
-        let degraded = conditions.find(|condition| condition["type"] == "Degraded");
-        let degraded = degraded.context("no condition")?.to_string();
+        let degraded = condition(&store.get()?, "Degraded")?.to_string();
         ensure!(degraded.contains(&command), "{degraded}");
         let [status, doctor] = ["status", "doctor"].map(|verb| quorate(store.space(), &[verb, "s"]).1);
         ensure!(
@@ -46,47 +43,42 @@ fn await_advice(store: &KvCluster<'_>, command: &str) -> String {
 }
 
 #[test]
-fn store_survives_two_lost_volumes_and_then_a_lost_node() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "recovery").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let store = KvCluster::apply(&space, "s", STORE).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    client.key("s", "colour", Some("red")).unwrap();
-    store.await_settled().unwrap();
-    let (is_done, said) = quorate(&space, &["recover", "s", "--force"]);
-    assert!(!is_done && said.contains("needs no recovery"), "{said}");
+fn store_survives_two_lost_volumes_and_then_a_lost_node() -> anyhow::Result<()> {
+    ClusterTest::shared("recovery").run(|space, _operator| {
+        let store = KvCluster::apply(space, "s", STORE)?;
+        let client = ClientPod::start(space, "client", None)?;
+        client.key("s", "colour", Some("red"))?;
+        store.await_settled()?;
+        let (is_done, said) = quorate(space, &["recover", "s", "--force"]);
+        assert!(!is_done && said.contains("needs no recovery"), "{said}");
 
-    let claims = ["delete", "pvc", "data-s-1", "data-s-2", "--wait=false"];
-    space.kubectl(&claims).unwrap();
-    space.kubectl(&["delete", "pod", "s-1", "s-2"]).unwrap();
-    await_advice(&store, "recover s");
-    let (is_done, said) = quorate(&space, &["replace", "s", "s-0"]);
-    assert!(!is_done && said.contains("The last copy is on s-0"), "{said}");
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("s.backup");
-    let (is_done, said) = quorate(&space, &["backup", "s", file.to_str().unwrap()]);
-    assert!(is_done && said.contains("from s-0, at log index"), "{said}");
-    let backup = std::fs::read(file).unwrap();
-    assert!(backup.windows(6).any(|bytes| bytes == b"colour"));
-    let (is_done, said) = quorate(&space, &["recover", "s"]);
-    assert!(is_done && said.starts_with("s-0 leads the new group"), "{said}");
-    assert_eq!(client.key("s", "colour", None).unwrap(), "red");
-    store.await_settled().unwrap();
+        let claims = ["delete", "pvc", "data-s-1", "data-s-2", "--wait=false"];
+        space.kubectl(&claims)?;
+        space.kubectl(&["delete", "pod", "s-1", "s-2"])?;
+        await_advice(&store, "recover s");
+        let (is_done, said) = quorate(space, &["replace", "s", "s-0"]);
+        assert!(!is_done && said.contains("The last copy is on s-0"), "{said}");
+        let place = tempfile::tempdir()?;
+        let file = place.path().join("s.backup");
+        let (is_done, said) = quorate(space, &["backup", "s", file.to_str().unwrap()]);
+        assert!(is_done && said.contains("from s-0, at log index"), "{said}");
+        let backup = std::fs::read(file)?;
+        assert!(backup.windows(6).any(|bytes| bytes == b"colour"));
+        let (is_done, said) = quorate(space, &["recover", "s"]);
+        assert!(is_done && said.starts_with("s-0 leads the new group"), "{said}");
+        assert_eq!(client.key("s", "colour", None)?, "red");
+        store.await_settled()?;
 
-    let lost = if store.leader().unwrap() == "s-2" {
-        "s-1"
-    } else {
-        "s-2"
-    };
-    lose_node(&space, lost);
-    let doctor = await_advice(&store, &format!("replace s {lost}"));
-    assert!(!doctor.contains("quorate logs"), "{doctor}");
-    let (is_done, said) = quorate(&space, &["replace", "s", lost]);
-    assert!(is_done, "{said}");
-    store.await_settled().unwrap();
-    assert_eq!(client.key("s", "colour", None).unwrap(), "red");
+        let lost = if store.leader()? == "s-2" { "s-1" } else { "s-2" };
+        lose_node(space, lost);
+        let doctor = await_advice(&store, &format!("replace s {lost}"));
+        assert!(!doctor.contains("quorate logs"), "{doctor}");
+        let (is_done, said) = quorate(space, &["replace", "s", lost]);
+        assert!(is_done, "{said}");
+        store.await_settled()?;
+        assert_eq!(client.key("s", "colour", None)?, "red");
+        Ok(())
+    })
 }
 
 /// Leaves a member as the deletion of its node does, without disturbing other tests: its claim is bound to a local volume

@@ -3,7 +3,7 @@
 
 use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator, image};
+use e2e::kubernetes::{ClusterTest, DEADLINE, Namespace, Operator, image, manifest};
 use serde_json::{Value, json};
 
 const GROUPS: [(&str, &str); 3] = [("KvCluster", "a"), ("KvCluster", "b"), ("TftpCluster", "c")];
@@ -76,69 +76,63 @@ fn await_upgraded(space: &Namespace<'_>, image: &str) {
 }
 
 #[test]
-fn upgrade_rolls_one_group_at_a_time_and_stops_at_a_failure() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "fleet").unwrap();
-    let running = operator(&space, &image("agent").unwrap(), "1");
-    for (kind, name) in GROUPS {
-        let spec = json!({"replicas": 1, "drainSeconds": 0, "imagePullPolicy": "Never", "storage": {"size": "256Mi"}});
-        let group = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-        space.apply(&group.to_string()).unwrap();
-    }
-    await_count(&space, "Ready", "", 3);
+fn upgrade_rolls_one_group_at_a_time_and_stops_at_a_failure() -> anyhow::Result<()> {
+    ClusterTest::shared("fleet").run_without_operator(|space| {
+        let running = operator(space, &image("agent")?, "1");
+        let storage = json!({"size": "256Mi"});
+        let spec = json!({"replicas": 1, "drainSeconds": 0, "imagePullPolicy": "Never", "storage": storage});
+        for (kind, name) in GROUPS {
+            space.apply(&manifest(kind, name, &spec))?;
+        }
+        await_count(space, "Ready", "", 3);
 
-    drop(running);
-    let running = operator(&space, MISSING, "1");
-    await_count(&space, "Reconciling", "the fleet upgrade has stopped", 2);
-    assert_eq!(with_image(&space, MISSING).len(), 1);
-    assert_eq!(count(&space, "Ready", ""), 2);
+        drop(running);
+        let running = operator(space, MISSING, "1");
+        await_count(space, "Reconciling", "the fleet upgrade has stopped", 2);
+        assert_eq!(with_image(space, MISSING).len(), 1);
+        assert_eq!(count(space, "Ready", ""), 2);
 
-    // A restarted operator knows of the failure, and leaves its free slots unused.
-    drop(running);
-    let running = operator(&space, MISSING, "3");
-    eventually(
-        "the operator has reconciled the groups again and again",
-        DEADLINE,
-        || {
-            ensure!(running.reconciles("KvCluster")? >= 4 && running.reconciles("TftpCluster")? >= 2);
+        // A restarted operator knows of the failure, and leaves its free slots unused.
+        drop(running);
+        let running = operator(space, MISSING, "3");
+        eventually(
+            "the operator has reconciled the groups again and again",
+            DEADLINE,
+            || {
+                ensure!(running.reconciles("KvCluster")? >= 4 && running.reconciles("TftpCluster")? >= 2);
+                Ok(())
+            },
+        )?;
+        let failed = with_image(space, MISSING);
+        assert_eq!(failed.len(), 1);
+
+        // Pausing the failed group lets the next one start.
+        drop(running);
+        let running = operator(space, MISSING, "1");
+        let owner = &failed[0]["metadata"]["ownerReferences"][0];
+        let failed = format!(
+            "{}/{}",
+            owner["kind"].as_str().unwrap(),
+            owner["name"].as_str().unwrap()
+        );
+        space.kubectl(&["annotate", &failed, "quorate.dev/pause=true"])?;
+        eventually("a second group has started", DEADLINE, || {
+            ensure!(with_image(space, MISSING).len() == 2);
             Ok(())
-        },
-    )
-    .unwrap();
-    let failed = with_image(&space, MISSING);
-    assert_eq!(failed.len(), 1);
+        })?;
 
-    // Pausing the failed group lets the next one start.
-    drop(running);
-    let running = operator(&space, MISSING, "1");
-    let owner = &failed[0]["metadata"]["ownerReferences"][0];
-    let failed = format!(
-        "{}/{}",
-        owner["kind"].as_str().unwrap(),
-        owner["name"].as_str().unwrap()
-    );
-    space
-        .kubectl(&["annotate", &failed, "quorate.dev/pause=true"])
-        .unwrap();
-    eventually("a second group has started", DEADLINE, || {
-        ensure!(with_image(&space, MISSING).len() == 2);
+        // A rollback repairs both groups, and the third never changed.
+        drop(running);
+        space.kubectl(&["annotate", &failed, "quorate.dev/pause-"])?;
+        let running = operator(space, &image("agent")?, "1");
+        await_count(space, "Ready", "", 3);
+        await_count(space, "Reconciling", "", 0);
+        assert_eq!(with_image(space, MISSING).len(), 0);
+
+        drop(running);
+        let later = image("later_agent")?;
+        let _running = operator(space, &later, "1");
+        await_upgraded(space, &later);
         Ok(())
     })
-    .unwrap();
-
-    // A rollback repairs both groups, and the third never changed.
-    drop(running);
-    space
-        .kubectl(&["annotate", &failed, "quorate.dev/pause-"])
-        .unwrap();
-    let running = operator(&space, &image("agent").unwrap(), "1");
-    await_count(&space, "Ready", "", 3);
-    await_count(&space, "Reconciling", "", 0);
-    assert_eq!(with_image(&space, MISSING).len(), 0);
-
-    drop(running);
-    let later = image("later_agent").unwrap();
-    let _running = operator(&space, &later, "1");
-    await_upgraded(&space, &later);
 }

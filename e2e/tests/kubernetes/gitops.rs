@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::ensure;
-use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator, image, run, until_certain};
+use e2e::kubernetes::{ClusterTest, DEADLINE, Namespace, Operator, condition, image, run, until_certain};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -74,12 +74,10 @@ impl<'a> Chart<'a> {
         let failure = format!("{:#}", self.deploy(MISSING, false, 20).unwrap_err());
         assert!(failure.contains("KvCluster/"), "{failure}");
         let is_stalled = |store: &Value| {
-            let mut conditions = store["status"]["conditions"].as_array().into_iter().flatten();
-            let stalled = conditions.find(|found| found["type"] == "Stalled" && found["status"] == "True");
+            let stalled = condition(store, "Stalled")?;
             ensure!(
-                stalled.is_some_and(|found| found["reason"] == reason),
-                "{}",
-                store["status"]
+                stalled["status"] == "True" && stalled["reason"] == reason,
+                "{stalled}"
             );
             Ok(store.clone())
         };
@@ -127,37 +125,34 @@ fn lua_table(value: &Value) -> String {
 }
 
 #[test]
-fn helm_waits_for_every_pod_fails_for_a_missing_image_and_accepts_hibernation() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "gitops").unwrap();
-    let chart = Chart::new(&space);
-    let (agent, patience) = (image("agent").unwrap(), DEADLINE.as_secs());
+fn helm_waits_for_every_pod_fails_for_a_missing_image_and_accepts_hibernation() -> anyhow::Result<()> {
+    ClusterTest::shared("gitops").run_without_operator(|space| {
+        let chart = Chart::new(space);
+        let (agent, patience) = (image("agent")?, DEADLINE.as_secs());
 
-    // Without an operator, the resource never gets a status of its own.
-    chart.deploy(MISSING, false, 5).unwrap_err();
-    assert!(chart.health().starts_with("Progressing"));
-    space.kubectl(&["delete", "kvcluster,secret", "--all"]).unwrap();
+        // Without an operator, the resource never gets a status of its own.
+        chart.deploy(MISSING, false, 5).unwrap_err();
+        assert!(chart.health().starts_with("Progressing"));
+        space.kubectl(&["delete", "kvcluster,secret", "--all"])?;
 
-    let _operator = Operator::start(&space).unwrap();
-    chart.fails_to_deploy("PodNotRunning");
-    for image in [&agent, &image("later_agent").unwrap()] {
-        chart.deploy(image, false, patience).unwrap();
-        let pods = space.list("pods", "app.kubernetes.io/instance=settings").unwrap();
-        let runs = |pod: &&Value| {
-            pod["status"]["phase"] == "Running" && pod["spec"]["containers"][0]["image"] == **image
-        };
-        assert_eq!(pods.iter().filter(runs).count(), 3, "{pods:?}");
-    }
-    chart.fails_to_deploy("UpgradeFailed");
+        let _operator = Operator::start(space)?;
+        chart.fails_to_deploy("PodNotRunning");
+        for image in [&agent, &image("later_agent")?] {
+            chart.deploy(image, false, patience)?;
+            let pods = space.list("pods", "app.kubernetes.io/instance=settings")?;
+            let runs = |pod: &&Value| {
+                pod["status"]["phase"] == "Running" && pod["spec"]["containers"][0]["image"] == **image
+            };
+            assert_eq!(pods.iter().filter(runs).count(), 3, "{pods:?}");
+        }
+        chart.fails_to_deploy("UpgradeFailed");
 
-    chart.deploy(&agent, true, patience).unwrap();
-    assert_eq!(
-        space
-            .list("pods", "app.kubernetes.io/instance=settings")
-            .unwrap()
-            .len(),
-        0
-    );
-    assert!(chart.health().starts_with("Healthy"));
+        chart.deploy(&agent, true, patience)?;
+        assert_eq!(
+            space.list("pods", "app.kubernetes.io/instance=settings")?.len(),
+            0
+        );
+        assert!(chart.health().starts_with("Healthy"));
+        Ok(())
+    })
 }

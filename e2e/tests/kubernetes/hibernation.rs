@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace};
 use serde_json::{Value, json};
 
 /// Members may share nodes, because there may be fewer nodes than members.
@@ -25,59 +25,49 @@ spec:
 const PODS: &str = "app.kubernetes.io/name=quorate";
 
 #[test]
-fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "hibernation").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let colour = |value| client.key("settings", "colour", value).unwrap();
-    colour(Some("red"));
+fn changed_fields_reach_running_pods_and_data_outlives_hibernation() -> anyhow::Result<()> {
+    ClusterTest::shared("hibernation").run(|space, _operator| {
+        let settings = KvCluster::apply(space, "settings", SETTINGS)?;
+        let client = ClientPod::start(space, "client", None)?;
+        let colour = |value| client.key("settings", "colour", value).unwrap();
+        colour(Some("red"));
 
-    labels_of_a_service_replace_no_pod(&settings);
-    metadata_of_volumes_follows_the_resource(&settings);
-    pods_change_one_by_one(&settings);
-    assert_eq!(colour(None), "red");
+        labels_of_a_service_replace_no_pod(&settings);
+        metadata_of_volumes_follows_the_resource(&settings);
+        pods_change_one_by_one(&settings);
+        assert_eq!(colour(None), "red");
 
-    let before = volumes(&space);
-    assert_eq!(before.len(), 4, "{before:?}");
-    settings.change(&json!({"hibernate": true})).unwrap();
-    space
-        .await_condition("kvcluster", "settings", "Hibernated", DEADLINE)
-        .unwrap();
-    assert_eq!(space.list("pods", PODS).unwrap(), [] as [Value; 0]);
-    assert_eq!(volumes(&space), before);
-    space
-        .await_object("endpointslice", settings.slice(), DEADLINE, |slice| {
+        let before = volumes(space);
+        assert_eq!(before.len(), 4, "{before:?}");
+        settings.change(&json!({"hibernate": true}))?;
+        space.await_condition("kvcluster", "settings", "Hibernated", DEADLINE)?;
+        assert_eq!(space.list("pods", PODS)?, [] as [Value; 0]);
+        assert_eq!(volumes(space), before);
+        space.await_object("endpointslice", settings.slice(), DEADLINE, |slice| {
             let endpoints = slice["endpoints"].as_array();
             ensure!(endpoints.is_none_or(Vec::is_empty), "{slice}");
             Ok(())
-        })
-        .unwrap();
+        })?;
 
-    settings.change(&json!({"hibernate": false})).unwrap();
-    settings.await_ready().unwrap();
-    settings.await_settled().unwrap();
-    assert_eq!(colour(None), "red");
-    assert_eq!(volumes(&space), before);
+        settings.change(&json!({"hibernate": false}))?;
+        settings.await_ready()?;
+        settings.await_settled()?;
+        assert_eq!(colour(None), "red");
+        assert_eq!(volumes(space), before);
 
-    // Two members leave first, with their volumes: one that woke up alone would have no majority.
-    settings
-        .change(&json!({"hibernate": true, "replicas": 1}))
-        .unwrap();
-    space
-        .await_condition("kvcluster", "settings", "Hibernated", DEADLINE)
-        .unwrap();
-    eventually("two volumes are gone", DEADLINE, || {
-        let volumes = volumes(&space);
-        ensure!(volumes.len() == 2, "{volumes:?}");
+        // Two members leave first, with their volumes: one that woke up alone would have no majority.
+        settings.change(&json!({"hibernate": true, "replicas": 1}))?;
+        space.await_condition("kvcluster", "settings", "Hibernated", DEADLINE)?;
+        eventually("two volumes are gone", DEADLINE, || {
+            let volumes = volumes(space);
+            ensure!(volumes.len() == 2, "{volumes:?}");
+            Ok(())
+        })?;
+        settings.change(&json!({"hibernate": false}))?;
+        settings.await_ready()?;
+        assert_eq!(colour(None), "red");
         Ok(())
     })
-    .unwrap();
-    settings.change(&json!({"hibernate": false})).unwrap();
-    settings.await_ready().unwrap();
-    assert_eq!(colour(None), "red");
 }
 
 /// The UID of each volume claim, by name.

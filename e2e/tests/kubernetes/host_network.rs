@@ -1,10 +1,7 @@
 //! Groups that use their nodes' network can share those nodes.
 
-use std::process::Command;
-
 use anyhow::ensure;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, run};
-use e2e::program::release_program;
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, manifest, run};
 use serde_json::json;
 
 /// A store with a member on each of the three nodes. No other test uses these offsets.
@@ -13,47 +10,43 @@ fn store(name: &str, port_offset: u16) -> String {
         "timing": "Edge", "drainSeconds": 0, "storage": {"type": "Ephemeral", "whenDeleted": "Delete"},
         "service": {"hostNetwork": true, "portOffset": port_offset},
     });
-    json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": name}, "spec": spec})
-        .to_string()
+    manifest("KvCluster", name, &spec)
 }
 
 #[test]
-fn groups_with_different_port_offsets_share_nodes() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "host-network").unwrap();
-    space.admit_privileged().unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    space.apply(&store("east", 100)).unwrap();
-    let west = KvCluster::apply(&space, "west", &store("west", 110)).unwrap();
-    let east = KvCluster::apply(&space, "east", &store("east", 100)).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    for name in ["east", "west"] {
-        client.key(name, "side", Some(name)).unwrap();
-    }
-    for name in ["east", "west"] {
-        assert_eq!(client.key(name, "side", None).unwrap(), name);
-    }
+fn groups_with_different_port_offsets_share_nodes() -> anyhow::Result<()> {
+    ClusterTest::shared("host-network").run(|space, _operator| {
+        space.admit_privileged()?;
+        space.apply(&store("east", 100))?;
+        let west = KvCluster::apply(space, "west", &store("west", 110))?;
+        let east = KvCluster::apply(space, "east", &store("east", 100))?;
+        let client = ClientPod::start(space, "client", None)?;
+        for name in ["east", "west"] {
+            client.key(name, "side", Some(name))?;
+        }
+        for name in ["east", "west"] {
+            assert_eq!(client.key(name, "side", None)?, name);
+        }
 
-    // The plugin finds the moved admin port.
-    let backup = tempfile::tempdir().unwrap();
-    let mut plugin = Command::new(release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap());
-    plugin.args(["--namespace", space.name(), "backup", west.name()]);
-    plugin.arg(backup.path().join("west.backup"));
-    run(plugin, None).unwrap();
+        // The plugin finds the moved admin port.
+        let backup = tempfile::tempdir()?;
+        let mut plugin = space.plugin(&["backup", west.name()])?;
+        plugin.arg(backup.path().join("west.backup"));
+        run(plugin, None)?;
 
-    if cluster.nodes().unwrap().len() == 3 {
-        space.apply(&store("same", 100)).unwrap();
-        let hint = space.await_object("kvcluster", "same", DEADLINE, |same| {
-            let status = same["status"].to_string();
-            ensure!(status.contains("`service.portOffset`"), "{status}");
-            Ok(())
-        });
-        hint.unwrap();
-    }
-    let refused = east.change(&json!({"service": {"portOffset": 120}}));
-    assert!(
-        format!("{refused:?}").contains("may not be changed"),
-        "{refused:?}"
-    );
+        if space.cluster().nodes()?.len() == 3 {
+            space.apply(&store("same", 100))?;
+            space.await_object("kvcluster", "same", DEADLINE, |same| {
+                let status = same["status"].to_string();
+                ensure!(status.contains("`service.portOffset`"), "{status}");
+                Ok(())
+            })?;
+        }
+        let refused = east.change(&json!({"service": {"portOffset": 120}}));
+        assert!(
+            format!("{refused:?}").contains("may not be changed"),
+            "{refused:?}"
+        );
+        Ok(())
+    })
 }

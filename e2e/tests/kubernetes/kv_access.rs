@@ -4,9 +4,8 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::eventually;
-use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace};
+use e2e::{Setup, eventually};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
 
@@ -41,68 +40,56 @@ fn ask_certainly(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -
 }
 
 #[test]
-fn tokens_come_from_a_secret_and_own_their_idempotent_requests() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "kv-access").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let entry =
-        |name: &str, token: &str| json!({"name": name, "token": token, "access": "write", "prefix": "app/"});
-    let tokens = json!({"tokens": [entry("app", APP), entry("app", RENEWED), entry("other", OTHER)]});
-    let from = format!("--from-literal=tokens.json={tokens}");
-    space
-        .kubectl(&["create", "secret", "generic", "access", &from])
-        .unwrap();
-    let manifest = json!({
-        "apiVersion": "quorate.dev/v1alpha1",
-        "kind": "KvCluster",
-        "metadata": {"name": "locked"},
-        "spec": {"replicas": 3, "tokens": {"secretRef": {"name": "access"}}},
-    });
-    let locked = KvCluster::apply(&space, "locked", &manifest.to_string()).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let key = "http://locked:2390/v1/kv/app/colour?blocking=true";
-    let foreign = "http://locked:2390/v1/kv/elsewhere?blocking=true";
+fn tokens_come_from_a_secret_and_own_their_idempotent_requests() -> anyhow::Result<()> {
+    ClusterTest::shared("kv-access").run(|space, _operator| {
+        let entry = |name, token| json!({"name": name, "token": token, "access": "write", "prefix": "app/"});
+        let tokens = json!({"tokens": [entry("app", APP), entry("app", RENEWED), entry("other", OTHER)]});
+        let from = format!("--from-literal=tokens.json={tokens}");
+        space.kubectl(&["create", "secret", "generic", "access", &from])?;
+        let access = json!({"tokens": {"secretRef": {"name": "access"}}});
+        let locked = Setup::kv().fields(access).pods(space, "locked")?;
+        let client = ClientPod::start(space, "client", None)?;
+        let key = "http://locked:2390/v1/kv/app/colour?blocking=true";
+        let foreign = "http://locked:2390/v1/kv/elsewhere?blocking=true";
 
-    let refused_without = |token: Option<&str>, url: &str, status: &str| {
-        let (said, answer) = ask_certainly(&client, token, &["-X", "PUT", "-d", "red", url]);
-        assert_eq!(said, status, "{answer}");
-        assert!(!answer.to_string().contains("0123456789abcdef"), "{answer}");
-    };
-    refused_without(None, key, "401");
-    refused_without(Some("guess-0123456789abcdef"), key, "401");
-    refused_without(Some(APP), foreign, "403");
-    let (said, answer) = ask_certainly(&client, Some(APP), &["-X", "PUT", "-d", "red", key]);
-    assert_eq!(
-        (said.as_str(), &answer["valid"]),
-        ("200", &json!(true)),
-        "{answer}"
-    );
+        let refused_without = |token: Option<&str>, url: &str, status: &str| {
+            let (said, answer) = ask_certainly(&client, token, &["-X", "PUT", "-d", "red", url]);
+            assert_eq!(said, status, "{answer}");
+            assert!(!answer.to_string().contains("0123456789abcdef"), "{answer}");
+        };
+        refused_without(None, key, "401");
+        refused_without(Some("guess-0123456789abcdef"), key, "401");
+        refused_without(Some(APP), foreign, "403");
+        let (said, answer) = ask_certainly(&client, Some(APP), &["-X", "PUT", "-d", "red", key]);
+        assert_eq!(
+            (said.as_str(), &answer["valid"]),
+            ("200", &json!(true)),
+            "{answer}"
+        );
 
-    let sessions = ["-X", "POST", "http://locked:2390/v1/sessions"];
-    let session = ask_certainly(&client, Some(APP), &sessions).1["session"]
-        .as_u64()
-        .unwrap();
-    // If this swap were applied twice, the response would say that the old value does not match.
-    let url = format!("http://locked:2390/v1/kv/app/colour/swap?blocking=true&session={session}&seq=1");
-    let body = json!({"oldValue": "red", "newValue": "blue"}).to_string();
-    let swap = ["-X", "POST", "-d", &body, &url];
-    let (said, first) = ask_certainly(&client, Some(APP), &swap);
-    assert_eq!((said.as_str(), &first["valid"]), ("200", &json!(true)), "{first}");
+        let sessions = ["-X", "POST", "http://locked:2390/v1/sessions"];
+        let session = ask_certainly(&client, Some(APP), &sessions).1["session"]
+            .as_u64()
+            .unwrap();
+        // If this swap were applied twice, the response would say that the old value does not match.
+        let url = format!("http://locked:2390/v1/kv/app/colour/swap?blocking=true&session={session}&seq=1");
+        let body = json!({"oldValue": "red", "newValue": "blue"}).to_string();
+        let swap = ["-X", "POST", "-d", &body, &url];
+        let (said, first) = ask_certainly(&client, Some(APP), &swap);
+        assert_eq!((said.as_str(), &first["valid"]), ("200", &json!(true)), "{first}");
 
-    locked.await_settled().unwrap();
-    let leader = locked.leader().unwrap();
-    let uid = locked.uid(&leader).unwrap();
-    kill_pod(&space, &leader).unwrap();
-    locked.await_leader_after(&uid).unwrap();
-    // A token with another name has no access to the session. The client continues with its renewed token.
-    let (said, answer) = ask_certainly(&client, Some(OTHER), &swap);
-    assert_eq!(said, "410", "{answer}");
-    let (said, again) = ask_certainly(&client, Some(RENEWED), &swap);
-    assert_eq!((said.as_str(), &again["valid"]), ("200", &json!(true)), "{again}");
-    let (_, value) = ask_certainly(&client, Some(RENEWED), &[key]);
-    assert_eq!(value["value"], "blue", "{value}");
-    refused_without(None, key, "401");
+        locked.await_settled()?;
+        locked.kill_leader()?;
+        // A token with another name has no access to the session. The client continues with its renewed token.
+        let (said, answer) = ask_certainly(&client, Some(OTHER), &swap);
+        assert_eq!(said, "410", "{answer}");
+        let (said, again) = ask_certainly(&client, Some(RENEWED), &swap);
+        assert_eq!((said.as_str(), &again["valid"]), ("200", &json!(true)), "{again}");
+        let (_, value) = ask_certainly(&client, Some(RENEWED), &[key]);
+        assert_eq!(value["value"], "blue", "{value}");
+        refused_without(None, key, "401");
+        Ok(())
+    })
 }
 
 /// Applies a Secret.
@@ -137,52 +124,46 @@ fn give(pod: &ClientPod<'_>, ca: &Ca, name: &str) -> String {
 }
 
 #[test]
-fn clients_need_a_certificate_and_their_ca_is_rotated_without_a_restart() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "kv-certificates").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let (servers, first, second) = (ca(), ca(), ca());
-    let (certificate, key) = signed(&servers, "apiserver-store");
-    let shown = json!({"tls.crt": certificate, "tls.key": key});
-    keep(&space, "apiserver-store-server", &shown);
-    keep(&space, "apiserver-store-clients", &json!({"ca.crt": first.pem()}));
-    let store = KvCluster::apply(&space, "apiserver-store", STORE).unwrap();
-    let pods = || (0..3).map(|ordinal| store.uid(&format!("apiserver-store-{ordinal}")).unwrap());
-    let before: Vec<_> = pods().collect();
+fn clients_need_a_certificate_and_their_ca_is_rotated_without_a_restart() -> anyhow::Result<()> {
+    ClusterTest::shared("kv-certificates").run(|space, _operator| {
+        let (servers, first, second) = (ca(), ca(), ca());
+        let (certificate, key) = signed(&servers, "apiserver-store");
+        let shown = json!({"tls.crt": certificate, "tls.key": key});
+        keep(space, "apiserver-store-server", &shown);
+        keep(space, "apiserver-store-clients", &json!({"ca.crt": first.pem()}));
+        let store = KvCluster::apply(space, "apiserver-store", STORE)?;
+        let pods = || (0..3).map(|ordinal| store.uid(&format!("apiserver-store-{ordinal}")).unwrap());
+        let before: Vec<_> = pods().collect();
 
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    let trusted = bring(&client, "servers", &servers.pem());
-    let (old, new) = (give(&client, &first, "old"), give(&client, &second, "new"));
-    let url = "https://apiserver-store:2390/v3/kv/range";
-    // `greeting` in base64, as etcd's JSON has it.
-    let asked = ["--cacert", &trusted, "-d", r#"{"key":"Z3JlZXRpbmc="}"#, url];
-    let ask_as = |own: &str| ask(&client, None, &[&["--cert", own], &asked[..]].concat());
-    let answers = |own: &str| {
-        eventually("a trusted client is answered", DEADLINE * 2, || {
-            let (status, answer) = ask_as(own)?;
-            ensure!(status == "200", "{status}: {answer}");
+        let client = ClientPod::start(space, "client", None)?;
+        let trusted = bring(&client, "servers", &servers.pem());
+        let (old, new) = (give(&client, &first, "old"), give(&client, &second, "new"));
+        let url = "https://apiserver-store:2390/v3/kv/range";
+        // `greeting` in base64, as etcd's JSON has it.
+        let asked = ["--cacert", &trusted, "-d", r#"{"key":"Z3JlZXRpbmc="}"#, url];
+        let ask_as = |own: &str| ask(&client, None, &[&["--cert", own], &asked[..]].concat());
+        let answers = |own: &str| {
+            eventually("a trusted client is answered", DEADLINE * 2, || {
+                let (status, answer) = ask_as(own)?;
+                ensure!(status == "200", "{status}: {answer}");
+                Ok(())
+            })
+            .unwrap();
+        };
+        answers(&old);
+        ask(&client, None, &asked).unwrap_err();
+        ask_as(&new).unwrap_err();
+
+        // The kubelets sync Secrets once a minute.
+        keep(space, "apiserver-store-clients", &json!({"ca.crt": second.pem()}));
+        answers(&new);
+        eventually("no member trusts the former CA", DEADLINE * 2, || {
+            // The Service routes to the leader, so any response comes from it.
+            ensure!(ask_as(&old).is_err(), "the former certificate is accepted");
             Ok(())
-        })
-        .unwrap();
-    };
-    answers(&old);
-    ask(&client, None, &asked).unwrap_err();
-    ask_as(&new).unwrap_err();
-
-    // The kubelets sync Secrets once a minute.
-    keep(
-        &space,
-        "apiserver-store-clients",
-        &json!({"ca.crt": second.pem()}),
-    );
-    answers(&new);
-    eventually("no member trusts the former CA", DEADLINE * 2, || {
-        // The Service routes to the leader, so any response comes from it.
-        ensure!(ask_as(&old).is_err(), "the former certificate is accepted");
+        })?;
+        answers(&new);
+        assert_eq!(pods().collect::<Vec<_>>(), before);
         Ok(())
     })
-    .unwrap();
-    answers(&new);
-    assert_eq!(pods().collect::<Vec<_>>(), before);
 }

@@ -2,8 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, image, manifest};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, image};
+use e2e::{Setup, eventually};
 use serde_json::json;
 
 const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
@@ -57,89 +57,77 @@ fn openssl_verifies_strictly(space: &Namespace<'_>) {
 }
 
 fn change(space: &Namespace<'_>, spec: &serde_json::Value) {
-    let patch = json!({"spec": spec}).to_string();
-    space
-        .kubectl(&["patch", "kvuser", "shop", "--type=merge", "-p", &patch])
-        .unwrap();
+    space.patch("kvuser", "shop", &json!({"spec": spec})).unwrap();
     space
         .await_condition("kvuser", "shop", "Ready", DEADLINE)
         .unwrap();
 }
 
 #[test]
-fn pod_with_a_users_secret_writes_under_its_prefix_until_the_user_is_deleted() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "kv-user").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let store = KvCluster::apply(&space, "store", SAMPLE).unwrap();
-    space
-        .await_condition("kvuser", "shop", "Ready", DEADLINE)
-        .unwrap();
-    let old = application(&space, "old");
-    let url = old.run(&["sh", "-c", "echo -n $ETCDCTL_ENDPOINTS"]).unwrap();
-    assert!(url.starts_with("https://store."), "{url}");
-    assert_eq!(store.get().unwrap()["status"]["endpoints"][0]["url"], url);
+fn pod_with_a_users_secret_writes_under_its_prefix_until_the_user_is_deleted() -> anyhow::Result<()> {
+    ClusterTest::shared("kv-user").run(|space, _operator| {
+        let store = KvCluster::apply(space, "store", SAMPLE)?;
+        space.await_condition("kvuser", "shop", "Ready", DEADLINE)?;
+        let old = application(space, "old");
+        let url = old.run(&["sh", "-c", "echo -n $ETCDCTL_ENDPOINTS"])?;
+        assert!(url.starts_with("https://store."), "{url}");
+        assert_eq!(store.get()?["status"]["endpoints"][0]["url"], url);
 
-    openssl_verifies_strictly(&space);
-    eventually("a write", DEADLINE, || put(&old, "/shop/a")).unwrap();
-    let elsewhere = format!("{:#}", put(&old, "/bank/a").unwrap_err());
-    assert!(elsewhere.contains("permission denied"), "{elsewhere}");
-    let anonymous = old.run(&[
-        "sh",
-        "-c",
-        "unset ETCDCTL_USER ETCDCTL_PASSWORD; etcdctl get /shop/a",
-    ]);
-    assert!(
-        format!("{anonymous:?}").contains("user name is empty"),
-        "{anonymous:?}"
-    );
-    // This contacts each member by its pod's name, which the certificate must have.
-    old.run(&[
-        "etcdctl",
-        "--command-timeout=20s",
-        "endpoint",
-        "status",
-        "--cluster",
-    ])
-    .unwrap();
+        openssl_verifies_strictly(space);
+        eventually("a write", DEADLINE, || put(&old, "/shop/a"))?;
+        let elsewhere = format!("{:#}", put(&old, "/bank/a").unwrap_err());
+        assert!(elsewhere.contains("permission denied"), "{elsewhere}");
+        let anonymous = old.run(&[
+            "sh",
+            "-c",
+            "unset ETCDCTL_USER ETCDCTL_PASSWORD; etcdctl get /shop/a",
+        ]);
+        assert!(
+            format!("{anonymous:?}").contains("user name is empty"),
+            "{anonymous:?}"
+        );
+        // This contacts each member by its pod's name, which the certificate must have.
+        old.run(&[
+            "etcdctl",
+            "--command-timeout=20s",
+            "endpoint",
+            "status",
+            "--cluster",
+        ])?;
 
-    change(&space, &json!({"rotation": 1}));
-    let new = application(&space, "new");
-    put(&new, "/shop/a").unwrap();
-    put(&old, "/shop/a").unwrap();
-    change(&space, &json!({"overlapSeconds": 0}));
-    await_refusal(&old);
-    put(&new, "/shop/a").unwrap();
+        change(space, &json!({"rotation": 1}));
+        let new = application(space, "new");
+        put(&new, "/shop/a")?;
+        put(&old, "/shop/a")?;
+        change(space, &json!({"overlapSeconds": 0}));
+        await_refusal(&old);
+        put(&new, "/shop/a")?;
 
-    space.kubectl(&["delete", "kvuser", "shop"]).unwrap();
-    await_refusal(&new);
-    space.await_gone("secret", "shop", DEADLINE).unwrap();
+        space.kubectl(&["delete", "kvuser", "shop"])?;
+        await_refusal(&new);
+        space.await_gone("secret", "shop", DEADLINE)
+    })
 }
 
 #[test]
-fn user_takes_over_no_secret_and_closes_no_open_store() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "kv-user-refused").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let store = manifest("KvCluster", "store", &json!({"replicas": 1}));
-    let store = KvCluster::apply(&space, "store", &store).unwrap();
-    super::kv_access::keep(&space, "shop", &json!({"mine": "by hand"}));
-    let secret = space.get("secret", "shop").unwrap();
-    space.apply(SAMPLE.rsplit("\n---\n").next().unwrap()).unwrap();
-    let await_reason = |reason: &str| {
-        let has_reason = |user: &serde_json::Value| {
-            let stalled = e2e::kubernetes::condition(user, "Stalled")?;
-            ensure!(stalled["reason"] == reason, "{stalled}");
-            Ok(())
+fn user_takes_over_no_secret_and_closes_no_open_store() -> anyhow::Result<()> {
+    ClusterTest::shared("kv-user-refused").run(|space, _operator| {
+        let store = Setup::kv().members(1).pods(space, "store")?;
+        super::kv_access::keep(space, "shop", &json!({"mine": "by hand"}));
+        let secret = space.get("secret", "shop")?;
+        space.apply(SAMPLE.rsplit("\n---\n").next().unwrap())?;
+        let await_reason = |reason: &str| {
+            let has_reason = |user: &serde_json::Value| {
+                let stalled = e2e::kubernetes::condition(user, "Stalled")?;
+                ensure!(stalled["reason"] == reason, "{stalled}");
+                Ok(())
+            };
+            space.await_object("kvuser", "shop", DEADLINE, has_reason)
         };
-        space
-            .await_object("kvuser", "shop", DEADLINE, has_reason)
-            .unwrap();
-    };
-    await_reason("StoreIsOpen");
-    store.change(&json!({"tokens": {}})).unwrap();
-    await_reason("NameTaken");
-    assert_eq!(space.get("secret", "shop").unwrap(), secret);
+        await_reason("StoreIsOpen")?;
+        store.change(&json!({"tokens": {}}))?;
+        await_reason("NameTaken")?;
+        assert_eq!(space.get("secret", "shop")?, secret);
+        Ok(())
+    })
 }

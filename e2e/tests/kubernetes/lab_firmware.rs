@@ -4,7 +4,7 @@
 use e2e::data::{MIB, sha256};
 use e2e::firmware::{Firmware, Switch};
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator, Release, TftpCluster, Version, manifest};
+use e2e::kubernetes::{Cluster, ClusterTest, DEADLINE, Namespace, Release, TftpCluster, Version, manifest};
 use serde_json::json;
 
 use super::boot_resources::await_stage;
@@ -15,34 +15,33 @@ const SAMPLE: &str = include_str!("../../../crds/samples/tftpcluster-address.yam
 const SERVER: &str = "10.99.0.100";
 
 #[test]
-fn machines_boot_while_their_server_is_killed() {
+fn machines_boot_while_their_server_is_killed() -> anyhow::Result<()> {
     // Needs the cluster exclusively, because the members bind the same host ports as those of other tests.
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "firmware").unwrap();
-    space.admit_privileged().unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let manifest = SAMPLE.replace("192.0.2.10", SERVER);
-    let racks = TftpCluster::apply(&space, "racks", &manifest).unwrap();
-    assert_eq!(racks.get().unwrap()["status"]["addresses"][0], SERVER);
+    ClusterTest::exclusive("firmware").run(|space, _operator| {
+        space.admit_privileged()?;
+        let manifest = SAMPLE.replace("192.0.2.10", SERVER);
+        let racks = TftpCluster::apply(space, "racks", &manifest)?;
+        assert_eq!(racks.get()?["status"]["addresses"][0], SERVER);
 
-    let place = tempfile::tempdir().unwrap();
-    let switch = Switch::of_nodes(SERVER, place.path()).unwrap();
-    for firmware in [Firmware::Grub, Firmware::Uefi] {
-        let place = place.path().join(format!("{firmware:?}"));
-        let root = place.join("files");
-        firmware.fill(&root, "").unwrap();
-        racks.import(&root).unwrap();
-        // All members have the files.
-        racks.await_settled().unwrap();
-        let mut machine = switch.boot(firmware, &root, &place).unwrap();
-        let file = firmware.large_files()[0];
-        machine.has_half(file).unwrap();
-        kill_pod(&space, &racks.leader().unwrap()).unwrap();
-        let pause = machine.has_all(file).unwrap();
-        println!("{firmware:?}: longest pause {pause:?}");
-    }
-    racks.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
+        let place = tempfile::tempdir()?;
+        let switch = Switch::of_nodes(SERVER, place.path())?;
+        for firmware in [Firmware::Grub, Firmware::Uefi] {
+            let place = place.path().join(format!("{firmware:?}"));
+            let root = place.join("files");
+            firmware.fill(&root, "")?;
+            racks.import(&root)?;
+            // All members have the files.
+            racks.await_settled()?;
+            let mut machine = switch.boot(firmware, &root, &place)?;
+            let file = firmware.large_files()[0];
+            machine.has_half(file)?;
+            kill_pod(space, &racks.leader()?)?;
+            let pause = machine.has_all(file)?;
+            println!("{firmware:?}: longest pause {pause:?}");
+        }
+        racks.await_reason("Healthy", "Healthy", DEADLINE)?;
+        Ok(())
+    })
 }
 
 #[test]
@@ -85,10 +84,7 @@ fn machine_with_a_boot_device_installs_once_while_the_leaders_pod_is_deleted() {
     let switch = Switch::of_nodes_without_boot_options(place.path()).unwrap();
     let mut machine = switch.power_on(Firmware::Ipxe, &[], place.path()).unwrap();
     machine.pause_after(3 * MIB as u64).unwrap();
-    let leader = racks.leader().unwrap();
-    let uid = racks.uid(&leader).unwrap();
-    kill_pod(&space, &leader).unwrap();
-    racks.await_leader_after(&uid).unwrap();
+    racks.kill_leader().unwrap();
     machine.resume().unwrap();
     machine.runs_linux("host=web1 disk=sda").unwrap();
     drop(machine);

@@ -5,7 +5,7 @@ use e2e::Client;
 use e2e::data::random_bytes;
 use e2e::kubernetes::faults::{CutNode, PausedPod, StoppedComponent, kill_pod};
 use e2e::kubernetes::{
-    ClientPod, Cluster, DEADLINE, LoadBalancer, Namespace, Operator, RunningDownload, TftpCluster,
+    ClientPod, ClusterTest, DEADLINE, LoadBalancer, Namespace, RunningDownload, TftpCluster,
 };
 
 /// Long enough in 512-byte blocks that a leader can be lost in the
@@ -73,32 +73,29 @@ impl<'a> DownloadFixture<'a> {
 }
 
 #[test]
-fn downloads_inside_and_outside_outlive_their_leader() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "leader-loss").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    let scene = DownloadFixture::set(&space).unwrap();
-    let kill = |leader: &str| kill_pod(&space, leader);
-    let cut = |leader: &str| CutNode::cut(&cluster, &scene.boot.node_of(leader)?);
+fn downloads_inside_and_outside_outlive_their_leader() -> anyhow::Result<()> {
+    ClusterTest::exclusive("leader-loss").run(|space, operator| {
+        let cluster = space.cluster();
+        let scene = DownloadFixture::set(space)?;
+        let kill = |leader: &str| kill_pod(space, leader);
+        let cut = |leader: &str| CutNode::cut(cluster, &scene.boot.node_of(leader)?);
 
-    scene.downloads_outlive(kill).unwrap();
-    let node = scene.downloads_outlive(cut).unwrap();
-    node.heal(DEADLINE).unwrap();
-    let paused = scene
-        .downloads_outlive(|leader| PausedPod::pause(&space, leader))
-        .unwrap();
-    drop(paused);
+        scene.downloads_outlive(kill)?;
+        let node = scene.downloads_outlive(cut)?;
+        node.heal(DEADLINE)?;
+        let paused = scene.downloads_outlive(|leader| PausedPod::pause(space, leader))?;
+        drop(paused);
 
-    // Without the controller manager, Kubernetes creates neither EndpointSlices nor pods.
-    scene.boot.await_settled().unwrap();
-    let manager = StoppedComponent::stop(&cluster, "kube-controller-manager").unwrap();
-    scene.downloads_outlive(kill).unwrap();
-    drop(manager);
+        // Without the controller manager, Kubernetes creates neither EndpointSlices nor pods.
+        scene.boot.await_settled()?;
+        let manager = StoppedComponent::stop(cluster, "kube-controller-manager")?;
+        scene.downloads_outlive(kill)?;
+        drop(manager);
 
-    scene.boot.await_settled().unwrap();
-    drop(operator);
-    let node = scene.downloads_outlive(cut).unwrap();
-    node.heal(DEADLINE).unwrap();
-    scene.boot.await_settled().unwrap();
+        scene.boot.await_settled()?;
+        drop(operator);
+        let node = scene.downloads_outlive(cut)?;
+        node.heal(DEADLINE)?;
+        scene.boot.await_settled()
+    })
 }

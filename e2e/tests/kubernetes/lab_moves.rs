@@ -4,9 +4,7 @@
 
 use anyhow::ensure;
 use e2e::clock::eventually;
-use e2e::kubernetes::{
-    ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Resource, TftpCluster, Traffic,
-};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Resource, TftpCluster, Traffic};
 use serde_json::{Value, json};
 
 /// Number of leadership transfers per group. Several are needed, because the race between a route change and a packet
@@ -38,43 +36,42 @@ fn await_certificates(group: &Resource<'_>) {
 }
 
 #[test]
-fn planned_moves_and_upgrades_fail_no_request() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "moves").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let plain = Traffic::GROUPS.replace("spec:", "spec:\n  tls: {mode: Disabled}");
-    let boot = TftpCluster::apply(&space, "boot", &plain).unwrap();
-    let settings = KvCluster::apply(&space, "settings", &plain).unwrap();
-    let groups: [&Resource<'_>; 2] = [&boot, &settings];
-    let (one, other) = (
-        ClientPod::start(&space, "client-tftp", None).unwrap(),
-        ClientPod::start(&space, "client-kv", None).unwrap(),
-    );
-    let traffic = Traffic::start(&boot, &settings, [&one, &other], "10.99.200.2").unwrap();
+fn planned_moves_and_upgrades_fail_no_request() -> anyhow::Result<()> {
+    ClusterTest::exclusive("moves").run(|space, _operator| {
+        let plain = Traffic::GROUPS.replace("spec:", "spec:\n  tls: {mode: Disabled}");
+        let boot = TftpCluster::apply(space, "boot", &plain)?;
+        let settings = KvCluster::apply(space, "settings", &plain)?;
+        let groups: [&Resource<'_>; 2] = [&boot, &settings];
+        let (one, other) = (
+            ClientPod::start(space, "client-tftp", None)?,
+            ClientPod::start(space, "client-kv", None)?,
+        );
+        let traffic = Traffic::start(&boot, &settings, [&one, &other], "10.99.200.2")?;
 
-    traffic.await_progress().unwrap();
-    for _ in 0..TRANSFERS {
-        for group in groups {
-            group.await_settled().unwrap();
-            group.transfer().unwrap();
-            if group.name() == boot.name() {
-                drains(group, true);
+        traffic.await_progress()?;
+        for _ in 0..TRANSFERS {
+            for group in groups {
+                group.await_settled()?;
+                group.transfer()?;
+                if group.name() == boot.name() {
+                    drains(group, true);
+                }
             }
+            traffic.await_progress()?;
         }
-        traffic.await_progress().unwrap();
-    }
-    drains(&boot, false);
-    for group in groups {
-        group.await_settled().unwrap();
-        group.change(&json!({"tls": {"mode": "SelfIssued"}})).unwrap();
-    }
-    for group in groups {
-        group.await_ready().unwrap();
-        group.await_settled().unwrap();
-        await_certificates(group);
-    }
-    traffic.await_progress().unwrap();
+        drains(&boot, false);
+        for group in groups {
+            group.await_settled()?;
+            group.change(&json!({"tls": {"mode": "SelfIssued"}}))?;
+        }
+        for group in groups {
+            group.await_ready()?;
+            group.await_settled()?;
+            await_certificates(group);
+        }
+        traffic.await_progress()?;
 
-    println!("{}", traffic.finish().unwrap());
+        println!("{}", traffic.finish()?);
+        Ok(())
+    })
 }

@@ -5,7 +5,7 @@
 use e2e::clock::now;
 use e2e::eventually;
 use e2e::kubernetes::faults::{CutNode, PausedPod};
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, condition};
 use serde_json::{Value, json};
 
 const SETTINGS: &str = r#"
@@ -55,67 +55,59 @@ fn claims_nothing(answer: &Value) -> bool {
 }
 
 #[test]
-fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "deposed").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
-    settings.await_settled().unwrap();
+fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() -> anyhow::Result<()> {
+    ClusterTest::exclusive("deposed").run(|space, _operator| {
+        let cluster = space.cluster();
+        let settings = KvCluster::apply(space, "settings", SETTINGS)?;
+        settings.await_settled()?;
 
-    let leader = settings.leader().unwrap();
-    let told = paused_member_is_named(&space, &settings, &leader);
-    println!("a paused member: {told}");
-    let (uid, address) = (
-        settings.uid(&leader).unwrap(),
-        settings.address_of(&leader).unwrap(),
-    );
-    let node = settings.node_of(&leader).unwrap();
-    let elsewhere = cluster
-        .nodes()
-        .unwrap()
-        .into_iter()
-        .find(|other| *other != node)
-        .unwrap();
-    let client = ClientPod::start(&space, "client", Some(&elsewhere)).unwrap();
-    set_through_the_service(&client, "red");
-    let token = token_of(&space, &leader, uid.as_str().unwrap());
-    let before = space.get("endpointslice", settings.slice()).unwrap();
+        let leader = settings.leader()?;
+        let told = paused_member_is_named(space, &settings, &leader);
+        println!("a paused member: {told}");
+        let (uid, address) = (settings.uid(&leader)?, settings.address_of(&leader)?);
+        let node = settings.node_of(&leader)?;
+        let elsewhere = cluster.nodes()?.into_iter().find(|other| *other != node).unwrap();
+        let client = ClientPod::start(space, "client", Some(&elsewhere))?;
+        set_through_the_service(&client, "red");
+        let token = space.token_of(&leader)?;
+        let before = space.get("endpointslice", settings.slice())?;
 
-    let cut = CutNode::cut(&cluster, &node).unwrap();
-    settings.await_leader_after(&uid).unwrap();
-    println!(
-        "a leader cut off: {}",
-        is_reported_unreachable(&settings, &leader)
-    );
-    set_through_the_service(&client, "blue");
+        let cut = CutNode::cut(cluster, &node)?;
+        settings.await_leader_after(&uid)?;
+        println!(
+            "a leader cut off: {}",
+            is_reported_unreachable(&settings, &leader)
+        );
+        set_through_the_service(&client, "blue");
 
-    for port in PORTS {
-        let url = format!("http://{address}:{port}/v1/kv/colour?timeoutMs=1500");
-        for request in [vec![], vec!["-X", "PUT", "-d", "green"], vec!["-X", "DELETE"]] {
-            let command = [&CURL[..], &["2"], &request, &[url.as_str()]].concat();
-            match cluster.on_node(&node, &command).map(|text| read(&text)) {
-                // No response is acceptable too: the member may keep its port open without responding.
-                Err(_) | Ok(Value::Null) => {}
-                Ok(answer) => assert!(
-                    claims_nothing(&answer),
-                    "{request:?} at the port {port} of a leader without a quorum: {answer}"
-                ),
+        for port in PORTS {
+            let url = format!("http://{address}:{port}/v1/kv/colour?timeoutMs=1500");
+            for request in [vec![], vec!["-X", "PUT", "-d", "green"], vec!["-X", "DELETE"]] {
+                let command = [&CURL[..], &["2"], &request, &[url.as_str()]].concat();
+                match cluster.on_node(&node, &command).map(|text| read(&text)) {
+                    // No response is acceptable too: the member may keep its port open without responding.
+                    Err(_) | Ok(Value::Null) => {}
+                    Ok(answer) => assert!(
+                        claims_nothing(&answer),
+                        "{request:?} at the port {port} of a leader without a quorum: {answer}"
+                    ),
+                }
             }
         }
-    }
-    // The member is otherwise healthy, and serves requests that need no quorum.
-    let url_here = format!("http://{address}:{}/v1/kv/colour?consistent=false", PORTS[1]);
-    let command = [&CURL[..], &["2", url_here.as_str()]].concat();
-    let answer = read(&cluster.on_node(&node, &command).unwrap());
-    assert!(answer["valid"] == true && answer["value"] == "red", "{answer}");
+        // The member is otherwise healthy, and serves requests that need no quorum.
+        let url_here = format!("http://{address}:{}/v1/kv/colour?consistent=false", PORTS[1]);
+        let command = [&CURL[..], &["2", url_here.as_str()]].concat();
+        let answer = read(&cluster.on_node(&node, &command)?);
+        assert!(answer["valid"] == true && answer["value"] == "red", "{answer}");
 
-    late_write_is_refused(&space, &settings, &token, &before);
+        late_write_is_refused(space, &settings, &token, &before);
 
-    cut.heal(DEADLINE).unwrap();
-    settings.await_settled().unwrap();
-    // A write that returned `timeout` never takes effect.
-    assert_eq!(get_through_the_service(&client), "blue");
+        cut.heal(DEADLINE)?;
+        settings.await_settled()?;
+        // A write that returned `timeout` never takes effect.
+        assert_eq!(get_through_the_service(&client), "blue");
+        Ok(())
+    })
 }
 
 /// Pauses a follower until the resource reports it. Returns the message and the time that this took.
@@ -128,12 +120,8 @@ fn paused_member_is_named(space: &Namespace<'_>, settings: &KvCluster<'_>, leade
     drop(paused);
     eventually("the resumed member is reachable again", DEADLINE, || {
         let group = settings.get()?;
-        let mut conditions = group["status"]["conditions"].as_array().into_iter().flatten();
-        let degraded = conditions.find(|condition| condition["type"] == "Degraded");
-        anyhow::ensure!(
-            degraded.is_some_and(|found| found["status"] == "False"),
-            "{degraded:?}"
-        );
+        let degraded = condition(&group, "Degraded")?;
+        anyhow::ensure!(degraded["status"] == "False", "{degraded}");
         Ok(())
     })
     .unwrap();
@@ -163,79 +151,64 @@ fn late_write_is_refused(space: &Namespace<'_>, settings: &KvCluster<'_>, token:
     assert_eq!(after["endpoints"], now["endpoints"]);
 }
 
-/// A token as the kubelet mounts it into the pod.
-fn token_of(space: &Namespace<'_>, pod: &str, uid: &str) -> String {
-    let account = space.get("pod", pod).unwrap()["spec"]["serviceAccountName"].clone();
-    let bound = [
-        "--bound-object-kind=Pod",
-        "--bound-object-name",
-        pod,
-        "--bound-object-uid",
-        uid,
-    ];
-    let command = [&["create", "token", account.as_str().unwrap()], &bound[..]].concat();
-    space.kubectl(&command).unwrap().trim().to_owned()
-}
-
 #[test]
-fn one_member_alone_answers_what_needs_no_quorum() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "alone").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
-    settings.await_settled().unwrap();
+fn one_member_alone_answers_what_needs_no_quorum() -> anyhow::Result<()> {
+    ClusterTest::exclusive("alone").run(|space, _operator| {
+        let cluster = space.cluster();
+        let settings = KvCluster::apply(space, "settings", SETTINGS)?;
+        settings.await_settled()?;
 
-    // The harder case: the surviving member is a follower.
-    let leader_node = settings.leader_node().unwrap();
-    let nodes = cluster.nodes().unwrap();
-    let left = nodes.iter().find(|node| **node != leader_node).unwrap();
-    let client = ClientPod::start(&space, "client", Some(left)).unwrap();
-    set_through_the_service(&client, "red");
-    let all_members = space.get("service", "settings-read").unwrap()["spec"]["clusterIP"].clone();
-    let all_members = format!("http://{}:2390/v1/kv/colour", all_members.as_str().unwrap());
+        // The harder case: the surviving member is a follower.
+        let leader_node = settings.leader_node()?;
+        let nodes = cluster.nodes()?;
+        let left = nodes.iter().find(|node| **node != leader_node).unwrap();
+        let client = ClientPod::start(space, "client", Some(left))?;
+        set_through_the_service(&client, "red");
+        let all_members = space.get("service", "settings-read")?["spec"]["clusterIP"].clone();
+        let all_members = format!("http://{}:2390/v1/kv/colour", all_members.as_str().unwrap());
 
-    let cuts: Vec<_> = nodes
-        .iter()
-        .filter(|node| *node != left)
-        .map(|node| CutNode::cut(&cluster, node).unwrap())
-        .collect();
-    // Until Kubernetes notices the partition, two of three connections fail, so clients retry.
-    let ask = |arguments: &[&str]| {
-        eventually("the last member responds", DEADLINE, || {
-            let command = [&CURL[..], &["0.3"], arguments].concat();
-            let answer = read(&client.run(&command)?);
-            anyhow::ensure!(answer.is_object(), "no answer");
-            Ok(answer)
-        })
-        .unwrap()
-    };
-    let answer = ask(&[&format!("{all_members}?consistent=false")]);
-    assert!(answer["valid"] == true && answer["value"] == "red", "{answer}");
-    let answer = ask(&[
-        "-X",
-        "PUT",
-        "-d",
-        "green",
-        &format!("{all_members}?consistent=false"),
-    ]);
-    assert!(
-        answer["remembered"] == true && answer["timeout"] == true,
-        "{answer}"
-    );
-    let answer = ask(&[&format!("{all_members}?consistent=false")]);
-    assert_eq!(answer["value"], json!("green"), "{answer}");
-    let answer = ask(&[&format!("{all_members}?timeoutMs=500")]);
-    assert!(answer["valid"] == false && answer["timeout"] == true, "{answer}");
+        let cuts: Vec<_> = nodes
+            .iter()
+            .filter(|node| *node != left)
+            .map(|node| CutNode::cut(cluster, node).unwrap())
+            .collect();
+        // Until Kubernetes notices the partition, two of three connections fail, so clients retry.
+        let ask = |arguments: &[&str]| {
+            eventually("the last member responds", DEADLINE, || {
+                let command = [&CURL[..], &["0.3"], arguments].concat();
+                let answer = read(&client.run(&command)?);
+                anyhow::ensure!(answer.is_object(), "no answer");
+                Ok(answer)
+            })
+            .unwrap()
+        };
+        let answer = ask(&[&format!("{all_members}?consistent=false")]);
+        assert!(answer["valid"] == true && answer["value"] == "red", "{answer}");
+        let answer = ask(&[
+            "-X",
+            "PUT",
+            "-d",
+            "green",
+            &format!("{all_members}?consistent=false"),
+        ]);
+        assert!(
+            answer["remembered"] == true && answer["timeout"] == true,
+            "{answer}"
+        );
+        let answer = ask(&[&format!("{all_members}?consistent=false")]);
+        assert_eq!(answer["value"], json!("green"), "{answer}");
+        let answer = ask(&[&format!("{all_members}?timeoutMs=500")]);
+        assert!(answer["valid"] == false && answer["timeout"] == true, "{answer}");
 
-    for cut in cuts {
-        cut.heal(DEADLINE).unwrap();
-    }
-    settings.await_settled().unwrap();
-    eventually("the queued write is committed", DEADLINE, || {
-        let value = get_through_the_service(&client);
-        anyhow::ensure!(value == "green", "{value}");
+        for cut in cuts {
+            cut.heal(DEADLINE)?;
+        }
+        settings.await_settled()?;
+        eventually("the queued write is committed", DEADLINE, || {
+            let value = get_through_the_service(&client);
+            anyhow::ensure!(value == "green", "{value}");
+            Ok(())
+        })?;
         Ok(())
     })
-    .unwrap();
 }

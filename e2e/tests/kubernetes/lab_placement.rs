@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::ensure;
 use e2e::eventually;
 use e2e::kubernetes::faults::{CordonedNode, CutPod};
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, manifest};
+use e2e::kubernetes::{ClientPod, Cluster, ClusterTest, DEADLINE, KvCluster, Namespace, Operator, manifest};
 use serde_json::json;
 
 const PODS: [&str; 3] = ["settings-0", "settings-1", "settings-2"];
@@ -33,52 +33,47 @@ fn await_allowed(space: &Namespace<'_>, wanted: u64) {
 }
 
 #[test]
-fn budget_refuses_an_eviction_while_a_ready_member_is_cut_off() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "budget").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let settings = store(&space);
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    await_allowed(&space, 1);
-    let leader = settings.leader().unwrap();
-    let followers = Vec::from_iter(PODS.into_iter().filter(|pod| *pod != leader));
+fn budget_refuses_an_eviction_while_a_ready_member_is_cut_off() -> anyhow::Result<()> {
+    ClusterTest::exclusive("budget").run(|space, _operator| {
+        let settings = store(space);
+        let client = ClientPod::start(space, "client", None)?;
+        await_allowed(space, 1);
+        let leader = settings.leader()?;
+        let followers = Vec::from_iter(PODS.into_iter().filter(|pod| *pod != leader));
 
-    let cut = CutPod::cut(&space, followers[0]).unwrap();
-    await_allowed(&space, 0);
-    let refusal = format!("{:#}", space.evict(followers[1]).unwrap_err());
-    assert!(refusal.contains("disruption budget"), "{refusal}");
-    client.key("settings", "colour", Some("red")).unwrap();
+        let cut = CutPod::cut(space, followers[0])?;
+        await_allowed(space, 0);
+        let refusal = format!("{:#}", space.evict(followers[1]).unwrap_err());
+        assert!(refusal.contains("disruption budget"), "{refusal}");
+        client.key("settings", "colour", Some("red"))?;
 
-    drop(cut);
-    await_allowed(&space, 1);
-    space.evict(followers[1]).unwrap();
+        drop(cut);
+        await_allowed(space, 1);
+        space.evict(followers[1])
+    })
 }
 
 #[test]
-fn members_on_one_node_are_reported_and_move_apart() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "crowded").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let settings = store(&space);
-    let client = ClientPod::start(&space, "client", Some(&settings.node_of(PODS[0]).unwrap())).unwrap();
-    client.key("settings", "colour", Some("red")).unwrap();
+fn members_on_one_node_are_reported_and_move_apart() -> anyhow::Result<()> {
+    ClusterTest::exclusive("crowded").run(|space, _operator| {
+        let settings = store(space);
+        let client = ClientPod::start(space, "client", Some(&settings.node_of(PODS[0])?))?;
+        client.key("settings", "colour", Some("red"))?;
 
-    let cordoned = CordonedNode::cordon(&cluster, &settings.node_of(PODS[2]).unwrap()).unwrap();
-    await_allowed(&space, 1);
-    space.evict(PODS[2]).unwrap();
-    settings.await_reason("Degraded", "SharedNode", DEADLINE).unwrap();
-    let healthy = space
-        .await_status("kvcluster", "settings", ("Healthy", "False"), DEADLINE)
-        .unwrap();
-    assert_eq!(healthy["reason"], "Degraded", "{healthy}");
+        let cordoned = CordonedNode::cordon(space.cluster(), &settings.node_of(PODS[2])?)?;
+        await_allowed(space, 1);
+        space.evict(PODS[2])?;
+        settings.await_reason("Degraded", "SharedNode", DEADLINE)?;
+        let healthy = space.await_status("kvcluster", "settings", ("Healthy", "False"), DEADLINE)?;
+        assert_eq!(healthy["reason"], "Degraded", "{healthy}");
 
-    drop(cordoned);
-    settings.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
-    let nodes = BTreeSet::from(PODS.map(|pod| settings.node_of(pod).unwrap()));
-    assert_eq!(nodes.len(), 3, "{nodes:?}");
-    assert_eq!(client.key("settings", "colour", None).unwrap(), "red");
+        drop(cordoned);
+        settings.await_reason("Healthy", "Healthy", DEADLINE)?;
+        let nodes = BTreeSet::from(PODS.map(|pod| settings.node_of(pod).unwrap()));
+        assert_eq!(nodes.len(), 3, "{nodes:?}");
+        assert_eq!(client.key("settings", "colour", None)?, "red");
+        Ok(())
+    })
 }
 
 /// Gives each node a zone of its own name, until it is dropped.

@@ -3,7 +3,9 @@
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::kubernetes::{AdcHub, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, manifest};
+use e2e::kubernetes::{
+    AdcHub, Cluster, ClusterTest, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, manifest,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -53,79 +55,65 @@ fn writes(cluster: &Cluster, space: &Namespace<'_>) -> anyhow::Result<Vec<String
 }
 
 #[test]
-fn quiet_groups_are_not_written_about() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "quiet").unwrap();
-    let credentials = cluster.lab_file("operator.kubeconfig").unwrap();
-    let operator = Operator::start_as(&space, Some(&credentials)).unwrap();
-    TftpCluster::apply(&space, "boot", GROUPS)
-        .unwrap()
-        .await_settled()
-        .unwrap();
-    KvCluster::apply(&space, "settings", GROUPS)
-        .unwrap()
-        .await_settled()
-        .unwrap();
-    AdcHub::apply(&space, "lounge", GROUPS)
-        .unwrap()
-        .await_settled()
-        .unwrap();
-    let made = writes(&cluster, &space).unwrap();
-    assert!(
-        made.iter().any(|write| write.contains("quorate-operator")),
-        "the operator's own writes are not seen: {made:?}"
-    );
+fn quiet_groups_are_not_written_about() -> anyhow::Result<()> {
+    ClusterTest::exclusive("quiet").run_without_operator(|space| {
+        let cluster = space.cluster();
+        let credentials = cluster.lab_file("operator.kubeconfig")?;
+        let operator = Operator::start_as(space, Some(&credentials))?;
+        TftpCluster::apply(space, "boot", GROUPS)?.await_settled()?;
+        KvCluster::apply(space, "settings", GROUPS)?.await_settled()?;
+        AdcHub::apply(space, "lounge", GROUPS)?.await_settled()?;
+        let made = writes(cluster, space)?;
+        assert!(
+            made.iter().any(|write| write.contains("quorate-operator")),
+            "the operator's own writes are not seen: {made:?}"
+        );
 
-    stays_quiet(&space, &operator, &["TftpCluster", "KvCluster", "AdcHub"]);
+        stays_quiet(space, &operator, &["TftpCluster", "KvCluster", "AdcHub"]);
+        Ok(())
+    })
 }
 
 #[test]
-fn five_thousand_idle_boot_devices_are_not_written_about() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "many-devices").unwrap();
-    let credentials = cluster.lab_file("operator.kubeconfig").unwrap();
-    let operator = Operator::start_as(&space, Some(&credentials)).unwrap();
-    TftpCluster::apply(
-        &space,
-        "boot",
-        &manifest("TftpCluster", "boot", &json!({"timing": "Edge"})),
-    )
-    .unwrap();
-    let profile = json!({"cluster": {"name": "boot"}, "script": "#!ipxe\nexit\n"});
-    space.apply(&manifest("BootProfile", "idle", &profile)).unwrap();
-    let devices = (0..DEVICES).map(|number| {
-        let mac = format!("52:54:00:00:{:02x}:{:02x}", number / 256, number % 256);
-        let spec = json!({
-            "cluster": {"name": "boot"}, "macs": [mac], "variables": {"disk": "sda"}, "profile": "idle", "once": true,
+fn five_thousand_idle_boot_devices_are_not_written_about() -> anyhow::Result<()> {
+    ClusterTest::exclusive("many-devices").run_without_operator(|space| {
+        let credentials = space.cluster().lab_file("operator.kubeconfig")?;
+        let operator = Operator::start_as(space, Some(&credentials))?;
+        let boot = manifest("TftpCluster", "boot", &json!({"timing": "Edge"}));
+        TftpCluster::apply(space, "boot", &boot)?;
+        let profile = json!({"cluster": {"name": "boot"}, "script": "#!ipxe\nexit\n"});
+        space.apply(&manifest("BootProfile", "idle", &profile))?;
+        let devices = (0..DEVICES).map(|number| {
+            let mac = format!("52:54:00:00:{:02x}:{:02x}", number / 256, number % 256);
+            let spec = json!({
+                "cluster": {"name": "boot"}, "macs": [mac], "variables": {"disk": "sda"},
+                "profile": "idle", "once": true,
+            });
+            manifest("BootDevice", &format!("machine-{number}"), &spec)
         });
-        manifest("BootDevice", &format!("machine-{number}"), &spec)
-    });
-    let began = e2e::clock::now();
-    space.apply(&Vec::from_iter(devices).join("\n")).unwrap();
-    let last = format!("machine-{}", DEVICES - 1);
-    space
-        .await_condition("bootdevice", &last, "Ready", 5 * DEADLINE)
-        .unwrap();
-    eventually("all devices are ready", 5 * DEADLINE, || {
-        let table = space.kubectl(&["get", "bootdevices", "--no-headers"])?;
-        let ready = table.matches(" True ").count();
-        ensure!(ready == DEVICES, "{ready} are");
+        let began = e2e::clock::now();
+        space.apply(&Vec::from_iter(devices).join("\n"))?;
+        let last = format!("machine-{}", DEVICES - 1);
+        space.await_condition("bootdevice", &last, "Ready", 5 * DEADLINE)?;
+        eventually("all devices are ready", 5 * DEADLINE, || {
+            let table = space.kubectl(&["get", "bootdevices", "--no-headers"])?;
+            let ready = table.matches(" True ").count();
+            ensure!(ready == DEVICES, "{ready} are");
+            Ok(())
+        })?;
+        let took = began.elapsed();
+
+        stays_quiet(space, &operator, &["TftpCluster"]);
+        let status = std::fs::read_to_string(format!("/proc/{}/status", operator.pid()))?;
+        let memory = status
+            .lines()
+            .filter(|line| line.starts_with("VmRSS") || line.starts_with("VmHWM"));
+        println!(
+            "{DEVICES} devices were ready after {took:?}; the operator has {:?}",
+            Vec::from_iter(memory)
+        );
         Ok(())
     })
-    .unwrap();
-    let took = began.elapsed();
-
-    stays_quiet(&space, &operator, &["TftpCluster"]);
-    let status = std::fs::read_to_string(format!("/proc/{}/status", operator.pid())).unwrap();
-    let memory = status
-        .lines()
-        .filter(|line| line.starts_with("VmRSS") || line.starts_with("VmHWM"));
-    println!(
-        "{DEVICES} devices were ready after {took:?}; the operator has {:?}",
-        Vec::from_iter(memory)
-    );
 }
 
 const DEVICES: usize = 5000;

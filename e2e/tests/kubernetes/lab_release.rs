@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use super::caches::at_one_place;
 use super::certificates::ca;
 use super::kv_access::{keep, signed};
-use super::lab_archive::start_s3;
+use super::lab_archive::{s3_endpoint, start_s3};
 
 /// The nodes pull from this address without TLS; see `e2e/cluster.d/node.sh`.
 const REGISTRY: &str = "10.99.0.1:5000";
@@ -336,10 +336,7 @@ fn samples(space: &Namespace<'_>) -> Vec<String> {
         let sample = fs::read_to_string(file.unwrap().path()).unwrap();
         at_one_place(&sample, space.cluster())
             .replace("192.0.2.10", "10.99.0.100")
-            .replace(
-                "https://minio.example:9000",
-                &format!("http://s3.{}.svc:7070", space.name()),
-            )
+            .replace("https://minio.example:9000", &s3_endpoint(space))
     });
     samples.collect()
 }

@@ -1,12 +1,12 @@
 //! A group without stored S3 keys backs up and restores with the identity of its pods.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use anyhow::ensure;
-use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, run};
+use e2e::Setup;
+use e2e::kubernetes::{ClientPod, Cluster, ClusterTest, run};
 use serde_json::{Value, json};
 
-use super::lab_archive::start_s3;
+use super::lab_archive::{s3_endpoint, start_s3};
+use super::scheduled_backups::{ask_for_backup, await_state};
 
 /// Stands in for Amazon's Security Token Service, which versitygw lacks. It records each request, and issues the keys of
 /// the S3 server.
@@ -35,59 +35,40 @@ fn subject(cluster: &Cluster, token: &str) -> Value {
 }
 
 #[test]
-fn backup_and_restore_use_the_token_of_the_service_account() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "web-identity").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    start_s3(&space).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    client.run(&["sh", "-c", STS]).unwrap();
-    let address = space.get("pod", "client").unwrap()["status"]["podIP"].take();
-    let sts = format!("http://{}:8080/cgi-bin/sts", address.as_str().unwrap());
-    let s3 = json!({
-        "bucket": "backups", "endpoint": format!("http://s3.{}.svc:7070", space.name()),
-        "webIdentity": {"roleArn": ROLE, "stsEndpoint": sts},
-    });
-    let manifest = json!({
-        "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "saved"},
-        "spec": {
-            "replicas": 1, "drainSeconds": 0, "storage": {"type": "Ephemeral", "whenDeleted": "Delete"},
-            "backup": {"archive": {"type": "S3", "s3": s3}}, "restoreFrom": {"type": "Archive", "optional": true},
-        },
-    })
-    .to_string();
-    KvCluster::apply(&space, "saved", &manifest).unwrap();
-    client.key("saved", "colour", Some("red")).unwrap();
+fn backup_and_restore_use_the_token_of_the_service_account() -> anyhow::Result<()> {
+    ClusterTest::shared("web-identity").run(|space, _operator| {
+        start_s3(space)?;
+        let client = ClientPod::start(space, "client", None)?;
+        client.run(&["sh", "-c", STS])?;
+        let address = space.get("pod", "client")?["status"]["podIP"].take();
+        let sts = format!("http://{}:8080/cgi-bin/sts", address.as_str().unwrap());
+        let s3 = json!({
+            "bucket": "backups", "endpoint": s3_endpoint(space),
+            "webIdentity": {"roleArn": ROLE, "stsEndpoint": sts},
+        });
+        let saved = Setup::kv().members(1).fields(json!({
+            "drainSeconds": 0, "storage": {"type": "Ephemeral", "whenDeleted": "Delete"},
+            "backup": {"archive": {"type": "S3", "s3": s3}},
+            "restoreFrom": {"type": "Archive", "optional": true},
+        }));
+        saved.pods(space, "saved")?;
+        client.key("saved", "colour", Some("red"))?;
 
-    // The member has looked for a backup. Its pod still runs, so its token is still valid.
-    let requests = client.run(&["cat", "/tmp/sts/requests"]).unwrap();
-    let request = requests.lines().next().unwrap();
-    assert!(request.contains("role%2Fbackups"), "{request}");
-    let (_, token) = request.split_once("WebIdentityToken=").unwrap();
-    let account = format!("system:serviceaccount:{}:saved", space.name());
-    assert_eq!(subject(&cluster, token), account);
+        // The member has looked for a backup. Its pod still runs, so its token is still valid.
+        let requests = client.run(&["cat", "/tmp/sts/requests"])?;
+        let request = requests.lines().next().unwrap();
+        assert!(request.contains("role%2Fbackups"), "{request}");
+        let (_, token) = request.split_once("WebIdentityToken=").unwrap();
+        let account = format!("system:serviceaccount:{}:saved", space.name());
+        assert_eq!(subject(space.cluster(), token), account);
 
-    let backup = json!({
-        "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup", "metadata": {"name": "now"},
-        "spec": {"of": {"kind": "KvCluster", "name": "saved"}},
-    });
-    space.apply(&backup.to_string()).unwrap();
-    let is_done = |backup: &Value| {
-        ensure!(backup["status"]["state"] == "Done", "{}", backup["status"]);
-        Ok(())
-    };
-    space
-        .await_object("quoratebackup", "now", DEADLINE, is_done)
-        .unwrap();
+        ask_for_backup(space, "now");
+        await_state(space, "now", "Done");
 
-    space.kubectl(&["delete", "kvcluster", "saved"]).unwrap();
-    eventually("the group's objects are gone", DEADLINE, || {
-        let left = space.list("pods,secrets", "app.kubernetes.io/name=quorate")?;
-        ensure!(left.is_empty(), "{} are left", left.len());
+        space.kubectl(&["delete", "kvcluster", "saved"])?;
+        space.await_none("pods,secrets", "app.kubernetes.io/name=quorate")?;
+        saved.pods(space, "saved")?;
+        assert_eq!(client.key("saved", "colour", None)?, "red");
         Ok(())
     })
-    .unwrap();
-    KvCluster::apply(&space, "saved", &manifest).unwrap();
-    assert_eq!(client.key("saved", "colour", None).unwrap(), "red");
 }

@@ -38,17 +38,7 @@ impl<'a> SliceFixture<'a> {
         space.apply(&slice.to_string())?;
         let token = |pod: &str| -> anyhow::Result<String> {
             ClientPod::start_as(&space, pod, None, "agent")?;
-            let uid = space.get("pod", pod)?["metadata"]["uid"].clone();
-            let uid = uid.as_str().context("the pod has no UID")?;
-            let bound = [
-                "--bound-object-kind=Pod",
-                "--bound-object-name",
-                pod,
-                "--bound-object-uid",
-                uid,
-            ];
-            let token = space.kubectl(&[&["create", "token", "agent"], &bound[..]].concat())?;
-            Ok(token.trim().to_owned())
+            space.token_of(pod)
         };
         let tokens = [token("boot-0")?, token("boot-1")?];
         Ok(Self { space, tokens })

@@ -4,17 +4,13 @@ use anyhow::{Context, ensure};
 use e2e::adc_user::AdcIdentity;
 use e2e::clock::now;
 use e2e::kubernetes::{
-    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, RequestLoop, Resource, TftpCluster,
+    AdcHub, ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, Operator, RequestLoop, Resource,
+    TftpCluster, image, manifest,
 };
-use e2e::{AdcUser, eventually};
+use e2e::{AdcUser, Site as _, eventually};
 use serde_json::{Value, json};
 
 use super::kv_access::keep;
-
-pub(super) fn manifest(kind: &str, name: &str, spec: Value) -> String {
-    json!({"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec})
-        .to_string()
-}
 
 /// Makes a change, and waits until all members run it. Fails if a pod was replaced or restarted.
 pub(super) fn live(
@@ -66,29 +62,19 @@ pub(super) fn live(
 
 #[test]
 fn rule_token_and_message_of_the_day_change_without_new_pods() -> anyhow::Result<()> {
-    let cluster = Cluster::share()?;
-    Operator::define(&cluster)?;
-    let space = Namespace::new(&cluster, "live-config")?;
-    let _operator = Operator::start_with(
-        &space,
-        &[
-            "--agent-image",
-            &e2e::kubernetes::image("agent")?,
-            "--watch-secrets",
-        ],
-    )?;
-    let client = ClientPod::start(&space, "client", None)?;
-    rule_changes(&space, &client)?;
-    token_changes(&space, &client)?;
-    message_changes(&space)
+    ClusterTest::shared("live-config").run_without_operator(|space| {
+        let options = ["--agent-image", &image("agent")?, "--watch-secrets"];
+        let _operator = Operator::start_with(space, &options)?;
+        let client = ClientPod::start(space, "client", None)?;
+        rule_changes(space, &client)?;
+        token_changes(space, &client)?;
+        message_changes(space)
+    })
 }
 
 fn rule_changes(space: &Namespace<'_>, client: &ClientPod<'_>) -> anyhow::Result<()> {
-    let boot = TftpCluster::apply(
-        space,
-        "boot",
-        &manifest("TftpCluster", "boot", json!({"timing": "Edge"})),
-    )?;
+    let boot = manifest("TftpCluster", "boot", &json!({"timing": "Edge"}));
+    let boot = TftpCluster::apply(space, "boot", &boot)?;
     boot.put("menu", b"menu")?;
     client.fetch("tftp://boot/menu", b"menu", DEADLINE)?;
     let load = RequestLoop::start(
@@ -136,7 +122,7 @@ fn token_changes(space: &Namespace<'_>, client: &ClientPod<'_>) -> anyhow::Resul
     };
     allow("old")?;
     let spec = json!({"timing": "Edge", "tokens": {"secretRef": {"name": "access"}}});
-    let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", spec))?;
+    let store = KvCluster::apply(space, "store", &manifest("KvCluster", "store", &spec))?;
     eventually("the store takes the token", DEADLINE, || {
         client.run(&["sh", "-c", &put("old")])
     })?;
@@ -164,18 +150,13 @@ fn message_changes(space: &Namespace<'_>) -> anyhow::Result<()> {
     let hub = AdcHub::apply(
         space,
         "hub",
-        &manifest("AdcHub", "hub", json!({"timing": "Edge"})),
+        &manifest("AdcHub", "hub", &json!({"timing": "Edge"})),
     )?;
-    let log_in = |nick: &str, pod: &str| {
-        AdcUser::log_in_at(
-            format!("{}:1511", hub.address_of(pod)?).parse()?,
-            &AdcIdentity::new(nick),
-        )
-    };
+    let log_in = |nick, member| AdcUser::log_in_at(hub.member_address(member)?, &AdcIdentity::new(nick));
     hub.await_settled()?;
-    let mut early = log_in("early", "hub-0")?;
+    let mut early = log_in("early", 1)?;
     live(&hub, || hub.change(&json!({"hub": {"motd": "fresh-news"}})))?;
-    let mut late = log_in("late", "hub-1")?;
+    let mut late = log_in("late", 2)?;
     late.expect("the message of the day", |line| line.contains("fresh-news"))?;
     late.say("hello")?;
     early.expect("the chat", |line| line.contains("hello")).map(drop)

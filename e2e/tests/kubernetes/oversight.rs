@@ -2,8 +2,10 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, manifest};
+use e2e::kubernetes::{
+    ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, manifest,
+};
+use e2e::{Setup, eventually};
 use serde_json::{Value, json};
 
 use super::kv_access::keep;
@@ -50,116 +52,87 @@ fn await_status(client: &ClientPod<'_>, token: &str, wanted: &str) {
 }
 
 #[test]
-fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "typo").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    keep_tokens(&space, &[KEPT, REMOVED]);
-    space.apply(super::scheduled_backups::ARCHIVE).unwrap();
-    let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
-    let spec = json!({
-        "replicas": 1, "timing": "Edge", "storage": {"size": "1.5Gi"}, "limits": {"storageBytesMax": "1Gi"},
-        "tokens": {"secretRef": {"name": "access", "key": "mine.json"}},
-        "backup": {"schedule": "@yearly", "archive": archive},
-    });
-    let saved = KvCluster::apply(&space, "saved", &manifest("KvCluster", "saved", &spec)).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    await_status(&client, REMOVED, "200");
-    space
-        .await_condition("kvcluster", "saved", "BackedUp", DEADLINE)
-        .unwrap();
+fn typo_in_a_spec_holds_back_neither_revocation_nor_backups_nor_repair() -> anyhow::Result<()> {
+    ClusterTest::shared("typo").run(|space, operator| {
+        keep_tokens(space, &[KEPT, REMOVED]);
+        space.apply(super::scheduled_backups::ARCHIVE)?;
+        let archive =
+            json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
+        let spec = json!({
+            "replicas": 1, "timing": "Edge", "storage": {"size": "1.5Gi"},
+            "limits": {"storageBytesMax": "1Gi"},
+            "tokens": {"secretRef": {"name": "access", "key": "mine.json"}},
+            "backup": {"schedule": "@yearly", "archive": archive},
+        });
+        let saved = KvCluster::apply(space, "saved", &manifest("KvCluster", "saved", &spec))?;
+        let client = ClientPod::start(space, "client", None)?;
+        await_status(&client, REMOVED, "200");
+        space.await_condition("kvcluster", "saved", "BackedUp", DEADLINE)?;
 
-    saved
-        .change(&json!({"scheduling": {"affinity": {"nodeAfinity": {}}}}))
-        .unwrap();
-    let why = saved.await_reason("Stalled", "InvalidSpec", DEADLINE).unwrap();
-    assert!(why.contains("nodeAfinity"), "{why}");
-    // The last valid spec must outlast the operator's memory.
-    let _operator = operator.restart(&space).unwrap();
+        saved.change(&json!({"scheduling": {"affinity": {"nodeAfinity": {}}}}))?;
+        let why = saved.await_reason("Stalled", "InvalidSpec", DEADLINE)?;
+        assert!(why.contains("nodeAfinity"), "{why}");
+        // The last valid spec must outlast the operator's memory.
+        let _operator = operator.restart(space)?;
 
-    keep_tokens(&space, &[KEPT]);
-    await_status(&client, REMOVED, "401");
-    space
-        .kubectl(&["delete", "configmap", "saved-config-accepted"])
-        .unwrap();
-    space
-        .await_object("configmap", "saved-config-accepted", DEADLINE, |_| Ok(()))
-        .unwrap();
-    super::scheduled_backups::ask_for_backup(&space, "despite-the-typo");
-    super::scheduled_backups::await_state(&space, "despite-the-typo", "Done");
+        keep_tokens(space, &[KEPT]);
+        await_status(&client, REMOVED, "401");
+        space.kubectl(&["delete", "configmap", "saved-config-accepted"])?;
+        space.await_object("configmap", "saved-config-accepted", DEADLINE, |_| Ok(()))?;
+        super::scheduled_backups::ask_for_backup(space, "despite-the-typo");
+        super::scheduled_backups::await_state(space, "despite-the-typo", "Done");
 
-    space
-        .kubectl(&["scale", "statefulset", "saved", "--replicas=0"])
-        .unwrap();
-    space
-        .await_status("kvcluster", "saved", ("Healthy", "False"), DEADLINE)
-        .unwrap();
-    await_status(&client, KEPT, "200");
-    saved.await_reason("Healthy", "Healthy", DEADLINE).unwrap();
-    saved.change(&json!({"scheduling": {"affinity": null}})).unwrap();
-    saved.await_ready().unwrap();
+        space.kubectl(&["scale", "statefulset", "saved", "--replicas=0"])?;
+        space.await_status("kvcluster", "saved", ("Healthy", "False"), DEADLINE)?;
+        await_status(&client, KEPT, "200");
+        saved.await_reason("Healthy", "Healthy", DEADLINE)?;
+        saved.change(&json!({"scheduling": {"affinity": null}}))?;
+        saved.await_ready()?;
 
-    saved
-        .change(&json!({"tokens": {"secretRef": {"name": "acces"}}}))
-        .unwrap();
-    let why = saved
-        .await_reason("Progressing", "MissingFile", DEADLINE)
-        .unwrap();
-    assert!(why.contains("Secret acces "), "{why}");
-    await_status(&client, KEPT, "200");
-    await_status(&client, REMOVED, "401");
+        saved.change(&json!({"tokens": {"secretRef": {"name": "acces"}}}))?;
+        let why = saved.await_reason("Progressing", "MissingFile", DEADLINE)?;
+        assert!(why.contains("Secret acces "), "{why}");
+        await_status(&client, KEPT, "200");
+        await_status(&client, REMOVED, "401");
+        Ok(())
+    })
 }
 
 #[test]
-fn resource_that_cannot_be_decoded_affects_only_itself() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "undecodable").unwrap();
-    let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
-    let restore = json!({"type": "Archive", "archive": {"before": "9999-12-31T23:59:59Z"}});
-    let spec = json!({"backup": {"archive": archive}, "restoreFrom": restore});
-    space.apply(&manifest("KvCluster", "odd", &spec)).unwrap();
-    let _operator = Operator::start(&space).unwrap();
+fn resource_that_cannot_be_decoded_affects_only_itself() -> anyhow::Result<()> {
+    ClusterTest::shared("undecodable").run_without_operator(|space| {
+        let archive =
+            json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
+        let restore = json!({"type": "Archive", "archive": {"before": "9999-12-31T23:59:59Z"}});
+        let spec = json!({"backup": {"archive": archive}, "restoreFrom": restore});
+        space.apply(&manifest("KvCluster", "odd", &spec))?;
+        let _operator = Operator::start(space)?;
 
-    KvCluster::apply(
-        &space,
-        "plain",
-        &manifest("KvCluster", "plain", &json!({"replicas": 1})),
-    )
-    .unwrap();
-    let stalled = space
-        .await_status("kvcluster", "odd", ("Stalled", "True"), DEADLINE)
-        .unwrap();
-    assert_eq!(stalled["reason"], "InvalidSpec", "{stalled}");
-    space
-        .await_status("kvcluster", "odd", ("Healthy", "Unknown"), DEADLINE)
-        .unwrap();
+        Setup::kv().members(1).pods(space, "plain")?;
+        let stalled = space.await_status("kvcluster", "odd", ("Stalled", "True"), DEADLINE)?;
+        assert_eq!(stalled["reason"], "InvalidSpec", "{stalled}");
+        space.await_status("kvcluster", "odd", ("Healthy", "Unknown"), DEADLINE)?;
+        Ok(())
+    })
 }
 
 #[test]
-fn group_does_not_match_its_spec_until_its_source_is_imported() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "source-404").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let mirror = manifest("TftpCluster", "mirror", &json!({"replicas": 1, "http": {}}));
-    let mirror = TftpCluster::apply(&space, "mirror", &mirror).unwrap();
-    let file =
-        json!({"path": "kernel", "url": "http://mirror/kernel", "sha256": e2e::data::sha256(b"bytes")});
-    let source = json!({"name": "web", "type": "Http", "http": file});
-    let boot = manifest(
-        "TftpCluster",
-        "boot",
-        &json!({"replicas": 1, "sources": [source]}),
-    );
-    space.apply(&boot).unwrap();
+fn group_does_not_match_its_spec_until_its_source_is_imported() -> anyhow::Result<()> {
+    ClusterTest::shared("source-404").run(|space, _operator| {
+        let mirror = manifest("TftpCluster", "mirror", &json!({"replicas": 1, "http": {}}));
+        let mirror = TftpCluster::apply(space, "mirror", &mirror)?;
+        let file =
+            json!({"path": "kernel", "url": "http://mirror/kernel", "sha256": e2e::data::sha256(b"bytes")});
+        let source = json!({"name": "web", "type": "Http", "http": file});
+        let boot = manifest(
+            "TftpCluster",
+            "boot",
+            &json!({"replicas": 1, "sources": [source]}),
+        );
+        space.apply(&boot)?;
 
-    space
-        .await_condition("tftpcluster", "boot", "Available", DEADLINE)
-        .unwrap();
-    space
-        .await_object("tftpcluster", "boot", DEADLINE, |boot| {
+        space.await_condition("tftpcluster", "boot", "Available", DEADLINE)?;
+        space.await_object("tftpcluster", "boot", DEADLINE, |boot| {
             let why = pending(boot).unwrap_or_else(|| panic!("{}", boot["status"]));
             let degraded = e2e::kubernetes::condition(boot, "Degraded")?;
             ensure!(
@@ -167,35 +140,31 @@ fn group_does_not_match_its_spec_until_its_source_is_imported() {
                 "{why} {degraded}"
             );
             Ok(())
-        })
-        .unwrap();
-    mirror.put("kernel", b"bytes").unwrap();
-    await_match(&space);
+        })?;
+        mirror.put("kernel", b"bytes")?;
+        await_match(space);
+        Ok(())
+    })
 }
 
 #[test]
-fn missing_config_map_is_named_by_a_condition() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "no-map").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let source = json!({"name": "menus", "type": "ConfigMap", "configMap": {"name": "menus-5f7d"}});
-    let boot = manifest(
-        "TftpCluster",
-        "boot",
-        &json!({"replicas": 1, "sources": [source]}),
-    );
-    space.apply(&boot).unwrap();
-    let degraded = space
-        .await_status("tftpcluster", "boot", ("Degraded", "True"), DEADLINE)
-        .unwrap();
-    assert!(
-        degraded["message"].to_string().contains("menus-5f7d"),
-        "{degraded}"
-    );
+fn missing_config_map_is_named_by_a_condition() -> anyhow::Result<()> {
+    ClusterTest::shared("no-map").run(|space, _operator| {
+        let source = json!({"name": "menus", "type": "ConfigMap", "configMap": {"name": "menus-5f7d"}});
+        let boot = manifest(
+            "TftpCluster",
+            "boot",
+            &json!({"replicas": 1, "sources": [source]}),
+        );
+        space.apply(&boot)?;
+        let degraded = space.await_status("tftpcluster", "boot", ("Degraded", "True"), DEADLINE)?;
+        assert!(
+            degraded["message"].to_string().contains("menus-5f7d"),
+            "{degraded}"
+        );
 
-    space
-        .kubectl(&["create", "configmap", "menus-5f7d", "--from-literal=menu=local"])
-        .unwrap();
-    TftpCluster::apply(&space, "boot", &boot).unwrap();
+        space.kubectl(&["create", "configmap", "menus-5f7d", "--from-literal=menu=local"])?;
+        TftpCluster::apply(space, "boot", &boot)?;
+        Ok(())
+    })
 }

@@ -2,10 +2,9 @@
 //! edge cache.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use std::process::Command;
-
 use anyhow::{Context, ensure};
 use e2e::clock::{DEADLINE as SOON, eventually};
+use e2e::curl;
 use e2e::kubernetes::{Cluster, Namespace, Operator, TftpCluster};
 
 /// An excerpt of the Prometheus operator's PodMonitor CRD (monitoring.coreos.com/v1). The API server rejects fields
@@ -133,8 +132,7 @@ fn members_and_caches_are_found_by_the_prometheus_operator() {
             let address = pod["status"]["podIP"].as_str().context("no address yet")?;
             let path = endpoint["path"].as_str().context("no path")?;
             let url = format!("http://{address}:{}{path}", port["containerPort"]);
-            let metrics = Command::new("curl").args(["-sSf", &url]).output()?;
-            let metrics = String::from_utf8_lossy(&metrics.stdout).into_owned();
+            let metrics = curl(&url).args(["--fail"]).text()?;
             ensure!(
                 metrics.contains(&format!("member=\"{name}\"")),
                 "{url}: {metrics}"

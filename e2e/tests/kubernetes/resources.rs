@@ -1,15 +1,12 @@
 //! The API server accepts valid custom resources, and rejects invalid ones with a message that says why. No operator
 //! runs, so this tests the CRDs alone.
 
-use std::io::Write;
-use std::process::{Command, Stdio};
-
 use anyhow::{Context, ensure};
-use e2e::kubernetes::{Cluster, Namespace};
+use e2e::kubernetes::{Cluster, Namespace, manifest, run};
 use e2e::program::source_root;
 use operator_api::resources::KINDS;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// A validation rule with the values that it must accept and reject. The operator's unit tests use the same table.
 #[derive(Debug, Deserialize)]
@@ -30,39 +27,11 @@ fn cases() -> anyhow::Result<Vec<Case>> {
     serde_json::from_str(&text).context("reading the table of rules")
 }
 
-fn object(kind: &str, name: &str, spec: &Value) -> Value {
-    json!({
-        "apiVersion": "quorate.dev/v1alpha1",
-        "kind": kind,
-        "metadata": {"name": name},
-        "spec": spec,
-    })
-}
-
-/// Asks the API server whether it would accept the object. Returns the rejection message, if any.
-fn refusal(space: &Namespace<'_>, object: &Value) -> anyhow::Result<Option<String>> {
-    let mut command: Command = space.cluster().command(&[
-        "--namespace",
-        space.name(),
-        "apply",
-        "--server-side",
-        "--dry-run=server",
-        "-f",
-        "-",
-    ]);
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
-    let mut child = command.spawn().context("starting kubectl")?;
-    let mut input = child.stdin.take().context("kubectl takes no input")?;
-    input
-        .write_all(object.to_string().as_bytes())
-        .context("writing to kubectl")?;
-    drop(input);
-    let output = child.wait_with_output().context("waiting for kubectl")?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    Ok((!output.status.success()).then_some(said))
+/// Asks the API server whether it would accept the manifest. Returns the rejection message, if any.
+fn refusal(space: &Namespace<'_>, manifest: &str) -> Option<String> {
+    let arguments = space.here(&["apply", "--server-side", "--dry-run=server", "-f", "-"]);
+    let error = run(space.cluster().command(&arguments), Some(manifest)).err()?;
+    Some(format!("{error:#}"))
 }
 
 /// Waits until the API server serves the CRDs of the source tree. Returns their kinds.
@@ -88,9 +57,9 @@ fn try_rule(space: &Namespace<'_>, kind: &str, number: usize, case: &Case) -> an
     let name = format!("rule-{number}");
     let named = |given: &Option<String>| given.clone().unwrap_or_else(|| name.clone());
     if let Some(old) = &case.old {
-        space.apply(&object(kind, &name, old).to_string())?;
+        space.apply(&manifest(kind, &name, old))?;
     }
-    let accepted = refusal(space, &object(kind, &named(&case.accept_name), &case.accept))?;
+    let accepted = refusal(space, &manifest(kind, &named(&case.accept_name), &case.accept));
     ensure!(
         accepted.is_none(),
         "{kind}, {}: the API server refuses {}: {}",
@@ -98,7 +67,7 @@ fn try_rule(space: &Namespace<'_>, kind: &str, number: usize, case: &Case) -> an
         case.accept,
         accepted.unwrap_or_default()
     );
-    let refused = refusal(space, &object(kind, &named(&case.reject_name), &case.reject))?;
+    let refused = refusal(space, &manifest(kind, &named(&case.reject_name), &case.reject));
     let refused = refused.with_context(|| format!("{kind}, {}: {} is accepted", case.rule, case.reject))?;
     ensure!(
         refused.contains(&case.rule),

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use e2e::kubernetes::faults::kill_processes;
-use e2e::kubernetes::{Cluster, Namespace, Operator, TftpCluster};
+use e2e::kubernetes::{ClusterTest, Namespace, TftpCluster};
 use e2e::program::release_program;
 
 const RUNBOOKS: &str = include_str!("../../../docs/runbooks.md");
@@ -52,28 +52,27 @@ fn run(space: &Namespace<'_>, words: &[&str]) -> Result<String, String> {
 }
 
 #[test]
-fn commands_of_the_runbooks_work() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "runbooks").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", SAMPLE).unwrap();
-    boot.await_settled().unwrap();
-    boot.put("kernel", b"bytes").unwrap();
-    // Restart a member, so that it has a log from before its last restart.
-    kill_processes(&space, "boot-0").unwrap();
-    boot.await_settled().unwrap();
+fn commands_of_the_runbooks_work() -> anyhow::Result<()> {
+    ClusterTest::shared("runbooks").run(|space, _operator| {
+        let boot = TftpCluster::apply(space, "boot", SAMPLE)?;
+        boot.await_settled()?;
+        boot.put("kernel", b"bytes")?;
+        // Restart a member, so that it has a log from before its last restart.
+        kill_processes(space, "boot-0")?;
+        boot.await_settled()?;
 
-    let mut commands = commands();
-    // Run the deletions last, because the other commands assume a healthy group.
-    commands.sort_by_key(|words| words.contains(&"delete"));
-    assert!(commands.len() >= 12, "{commands:?}");
-    let failed: Vec<_> = commands
-        .iter()
-        .filter_map(|words| {
-            let error = run(&space, words).err()?;
-            Some(format!("{}: {error}", words.join(" ")))
-        })
-        .collect();
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
+        let mut commands = commands();
+        // Run the deletions last, because the other commands assume a healthy group.
+        commands.sort_by_key(|words| words.contains(&"delete"));
+        assert!(commands.len() >= 12, "{commands:?}");
+        let failed: Vec<_> = commands
+            .iter()
+            .filter_map(|words| {
+                let error = run(space, words).err()?;
+                Some(format!("{}: {error}", words.join(" ")))
+            })
+            .collect();
+        assert!(failed.is_empty(), "{}", failed.join("\n"));
+        Ok(())
+    })
 }

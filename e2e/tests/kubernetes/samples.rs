@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
-use e2e::kubernetes::{ClientPod, Cluster, Namespace, Operator, TftpCluster};
+use e2e::kubernetes::{ClientPod, ClusterTest, TftpCluster};
 use e2e::program::source_root;
 
 const FILES: &str = include_str!("../../../crds/samples/tftpcluster-files.yaml");
@@ -48,24 +48,23 @@ fn every_sample_is_applied_somewhere() {
 }
 
 #[test]
-fn samples_become_ready_and_serve() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "samples").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
+fn samples_become_ready_and_serve() -> anyhow::Result<()> {
+    ClusterTest::shared("samples").run(|space, _operator| {
+        let client = ClientPod::start(space, "client", None)?;
 
-    TftpCluster::apply(&space, "served", FILES).unwrap();
-    let hello = b"Hello from whichever member leads.\n";
-    client.fetch("tftp://served/hello.txt", hello, SOON).unwrap();
+        TftpCluster::apply(space, "served", FILES)?;
+        let hello = b"Hello from whichever member leads.\n";
+        client.fetch("tftp://served/hello.txt", hello, SOON)?;
 
-    let content = random_bytes(3, 100_000);
-    // Two of its five members share a node where there are three.
-    for (name, sample) in [("lab", LAB), ("pxe", PXE)] {
-        let boot = TftpCluster::apply(&space, name, sample).unwrap();
-        boot.await_settled().unwrap();
-        boot.put("image", &content).unwrap();
-        let url = format!("tftp://{name}/image");
-        client.fetch(&url, &content, SOON).unwrap();
-    }
+        let content = random_bytes(3, 100_000);
+        // Two of its five members share a node where there are three.
+        for (name, sample) in [("lab", LAB), ("pxe", PXE)] {
+            let boot = TftpCluster::apply(space, name, sample)?;
+            boot.await_settled()?;
+            boot.put("image", &content)?;
+            let url = format!("tftp://{name}/image");
+            client.fetch(&url, &content, SOON)?;
+        }
+        Ok(())
+    })
 }

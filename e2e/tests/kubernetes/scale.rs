@@ -3,7 +3,7 @@
 
 use e2e::eventually;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{Cluster, DEADLINE, KvCluster, Namespace, Operator, end_and_check};
+use e2e::kubernetes::{ClusterTest, DEADLINE, KvCluster, Operator, end_and_check};
 use e2e::kv::faults::await_answers;
 use serde_json::{Value, json};
 
@@ -26,43 +26,41 @@ const SOME: u64 = 60;
 const EPOCH: &str = "quorate.dev/leader-epoch";
 
 #[test]
-fn scaled_and_robbed_of_disks_under_load() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "scale").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
-    settings.await_settled().unwrap();
-    let load = settings.load().unwrap();
-    await_answers(&load.load, SOME).unwrap();
+fn scaled_and_robbed_of_disks_under_load() -> anyhow::Result<()> {
+    ClusterTest::exclusive("scale").run(|space, _operator| {
+        let settings = KvCluster::apply(space, "settings", SETTINGS)?;
+        settings.await_settled()?;
+        let load = settings.load()?;
+        await_answers(&load.load, SOME)?;
 
-    for replicas in [3, 5, 3] {
-        settings.scale(replicas).unwrap();
-        settings.await_ready().unwrap();
-        settings.await_settled().unwrap();
-        await_answers(&load.load, SOME).unwrap();
-    }
-    // A member that was scaled away left no disk behind that could vote again.
-    eventually("the disks of former members are gone", DEADLINE, || {
-        let claims = space.list("persistentvolumeclaims", "app.kubernetes.io/instance=settings")?;
-        anyhow::ensure!(claims.len() == 3, "{} claims", claims.len());
+        for replicas in [3, 5, 3] {
+            settings.scale(replicas)?;
+            settings.await_ready()?;
+            settings.await_settled()?;
+            await_answers(&load.load, SOME)?;
+        }
+        // A member that was scaled away left no disk behind that could vote again.
+        eventually("the disks of former members are gone", DEADLINE, || {
+            let claims = space.list("persistentvolumeclaims", "app.kubernetes.io/instance=settings")?;
+            anyhow::ensure!(claims.len() == 3, "{} claims", claims.len());
+            Ok(())
+        })?;
+
+        let leader = settings.leader()?;
+        let follower = names(&settings).into_iter().find(|pod| *pod != leader).unwrap();
+        for pod in [follower, leader] {
+            lose_disk(&settings, &pod);
+            await_answers(&load.load, SOME)?;
+        }
+
+        settings.scale(1)?;
+        settings.await_ready()?;
+        settings.await_settled()?;
+        await_answers(&load.load, SOME)?;
+        let checked = end_and_check(load)?;
+        println!("{checked:?}");
         Ok(())
     })
-    .unwrap();
-
-    let leader = settings.leader().unwrap();
-    let follower = names(&settings).into_iter().find(|pod| *pod != leader).unwrap();
-    for pod in [follower, leader] {
-        lose_disk(&settings, &pod);
-        await_answers(&load.load, SOME).unwrap();
-    }
-
-    settings.scale(1).unwrap();
-    settings.await_ready().unwrap();
-    settings.await_settled().unwrap();
-    await_answers(&load.load, SOME).unwrap();
-    let checked = end_and_check(load).unwrap();
-    println!("{checked:?}");
 }
 
 fn names(settings: &KvCluster<'_>) -> Vec<String> {
@@ -100,49 +98,43 @@ fn lose_disk(settings: &KvCluster<'_>, pod: &str) {
 }
 
 #[test]
-fn spoilt_slice_is_repaired_and_a_broken_version_stops() {
-    let cluster = Cluster::connect().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "repair").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    let three = SETTINGS.replace("replicas: 1", "replicas: 3");
-    let settings = KvCluster::apply(&space, "settings", &three).unwrap();
-    settings.await_settled().unwrap();
-    let load = settings.load().unwrap();
-    await_answers(&load.load, SOME).unwrap();
+fn spoilt_slice_is_repaired_and_a_broken_version_stops() -> anyhow::Result<()> {
+    ClusterTest::exclusive("repair").run(|space, operator| {
+        let three = SETTINGS.replace("replicas: 1", "replicas: 3");
+        let settings = KvCluster::apply(space, "settings", &three)?;
+        settings.await_settled()?;
+        let load = settings.load()?;
+        await_answers(&load.load, SOME)?;
 
-    let slice = settings.slice();
-    let leader = settings.leader().unwrap();
-    let is_led = || {
-        await_route(&settings, &leader);
-        await_answers(&load.load, SOME).unwrap();
-    };
-    space.kubectl(&["delete", "endpointslice", slice]).unwrap();
-    is_led();
-    // An administrator empties the slice, and points it to another address. The leader itself repairs both,
-    // also when there is no operator.
-    drop(operator);
-    let spoil = |patch: Value| {
-        let patch = patch.to_string();
-        space
-            .kubectl(&["patch", "endpointslice", slice, "--type=merge", "-p", &patch])
-            .unwrap();
-    };
-    spoil(json!({"endpoints": []}));
-    is_led();
-    spoil(json!({"endpoints": [{"addresses": ["10.88.0.250"], "conditions": {"ready": true}}]}));
-    is_led();
-    // The leader has to trust an epoch that only a later leader could have, so it takes the operator to repair this.
-    let _operator = Operator::start(&space).unwrap();
-    spoil(json!({
-        "metadata": {"annotations": {EPOCH: "1000.1"}},
-        "endpoints": [{"addresses": ["10.88.0.250"], "conditions": {"ready": true}}],
-    }));
-    is_led();
-    broken_version_stops(&settings);
-    await_answers(&load.load, SOME).unwrap();
-    let checked = end_and_check(load).unwrap();
-    println!("{checked:?}");
+        let slice = settings.slice();
+        let leader = settings.leader()?;
+        let is_led = || {
+            await_route(&settings, &leader);
+            await_answers(&load.load, SOME).unwrap();
+        };
+        space.kubectl(&["delete", "endpointslice", slice])?;
+        is_led();
+        // An administrator empties the slice, and points it to another address. The leader itself repairs both,
+        // also when there is no operator.
+        drop(operator);
+        let spoil = |patch: Value| space.patch("endpointslice", slice, &patch);
+        spoil(json!({"endpoints": []}))?;
+        is_led();
+        spoil(json!({"endpoints": [{"addresses": ["10.88.0.250"], "conditions": {"ready": true}}]}))?;
+        is_led();
+        // The leader has to trust an epoch that only a later leader could have, so it takes the operator to repair this.
+        let _operator = Operator::start(space)?;
+        spoil(json!({
+            "metadata": {"annotations": {EPOCH: "1000.1"}},
+            "endpoints": [{"addresses": ["10.88.0.250"], "conditions": {"ready": true}}],
+        }))?;
+        is_led();
+        broken_version_stops(&settings);
+        await_answers(&load.load, SOME)?;
+        let checked = end_and_check(load)?;
+        println!("{checked:?}");
+        Ok(())
+    })
 }
 
 fn await_route(settings: &KvCluster<'_>, leader: &str) {

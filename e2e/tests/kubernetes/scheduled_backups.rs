@@ -2,12 +2,9 @@
 //! for disaster recovery.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use std::process::Command;
-
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, image};
-use e2e::program::release_program;
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace, condition, image, manifest};
 use serde_json::{Value, json};
 
 pub(crate) const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: archive}, \
@@ -15,23 +12,19 @@ pub(crate) const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, 
 
 /// A store of one member whose volume is deleted with it. After the first backup, the next one is scheduled far in the
 /// future.
-fn manifest(change: impl FnOnce(&mut Value)) -> String {
+fn store(change: impl FnOnce(&mut Value)) -> String {
     let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
     let mut spec = json!({
         "replicas": 1, "timing": "Edge", "drainSeconds": 0, "storage": {"size": "256Mi", "whenDeleted": "Delete"},
         "backup": {"schedule": "0 0 29 2 *", "keep": {"last": 1}, "archive": archive},
     });
     change(&mut spec);
-    json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "saved"}, "spec": spec})
-        .to_string()
+    manifest("KvCluster", "saved", &spec)
 }
 
 pub(crate) fn ask_for_backup(space: &Namespace<'_>, name: &str) {
-    let backup = json!({
-        "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup", "metadata": {"name": name},
-        "spec": {"of": {"kind": "KvCluster", "name": "saved"}},
-    });
-    space.apply(&backup.to_string()).unwrap();
+    let spec = json!({"of": {"kind": "KvCluster", "name": "saved"}});
+    space.apply(&manifest("QuorateBackup", name, &spec)).unwrap();
 }
 
 /// Waits until a backup is in this state, and returns its status.
@@ -48,9 +41,7 @@ pub(crate) fn await_state(space: &Namespace<'_>, name: &str, state: &str) -> Val
 /// Waits until `BackedUp` has this reason, and returns its message.
 fn await_backed_up(space: &Namespace<'_>, reason: &str) -> String {
     let has_reason = |resource: &Value| {
-        let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
-        let found = conditions.find(|condition| condition["type"] == "BackedUp");
-        let found = found.context("it has no condition BackedUp")?;
+        let found = condition(resource, "BackedUp")?;
         ensure!(found["reason"] == reason, "{found}");
         Ok(found["message"].as_str().unwrap_or_default().to_owned())
     };
@@ -59,94 +50,80 @@ fn await_backed_up(space: &Namespace<'_>, reason: &str) -> String {
         .unwrap()
 }
 
-/// Waits until no object of these kinds has this label.
-fn await_none(space: &Namespace<'_>, kinds: &str, label: &str) {
-    eventually(&format!("no {kinds} are left"), DEADLINE, || {
-        let left = space.kubectl(&["get", kinds, "--selector", label, "-o", "name"])?;
-        ensure!(left.trim().is_empty(), "{left}");
-        Ok(())
-    })
-    .unwrap();
-}
-
 /// Deletes the store with its volume. The archive stays.
 fn lose_store(space: &Namespace<'_>) {
     space.kubectl(&["delete", "kvcluster", "saved"]).unwrap();
-    await_none(space, "pods,pvc,secrets", "app.kubernetes.io/name=quorate");
+    space
+        .await_none("pods,pvc,secrets", "app.kubernetes.io/name=quorate")
+        .unwrap();
 }
 
 #[test]
-fn one_manifest_bootstraps_and_restores_and_an_empty_group_leaves_the_archive_alone() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "reapplied").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    space.apply(ARCHIVE).unwrap();
-    let always = manifest(|spec| spec["restoreFrom"] = json!({"type": "Archive", "optional": true}));
-    let saved = KvCluster::apply(&space, "saved", &always).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    await_backed_up(&space, "Kept");
-    assert_eq!(saved.get().unwrap()["status"]["lastBackupTrial"]["passed"], true);
-    client.key("saved", "colour", Some("red")).unwrap();
-    ask_for_backup(&space, "with-data");
-    await_state(&space, "with-data", "Done");
-    await_none(&space, "jobs,pods", "app.kubernetes.io/component=kv-backup");
+fn one_manifest_bootstraps_and_restores_and_an_empty_group_leaves_the_archive_alone() -> anyhow::Result<()> {
+    ClusterTest::shared("reapplied").run(|space, _operator| {
+        space.apply(ARCHIVE)?;
+        let always = store(|spec| spec["restoreFrom"] = json!({"type": "Archive", "optional": true}));
+        let saved = KvCluster::apply(space, "saved", &always)?;
+        let client = ClientPod::start(space, "client", None)?;
+        await_backed_up(space, "Kept");
+        assert_eq!(saved.get()?["status"]["lastBackupTrial"]["passed"], true);
+        client.key("saved", "colour", Some("red"))?;
+        ask_for_backup(space, "with-data");
+        await_state(space, "with-data", "Done");
+        space.await_none("jobs,pods", "app.kubernetes.io/component=kv-backup")?;
 
-    lose_store(&space);
-    space.apply(&manifest(|_| {})).unwrap();
-    let message = await_backed_up(&space, "ForeignArchive");
-    assert!(message.contains("`backup.adoptArchive: true`"), "{message}");
+        lose_store(space);
+        space.apply(&store(|_| {}))?;
+        let message = await_backed_up(space, "ForeignArchive");
+        assert!(message.contains("`backup.adoptArchive: true`"), "{message}");
 
-    lose_store(&space);
-    KvCluster::apply(&space, "saved", &always).unwrap();
-    assert_eq!(client.key("saved", "colour", None).unwrap(), "red");
-    await_backed_up(&space, "Kept");
+        lose_store(space);
+        KvCluster::apply(space, "saved", &always)?;
+        assert_eq!(client.key("saved", "colour", None)?, "red");
+        await_backed_up(space, "Kept");
+        Ok(())
+    })
 }
 
 #[test]
-fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "stuck").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    space.apply(ARCHIVE).unwrap();
-    let typo =
-        manifest(|spec| spec["backup"]["archive"]["encryptionSecretRef"] = json!({"name": "mistyped"}));
-    space.apply(&typo).unwrap();
-    run_foreign_job(&space, "before-upgrade");
-    let message = await_backed_up(&space, "BackupStuck");
-    assert!(message.contains("secret \"mistyped\" not found"), "{message}");
-    for command in ["doctor", "status"] {
-        let mut plugin = Command::new(release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap());
-        let output = plugin
-            .args(["--namespace", space.name(), command, "saved"])
-            .output()
-            .unwrap();
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains(&message),
-            "{output:?}"
+fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() -> anyhow::Result<()> {
+    ClusterTest::shared("stuck").run(|space, _operator| {
+        space.apply(ARCHIVE)?;
+        let typo =
+            store(|spec| spec["backup"]["archive"]["encryptionSecretRef"] = json!({"name": "mistyped"}));
+        space.apply(&typo)?;
+        run_foreign_job(space, "before-upgrade");
+        let message = await_backed_up(space, "BackupStuck");
+        assert!(message.contains("secret \"mistyped\" not found"), "{message}");
+        for command in ["doctor", "status"] {
+            let output = space.plugin(&[command, "saved"])?.output()?;
+            assert!(
+                String::from_utf8_lossy(&output.stdout).contains(&message),
+                "{output:?}"
+            );
+        }
+        let warnings = "--field-selector=involvedObject.kind=KvCluster,reason=BackupStuck";
+        let warnings = space.kubectl(&["get", "events", warnings])?;
+        assert!(warnings.contains("mistyped"), "{warnings}");
+
+        // The new backup supersedes the stuck one. It has the same mistake until the corrected resource replaces its Job.
+        ask_for_backup(space, "now");
+        await_state(space, "now", "Running");
+        space.apply(&store(|_| {}))?;
+        let done = await_state(space, "now", "Done");
+        assert!(done["backup"].as_str().unwrap().ends_with("Z_now"), "{done}");
+        await_idle(space);
+
+        ask_for_backup(space, "before-upgrade");
+        assert_eq!(
+            await_state(space, "before-upgrade", "Failed")["backup"],
+            Value::Null
         );
-    }
-    let warnings = "--field-selector=involvedObject.kind=KvCluster,reason=BackupStuck";
-    let warnings = space.kubectl(&["get", "events", warnings]).unwrap();
-    assert!(warnings.contains("mistyped"), "{warnings}");
-
-    // The new backup supersedes the stuck one. It has the same mistake until the corrected resource replaces its Job.
-    ask_for_backup(&space, "now");
-    await_state(&space, "now", "Running");
-    space.apply(&manifest(|_| {})).unwrap();
-    let done = await_state(&space, "now", "Done");
-    assert!(done["backup"].as_str().unwrap().ends_with("Z_now"), "{done}");
-    await_idle(&space);
-
-    ask_for_backup(&space, "before-upgrade");
-    assert_eq!(
-        await_state(&space, "before-upgrade", "Failed")["backup"],
-        Value::Null
-    );
-    let message = await_backed_up(&space, "BackupRefused");
-    assert!(message.contains("a Job before-upgrade exists"), "{message}");
-    space.get("job", "before-upgrade").unwrap();
+        let message = await_backed_up(space, "BackupRefused");
+        assert!(message.contains("a Job before-upgrade exists"), "{message}");
+        space.get("job", "before-upgrade")?;
+        Ok(())
+    })
 }
 
 /// Waits until the schedule has retried its backup: no further one will come.

@@ -3,7 +3,7 @@
 use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, Cluster, Namespace, Operator, RunningDownload, TftpCluster};
+use e2e::kubernetes::{ClientPod, ClusterTest, RunningDownload, TftpCluster};
 
 /// A slow download of this takes 25 s at least, so that a leader can be killed in the middle.
 const LONG: usize = 4 << 20;
@@ -23,58 +23,55 @@ spec: {replicas: 3, timing: Edge}
 "#;
 
 #[test]
-fn sample_becomes_ready_and_serves_pods() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "tftp-sample").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", SAMPLE).unwrap();
-    let content = random_bytes(1, 100_000);
-    boot.put("pxelinux.0", &content).unwrap();
-    for node in cluster.nodes().unwrap() {
-        let client = ClientPod::start(&space, &format!("client-{node}"), Some(&node)).unwrap();
-        client.fetch("tftp://boot/pxelinux.0", &content, SOON).unwrap();
-    }
+fn sample_becomes_ready_and_serves_pods() -> anyhow::Result<()> {
+    ClusterTest::shared("tftp-sample").run(|space, _operator| {
+        let boot = TftpCluster::apply(space, "boot", SAMPLE)?;
+        let content = random_bytes(1, 100_000);
+        boot.put("pxelinux.0", &content)?;
+        for node in space.cluster().nodes()? {
+            let client = ClientPod::start(space, &format!("client-{node}"), Some(&node))?;
+            client.fetch("tftp://boot/pxelinux.0", &content, SOON)?;
+        }
+        Ok(())
+    })
 }
 
 #[test]
-fn phones_get_their_own_files_over_http_by_either_service() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "tftp-http").unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let _phones = TftpCluster::apply(&space, "phones", PHONES).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    for url in [
-        "http://phones/0004f2aabbcc.cfg",
-        "http://phones-read/srv/tftp/0004f2aabbcc.cfg",
-        "tftp://phones/srv/tftp/0004f2aabbcc.cfg",
-    ] {
-        client.fetch(url, b"reg.1.address=117\n", SOON).unwrap();
-    }
+fn phones_get_their_own_files_over_http_by_either_service() -> anyhow::Result<()> {
+    ClusterTest::shared("tftp-http").run(|space, _operator| {
+        let _phones = TftpCluster::apply(space, "phones", PHONES)?;
+        let client = ClientPod::start(space, "client", None)?;
+        for url in [
+            "http://phones/0004f2aabbcc.cfg",
+            "http://phones-read/srv/tftp/0004f2aabbcc.cfg",
+            "tftp://phones/srv/tftp/0004f2aabbcc.cfg",
+        ] {
+            client.fetch(url, b"reg.1.address=117\n", SOON)?;
+        }
+        Ok(())
+    })
 }
 
 #[test]
-fn download_continues_when_the_leader_pod_is_killed() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "tftp-kill").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", PATIENT).unwrap();
-    let content = random_bytes(2, LONG);
-    boot.put("image", &content).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
+fn download_continues_when_the_leader_pod_is_killed() -> anyhow::Result<()> {
+    ClusterTest::shared("tftp-kill").run(|space, operator| {
+        let boot = TftpCluster::apply(space, "boot", PATIENT)?;
+        let content = random_bytes(2, LONG);
+        boot.put("image", &content)?;
+        let client = ClientPod::start(space, "client", None)?;
 
-    let kill = |leader: &str| kill_pod(&space, leader);
-    let download = || -> Vec<Box<dyn RunningDownload>> {
-        vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())]
-    };
-    boot.downloads_across(download(), &content, kill).unwrap();
-    boot.await_settled().unwrap();
+        let kill = |leader: &str| kill_pod(space, leader);
+        let download = || -> Vec<Box<dyn RunningDownload>> {
+            vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())]
+        };
+        boot.downloads_across(download(), &content, kill)?;
+        boot.await_settled()?;
 
-    // The leader publishes itself without the operator.
-    drop(operator);
-    boot.downloads_across(download(), &content, kill).unwrap();
+        // The leader publishes itself without the operator.
+        drop(operator);
+        boot.downloads_across(download(), &content, kill)?;
+        Ok(())
+    })
 }
 
 /// A resource with one member per node, on the host network.
@@ -89,36 +86,32 @@ spec:
 "#;
 
 #[test]
-fn members_in_their_nodes_networks_serve_and_survive_their_leader() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "tftp-host").unwrap();
-    space.admit_privileged().unwrap();
-    let _operator = Operator::start(&space).unwrap();
-    let boot = TftpCluster::apply(&space, "boot", ON_HOSTS).unwrap();
-    let content = random_bytes(4, LONG);
-    boot.put("image", &content).unwrap();
-    let small = random_bytes(5, 100_000);
-    boot.put("small", &small).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    // A follower's node has no kube-proxy rule for this port, so the member there forwards the packets.
-    let leader = boot.leader().unwrap();
-    let pods = boot.pods().unwrap();
-    let follower = pods.iter().find(|pod| pod["metadata"]["name"] != leader).unwrap();
-    let node = follower["status"]["hostIP"].as_str().unwrap();
-    assert_eq!(
-        follower["status"]["podIP"], node,
-        "a pod with an address of its own"
-    );
-    let ports = follower["spec"]["containers"][0]["ports"].as_array().unwrap();
-    let port = &ports.iter().find(|port| port["protocol"] == "UDP").unwrap()["containerPort"];
-    client
-        .fetch(&format!("tftp://{node}:{port}/small"), &small, SOON)
-        .unwrap();
+fn members_in_their_nodes_networks_serve_and_survive_their_leader() -> anyhow::Result<()> {
+    ClusterTest::shared("tftp-host").run(|space, _operator| {
+        space.admit_privileged()?;
+        let boot = TftpCluster::apply(space, "boot", ON_HOSTS)?;
+        let content = random_bytes(4, LONG);
+        boot.put("image", &content)?;
+        let small = random_bytes(5, 100_000);
+        boot.put("small", &small)?;
+        let client = ClientPod::start(space, "client", None)?;
+        // A follower's node has no kube-proxy rule for this port, so the member there forwards the packets.
+        let leader = boot.leader()?;
+        let pods = boot.pods()?;
+        let follower = pods.iter().find(|pod| pod["metadata"]["name"] != leader).unwrap();
+        let node = follower["status"]["hostIP"].as_str().unwrap();
+        assert_eq!(
+            follower["status"]["podIP"], node,
+            "a pod with an address of its own"
+        );
+        let ports = follower["spec"]["containers"][0]["ports"].as_array().unwrap();
+        let port = &ports.iter().find(|port| port["protocol"] == "UDP").unwrap()["containerPort"];
+        client.fetch(&format!("tftp://{node}:{port}/small"), &small, SOON)?;
 
-    let kill = |leader: &str| kill_pod(&space, leader);
-    let download: Vec<Box<dyn RunningDownload>> =
-        vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())];
-    boot.downloads_across(download, &content, kill).unwrap();
-    boot.await_settled().unwrap();
+        let kill = |leader: &str| kill_pod(space, leader);
+        let download: Vec<Box<dyn RunningDownload>> =
+            vec![Box::new(client.download_slowly("tftp://boot/image")?)];
+        boot.downloads_across(download, &content, kill)?;
+        boot.await_settled()
+    })
 }

@@ -2,8 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, ClusterTest, DEADLINE, KvCluster, Namespace};
 use serde_json::{Value, json};
 
 const SETTINGS: &str = r#"
@@ -20,45 +19,34 @@ spec:
 const CLAIM: &str = "data-settings-0";
 
 #[test]
-fn data_outlives_the_stateful_set_and_goes_with_the_resource() {
-    let cluster = Cluster::share().unwrap();
-    Operator::define(&cluster).unwrap();
-    let space = Namespace::new(&cluster, "volumes").unwrap();
-    let operator = Operator::start(&space).unwrap();
-    let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
-    let client = ClientPod::start(&space, "client", None).unwrap();
-    client.key("settings", "colour", Some("red")).unwrap();
-    let claim = await_owner(&space, "KvCluster");
-    let pod = settings.uid("settings-0").unwrap();
+fn data_outlives_the_stateful_set_and_goes_with_the_resource() -> anyhow::Result<()> {
+    ClusterTest::shared("volumes").run(|space, operator| {
+        let settings = KvCluster::apply(space, "settings", SETTINGS)?;
+        let client = ClientPod::start(space, "client", None)?;
+        client.key("settings", "colour", Some("red"))?;
+        let claim = await_owner(space, "KvCluster");
+        let pod = settings.uid("settings-0")?;
 
-    pause(&space, true);
-    own_as_earlier_versions_did(&space);
-    pause(&space, false);
-    await_owner(&space, "KvCluster");
-    assert_eq!(settings.uid("settings-0").unwrap(), pod);
+        pause(space, true);
+        own_as_earlier_versions_did(space);
+        pause(space, false);
+        await_owner(space, "KvCluster");
+        assert_eq!(settings.uid("settings-0")?, pod);
 
-    pause(&space, true);
-    space
-        .kubectl(&["scale", "statefulset", "settings", "--replicas=0"])
-        .unwrap();
-    space.await_gone("pod", "settings-0", DEADLINE).unwrap();
-    // Returns after the garbage collector has handled all that the StatefulSet owns.
-    space
-        .kubectl(&["delete", "statefulset", "settings", "--cascade=foreground"])
-        .unwrap();
-    pause(&space, false);
-    settings.await_ready().unwrap();
-    assert_eq!(await_owner(&space, "KvCluster"), claim);
-    assert_eq!(client.key("settings", "colour", None).unwrap(), "red");
+        pause(space, true);
+        space.kubectl(&["scale", "statefulset", "settings", "--replicas=0"])?;
+        space.await_gone("pod", "settings-0", DEADLINE)?;
+        // Returns after the garbage collector has handled all that the StatefulSet owns.
+        space.kubectl(&["delete", "statefulset", "settings", "--cascade=foreground"])?;
+        pause(space, false);
+        settings.await_ready()?;
+        assert_eq!(await_owner(space, "KvCluster"), claim);
+        assert_eq!(client.key("settings", "colour", None)?, "red");
 
-    drop(operator);
-    space.kubectl(&["delete", "kvcluster", "settings"]).unwrap();
-    eventually("the claim is deleted", DEADLINE, || {
-        let claims = space.list("persistentvolumeclaims", "")?;
-        ensure!(claims.is_empty(), "{claims:?}");
-        Ok(())
+        drop(operator);
+        space.kubectl(&["delete", "kvcluster", "settings"])?;
+        space.await_none("persistentvolumeclaims", "")
     })
-    .unwrap();
 }
 
 fn pause(space: &Namespace<'_>, is_paused: bool) {
@@ -87,12 +75,7 @@ fn await_owner(space: &Namespace<'_>, kind: &str) -> Value {
 
 /// Leaves the StatefulSet and the claim as an operator of an earlier version did.
 fn own_as_earlier_versions_did(space: &Namespace<'_>) {
-    let patch = |kind: &str, name: &str, patch: Value| {
-        let patch = patch.to_string();
-        space
-            .kubectl(&["patch", kind, name, "--type=merge", "-p", &patch])
-            .unwrap();
-    };
+    let patch = |kind: &str, name: &str, patch: Value| space.patch(kind, name, &patch).unwrap();
     patch("pvc", CLAIM, json!({"metadata": {"ownerReferences": null}}));
     let policy = json!({"whenDeleted": "Delete", "whenScaled": "Delete"});
     let spec = json!({"spec": {"persistentVolumeClaimRetentionPolicy": policy}});

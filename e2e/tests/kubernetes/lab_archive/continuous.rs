@@ -2,16 +2,16 @@
 
 use anyhow::{Context, ensure};
 use e2e::clock::eventually_slowly;
-use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, manifest};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Site, start_s3};
+use super::{create_secrets, in_bucket, s3_endpoint, start_s3};
 
-fn manifest(site: &Site<'_>, name: &str, replicas: u8, restore_from: &Value) -> String {
-    let backup = json!({"archive": site.archive(Some("backups")), "continuous": {}});
+fn store_manifest(s3: &Namespace<'_>, name: &str, replicas: u8, restore_from: &Value) -> String {
+    let backup = json!({"archive": in_bucket(s3, "backups"), "continuous": {}});
     let spec = json!({"replicas": replicas, "backup": backup, "restoreFrom": restore_from});
-    json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": name}, "spec": spec}).to_string()
+    manifest("KvCluster", name, &spec)
 }
 
 #[test]
@@ -21,14 +21,20 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
     let outside = Namespace::new(&cluster, "s3")?;
     start_s3(&outside)?;
     let client = ClientPod::start(&outside, "client", None)?;
-    let old = Site::without_volume(Namespace::new(&cluster, "continuous")?, &outside, "");
+    let old = Namespace::new(&cluster, "continuous")?;
+    create_secrets(&old);
     let (name, same) = (
-        old.space.name().to_owned(),
-        manifest(&old, "store", 3, &json!({"type": "Archive", "optional": true})),
+        old.name().to_owned(),
+        store_manifest(
+            &outside,
+            "store",
+            3,
+            &json!({"type": "Archive", "optional": true}),
+        ),
     );
-    let (operator, host) = (Operator::start(&old.space)?, format!("store.{name}.svc"));
-    KvCluster::apply(&old.space, "store", &same)?;
-    old.space.await_object("kvcluster", "store", DEADLINE, |store| {
+    let (operator, host) = (Operator::start(&old)?, format!("store.{name}.svc"));
+    KvCluster::apply(&old, "store", &same)?;
+    old.await_object("kvcluster", "store", DEADLINE, |store| {
         ensure!(
             store["status"]["continuousBackup"]["from"].is_string(),
             "{}",
@@ -70,9 +76,10 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
         }
     });
 
-    let new = Site::without_volume(Namespace::named(&cluster, name.clone())?, &outside, "");
-    let _operator = Operator::start(&new.space)?;
-    KvCluster::apply(&new.space, "store", &same)?;
+    let new = Namespace::named(&cluster, name.clone())?;
+    create_secrets(&new);
+    let _operator = Operator::start(&new)?;
+    KvCluster::apply(&new, "store", &same)?;
     let lost_ms = last_ms
         - client
             .key(&host, "time", None)?
@@ -82,22 +89,22 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
     eprintln!("the last {lost_ms} ms are lost");
     assert!(lost_ms <= 5000);
     let earlier = json!({"type": "Archive", "archive": {"name": "store"}, "to": after_first.to_string()});
-    KvCluster::apply(&new.space, "earlier", &manifest(&new, "earlier", 1, &earlier))?;
+    KvCluster::apply(&new, "earlier", &store_manifest(&outside, "earlier", 1, &earlier))?;
     assert_eq!(client.key(&format!("earlier.{name}.svc"), "time", None)?, "first");
-    let events = new.space.kubectl(&["get", "events"])?;
+    let events = new.kubectl(&["get", "events"])?;
     assert!(events.contains("RestoredEarlierMoment"), "{events}");
-    expect_changes_in_pod(&new)
+    expect_changes_in_pod(&new, &outside)
 }
 
 /// A member's pod has no `/tmp`.
-fn expect_changes_in_pod(site: &Site<'_>) -> anyhow::Result<()> {
+fn expect_changes_in_pod(space: &Namespace<'_>, s3: &Namespace<'_>) -> anyhow::Result<()> {
     let line = format!(
         "quorate-agent changes --archive s3://backups/kvclusters/{}/store --s3-endpoint {} --s3-credentials \
          /etc/quorate/archive-credentials --archive-key /etc/quorate/archive-key/key",
-        site.space.name(),
-        site.endpoint
+        space.name(),
+        s3_endpoint(s3)
     );
-    let changes = site.space.exec("store-0", &Vec::from_iter(line.split(' ')))?;
+    let changes = space.exec("store-0", &Vec::from_iter(line.split(' ')))?;
     ensure!(changes.contains("stored the key time"), "{changes}");
     Ok(())
 }
