@@ -91,7 +91,8 @@ impl Default for GroupOptions {
     }
 }
 
-/// A running group. Dropping it stops all its processes, after printing their logs if the test is failing.
+/// A running group. Dropping it stops all its processes. In a test it first prints their logs, which the test harness
+/// shows if the test fails.
 #[derive(Debug)]
 pub struct Group {
     options: GroupOptions,
@@ -528,7 +529,11 @@ impl Site for Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        // A test that returns an error does not panic. The test harness names each test's thread after the test.
+        let is_test = std::thread::current()
+            .name()
+            .is_some_and(|name| name.contains("::"));
+        if is_test || std::thread::panicking() {
             self.show_logs();
         }
         // A paused process only reacts to SIGCONT and SIGKILL, so resume it to let it shut down cleanly.
