@@ -1,5 +1,6 @@
 //! A group of real agent processes on loopback, started with `quorate-agent local`.
 
+mod clients;
 mod faults;
 mod fixed_ports;
 
@@ -22,7 +23,7 @@ use crate::clock::{DEADLINE, eventually};
 use crate::ports::free_run;
 use crate::process::{Process, all_running_on, signal};
 use crate::program::agent;
-use crate::site::Site;
+use crate::site::{Site, ensure_alarm};
 
 /// How much of each log is shown when a test fails.
 const LOG_LINES_SHOWN: usize = 40;
@@ -329,6 +330,34 @@ impl Group {
             .collect()
     }
 
+    /// The status of the member with this name. It is an error if the member does not respond.
+    pub fn status_of(&self, name: &str) -> anyhow::Result<MemberStatus> {
+        self.member_status(member_number(name)?)
+    }
+
+    /// The process ids of all members, in order. It is an error if one does not respond.
+    pub fn pids(&self) -> anyhow::Result<Vec<u32>> {
+        (1..=self.size())
+            .map(|member| pid(&self.member_status(member)?))
+            .collect()
+    }
+
+    /// Waits until `quorate-agent local` has printed `part`.
+    pub fn await_output(&self, part: &str) -> anyhow::Result<()> {
+        eventually(&format!("`local` prints `{part}`"), DEADLINE, || {
+            let said = self.supervisor()?.output();
+            ensure!(said.contains(part), "{said}");
+            Ok(())
+        })
+    }
+
+    /// Like [`Site::await_alarm`], for whichever member leads.
+    pub fn await_leader_alarm(&self, part: Option<&str>) -> anyhow::Result<()> {
+        eventually(&format!("the leader has the alarm {part:?}"), DEADLINE, || {
+            ensure_alarm(&self.leader()?, part)
+        })
+    }
+
     /// Waits for a member that leads and serves clients.
     pub fn leader(&self) -> anyhow::Result<MemberStatus> {
         eventually("a member leads and serves", DEADLINE, || {
@@ -401,19 +430,20 @@ impl Group {
         fs::read(&target).context("reading the file that was got")
     }
 
+    /// Stores all files of a directory with `files import`, and returns the command's output.
+    pub fn import(&self, directory: &Path) -> anyhow::Result<String> {
+        self.succeed(&["files", "import", path(directory)?])
+    }
+
+    /// The names of the files that the group holds.
+    pub fn names(&self) -> anyhow::Result<Vec<String>> {
+        Ok(self.ls()?.into_iter().map(|file| file.path).collect())
+    }
+
     /// The files the group holds.
     pub fn ls(&self) -> anyhow::Result<Vec<FileInfo>> {
-        let leader = self.leader()?;
-        let port = leader
-            .admin_address
-            .rsplit(':')
-            .next()
-            .and_then(|port| port.parse().ok());
-        let reply = self.admin.get(
-            port.context("the leader's admin port")?,
-            "/v1/files",
-            "application/json",
-        )?;
+        let leader: SocketAddr = self.leader()?.admin_address.parse()?;
+        let reply = self.admin.get(leader.port(), "/v1/files", "application/json")?;
         ensure!(
             reply.status == 200,
             "/v1/files returned {}: {}",
@@ -426,9 +456,8 @@ impl Group {
 
     /// Transfers leadership to another member.
     pub fn transfer(&self) -> anyhow::Result<()> {
-        let service = self.options.service.to_string();
-        self.succeed(&["members", "--service", &service, "transfer"])?;
-        Ok(())
+        self.cli(&format!("members --service {} transfer", self.service()))
+            .map(drop)
     }
 
     /// Stops the group as ctrl-C does, and waits until every process has ended.
@@ -563,6 +592,14 @@ pub fn detail(status: &MemberStatus) -> anyhow::Result<&MemberDetail> {
         .detail
         .as_ref()
         .with_context(|| format!("{} tells no details", status.name))
+}
+
+/// The number that [`Site`] has for the member with this name: 1 for `tftp-0`.
+fn member_number(name: &str) -> anyhow::Result<usize> {
+    let index = name
+        .rsplit_once('-')
+        .and_then(|(_, index)| index.parse::<usize>().ok());
+    Ok(index.with_context(|| format!("{name} is no member's name"))? + 1)
 }
 
 /// The serving leader. If several members claim that role, the one with the highest term.

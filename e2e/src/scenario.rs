@@ -1,6 +1,7 @@
 //! The common shape of TFTP failover tests: start a download, inject a fault halfway, and check that the file is
 //! identical.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -82,9 +83,7 @@ pub fn disturbed_download_without_proxy(
     disturb: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let what = || format!("{} downloading {name} without a proxy", client.name());
-    let local = group.scratch().join("download");
-    std::fs::remove_file(&local).ok();
-    let mut download = client.start(group.tftp_port(), name, &local)?;
+    let mut download = group.start_download(client, name)?;
     eventually("half of the file has arrived", DOWNLOAD_WITHIN, || {
         ensure!(
             download.arrived() >= content.len() as u64 / 2,
@@ -100,18 +99,21 @@ pub fn disturbed_download_without_proxy(
         .with_context(what)
 }
 
+/// Waits until more than `bytes` of a download have arrived in the file `local`.
+pub fn await_arrival(local: &Path, bytes: usize) -> anyhow::Result<()> {
+    eventually("the download is under way", DEADLINE, || {
+        let arrived = std::fs::metadata(local)?.len();
+        ensure!(arrived > bytes as u64, "{arrived} bytes have arrived");
+        Ok(())
+    })
+}
+
 /// Stores `content` and waits until it is served: the usual start of a test.
 pub fn serve(group: &Group, name: &str, seed: u64, len: usize) -> anyhow::Result<Vec<u8>> {
     let content = data::random_bytes(seed, len);
     group.put(name, &content)?;
-    Client::Curl { block_size: 8192 }
-        .fetch(
-            group.tftp_port(),
-            name,
-            &group.scratch().join("first"),
-            &content,
-            DEADLINE,
-        )
+    group
+        .fetch(Client::Curl { block_size: 8192 }, name, &content)
         .context("the first download")?;
     Ok(content)
 }

@@ -140,13 +140,7 @@ pub trait Site {
     fn await_alarm(&self, member: usize, part: Option<&str>) -> anyhow::Result<()> {
         let what = format!("member {member} has the alarm {part:?}");
         eventually(&what, self.deadline(), || {
-            let status = self.member_status(member)?;
-            let alarm = detail(&status)?.alarm.as_deref();
-            let is_met = alarm
-                .zip(part)
-                .map_or(alarm == part, |(alarm, part)| alarm.contains(part));
-            ensure!(is_met, "{alarm:?}");
-            Ok(())
+            ensure_alarm(&self.member_status(member)?, part)
         })
     }
 
@@ -208,6 +202,16 @@ pub trait Site {
             Ok(())
         })
     }
+}
+
+/// Fails unless the alarm in this status contains `part`; with `None`, unless there is no alarm.
+pub fn ensure_alarm(status: &MemberStatus, part: Option<&str>) -> anyhow::Result<()> {
+    let alarm = detail(status)?.alarm.as_deref();
+    let is_met = alarm
+        .zip(part)
+        .map_or(alarm == part, |(alarm, part)| alarm.contains(part));
+    ensure!(is_met, "{alarm:?}");
+    Ok(())
 }
 
 /// The verdict of the members at these admin ports. They are asked in parallel, so that a paused one delays no other.

@@ -7,7 +7,8 @@ use anyhow::{Context, ensure};
 use operator_api::MemberStatus;
 use rustix::process::Signal;
 
-use super::{Group, pid};
+use super::{Group, member_number, pid};
+use crate::Site as _;
 use crate::clock::{DEADLINE, eventually};
 use crate::process::signal;
 
@@ -29,18 +30,11 @@ impl Group {
         Ok(leader)
     }
 
-    /// Transfers leadership to this member, and waits until it leads.
+    /// Transfers leadership to this member, and waits until it leads and serves clients.
     pub fn let_lead(&self, member: &str) -> anyhow::Result<()> {
         eventually(&format!("{member} leads"), DEADLINE, || {
+            self.make_leader(member_number(member)?)?;
             let leader = self.leader()?;
-            if leader.name != member {
-                let mut statuses = self.statuses().into_iter().flatten();
-                let id = statuses
-                    .find(|status| status.name == member)
-                    .and_then(|status| status.node_id);
-                let (service, id) = (self.options.service.to_string(), id.context("it has no node id")?);
-                self.succeed(&["members", "--service", &service, "transfer", &id.to_string()])?;
-            }
             ensure!(leader.name == member, "{} leads", leader.name);
             Ok(())
         })
@@ -67,12 +61,7 @@ impl Group {
 
     /// Waits until the supervisor reports that a member exited with a fatal error (`EX_SOFTWARE`).
     pub fn await_failed_member(&self) -> anyhow::Result<()> {
-        let output = self.scratch().join("local.output");
-        eventually("a member ends with its exit code", DEADLINE, || {
-            let said = fs::read_to_string(&output).context("reading what the supervisor says")?;
-            ensure!(said.contains("exit status: 70"), "it is not said");
-            Ok(())
-        })
+        self.await_output("exit status: 70")
     }
 
     /// Kills the leader and deletes its data before it is restarted. Returns its last status.
