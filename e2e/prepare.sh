@@ -102,6 +102,7 @@ install_programs() {
     command -v ip >/dev/null || missing+=(iproute2)
     command -v nft >/dev/null || missing+=(nftables)
     command -v strace >/dev/null || missing+=(strace)
+    compgen -G '/usr/lib/*/faketime' >/dev/null || missing+=(libfaketime)
     command -v ethtool >/dev/null || missing+=(ethtool)
     command -v qemu-system-x86_64 >/dev/null || missing+=(qemu-system-x86)
     command -v dnsmasq >/dev/null || missing+=(dnsmasq-base)

@@ -13,7 +13,6 @@ pub mod faults;
 mod hub;
 mod kv;
 mod operator;
-pub mod oracles;
 mod outside;
 mod prometheus;
 mod proxy;

@@ -1,7 +1,7 @@
 //! The harness that the end-to-end tests and the benchmarks share. It runs real processes and real clients.
 //!
 //! Start with [`Setup`] and [`Site`] (a group on loopback, on machines or in pods), [`Client`] (stock TFTP clients), [`Proxy`] (a UDP proxy that
-//! observes and disturbs traffic), [`kv::campaign`] (a key-value group under faults), [`adc::Meeting`] (three clients
+//! observes and disturbs traffic), [`campaign`] (a group under faults), [`adc::Meeting`] (three clients
 //! on a hub) and [`eventually`], the only way that tests wait for a state.
 
 pub mod adc;
@@ -10,6 +10,7 @@ pub mod admin;
 pub mod alerts;
 pub mod archive;
 pub mod boot_site;
+pub mod campaign;
 pub mod client;
 pub mod clock;
 mod compat;
@@ -25,7 +26,6 @@ pub mod kubernetes;
 pub mod kv;
 pub mod latency;
 pub mod machines;
-pub mod mishaps;
 pub mod namespace;
 pub mod panels;
 pub mod ports;

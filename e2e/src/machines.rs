@@ -1,6 +1,7 @@
 //! Emulated machines: network namespaces on a bridge, each with one agent that finds the others through seed addresses.
 //! The test must run in its own network, mount and PID namespaces ([`crate::namespace::isolated`]).
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -252,22 +253,36 @@ impl Machines {
 
     /// Builds a `quorate-agent` command with these arguments for a machine, which has a private `/var/lib/quorate`.
     pub fn command(&self, number: usize, words: &[&str]) -> anyhow::Result<Command> {
+        Ok(self.program(number, &[agent()?.into()], words))
+    }
+
+    fn program(&self, number: usize, program: &[OsString], words: &[&str]) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &format!("m{number}"), "sh", "-c"])
             .arg(r#"mount --rbind "$1" /var/lib/quorate && shift && exec "$@""#)
             .arg("sh")
             .arg(self.disk(number))
-            .arg(agent()?)
+            .args(program)
             .args(words);
-        Ok(command)
+        command
     }
 
     /// Starts the agent of a machine, after killing one that runs there.
     pub fn start(&mut self, number: usize, words: &[&str]) -> anyhow::Result<()> {
+        self.start_program(number, &[agent()?.into()], words)
+    }
+
+    /// Like [`Self::start`], with another binary, or a command that executes the agent.
+    pub fn start_program(
+        &mut self,
+        number: usize,
+        program: &[OsString],
+        words: &[&str],
+    ) -> anyhow::Result<()> {
         // Otherwise the new agent may find the data directory still locked, and exit.
         self.kill(number);
-        let command = self.command(number, words)?;
+        let command = self.program(number, program, words);
         let name = format!("the agent of machine {number}");
         let log = self.place.join(format!("m{number}.log"));
         self.agents[number - 1] = Some(Process::start(&name, command, log)?);

@@ -66,6 +66,33 @@ pub fn stock(name: &str, package: &str) -> anyhow::Result<PathBuf> {
         })
 }
 
+/// The agent under test, dynamically linked, so that it loads the libraries of `LD_PRELOAD`. Release binaries are static,
+/// so the debug binary beside the running test stands in for one, unless `QUORATE_AGENT` names the agent.
+pub fn dynamic_agent() -> anyhow::Result<PathBuf> {
+    let mut path = agent()?;
+    if std::env::var_os("QUORATE_AGENT").is_none() {
+        path = path.with_file_name("../debug/quorate-agent");
+    }
+    let mut readelf = std::process::Command::new("readelf");
+    readelf.arg("--program-headers").arg(&path);
+    if !crate::process::run(readelf, None)?.contains("INTERP") {
+        bail!(
+            "{} is static: name a dynamically linked agent with QUORATE_AGENT",
+            path.display()
+        );
+    }
+    Ok(path)
+}
+
+/// The library that gives a process another wall clock.
+pub fn libfaketime() -> anyhow::Result<PathBuf> {
+    let path = format!(
+        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+        std::env::consts::ARCH
+    );
+    std::fs::canonicalize(path).context("libfaketime is not installed: run `e2e/run`")
+}
+
 /// The folder into which `e2e/run` unpacks the whole Debian package `package`, with those that it needs.
 pub fn unpacked(package: &str) -> anyhow::Result<PathBuf> {
     tools()

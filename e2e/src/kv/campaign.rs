@@ -1,5 +1,5 @@
-//! Injects faults under load, then checks the results: every key's history is linearizable, every value that was read
-//! was written, and queued offline writes arrived exactly once and in order.
+//! Checks what a load saw under faults: every key's history is linearizable, every value that was read was written,
+//! and queued offline writes arrived exactly once and in order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,38 +7,16 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use linearizability::revisions::Checked;
 use linearizability::{History, Outcome};
-use operator_api::config::ServiceKind;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
-use super::faults::{Fault, await_answers, await_changes};
-use super::load::{Load, LoadOptions, RunningLoad};
+use super::faults::{await_answers, await_changes};
+use super::load::{Load, RunningLoad};
 use super::request::{Kv, Request};
+use crate::Group;
 use crate::clock::{DEADLINE, eventually};
-use crate::{Group, GroupOptions};
 
-/// The parameters of a campaign.
-#[derive(Debug, Clone)]
-pub struct Campaign {
-    /// Members of the group.
-    pub replicas: u16,
-    /// Number of faults.
-    pub faults: u32,
-    /// The faults to inject, cycling in this order. If empty, faults are chosen at random.
-    pub only: Vec<Fault>,
-    /// Seed of all random choices.
-    pub seed: u64,
-    /// Number of clients with consistent operations.
-    pub clients: u64,
-    /// Whether some clients read and write without a quorum.
-    pub local: bool,
-}
-
-/// What a campaign did and checked.
+/// What a load did, and what was checked.
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
-    /// How often each fault happened.
-    pub faults: BTreeMap<Fault, u32>,
     /// Keys whose histories were checked.
     pub keys: usize,
     /// Number of operations in these histories.
@@ -60,70 +38,24 @@ pub struct Summary {
 /// How long the checker may take.
 const CHECK_WITHIN: Duration = Duration::from_secs(120);
 
-/// Maximum number of completed operations between two faults.
-const ANSWERS_BETWEEN_FAULTS: u64 = 60;
 /// Minimum number of changes, and of historical reads, over etcd's API between two faults.
-const CHANGES_BETWEEN_FAULTS: u64 = 20;
-
-impl Campaign {
-    /// Runs the campaign; an error carries the seed, and the part of the history that is wrong.
-    pub fn run(&self, mut progress: impl FnMut(&str)) -> anyhow::Result<Summary> {
-        let seed = self.seed;
-        self.run_seeded(&mut progress)
-            .with_context(|| format!("seed {seed}"))
-    }
-
-    fn run_seeded(&self, progress: &mut impl FnMut(&str)) -> anyhow::Result<Summary> {
-        let mut group = Group::start_with(GroupOptions {
-            replicas: self.replicas,
-            service: ServiceKind::Kv,
-            ..GroupOptions::default()
-        })?;
-        let mut rng = StdRng::seed_from_u64(self.seed);
-        let mut summary = Summary::default();
-        let running = RunningLoad::start(
-            group.kv_member_ports(),
-            LoadOptions {
-                seed: self.seed,
-                clients: self.clients,
-                local: self.local,
-                etcd: true,
-                users: self.seed % 2 == 1,
-            },
-        )?;
-        for (number, place) in (1..=self.faults).zip(0..) {
-            group
-                .all_ready()
-                .with_context(|| format!("before fault {number}"))?;
-            let broken = running.load.broken();
-            ensure!(broken.is_empty(), "before fault {number}: {}", broken.join("; "));
-            await_answers(&running.load, rng.random_range(20..ANSWERS_BETWEEN_FAULTS))?;
-            await_changes(&running.load, CHANGES_BETWEEN_FAULTS)?;
-            let fault = match self.only.as_slice() {
-                [] => Fault::draw(&mut rng),
-                only => only[place % only.len()],
-            };
-            fault
-                .happen(&group, &running.load, &mut rng)
-                .with_context(|| format!("fault {number}, {fault:?}"))?;
-            *summary.faults.entry(fault).or_default() += 1;
-            progress(&format!(
-                "fault {number}: {fault:?}, {} answers",
-                running.load.answered()
-            ));
-        }
-        let checked = check(&mut group, running)?;
-        Ok(Summary {
-            faults: summary.faults,
-            ..checked
-        })
-    }
-}
+pub(crate) const CHANGES_BETWEEN_FAULTS: u64 = 20;
 
 /// Stops a load once all members are healthy again, and checks everything that it observed.
 pub fn check(group: &mut Group, running: RunningLoad) -> anyhow::Result<Summary> {
-    let mut summary = Summary::default();
     group.all_ready().context("after the last fault")?;
+    check_with(running, || {
+        group.kill_all_members()?;
+        group.all_ready().map(drop)
+    })
+}
+
+/// Like [`check`], for any healthy group. `restart_all` kills all members, and waits until they are ready again.
+pub fn check_with(
+    running: RunningLoad,
+    restart_all: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<Summary> {
+    let mut summary = Summary::default();
     await_answers(&running.load, 20).context("after the last fault")?;
     await_changes(&running.load, CHANGES_BETWEEN_FAULTS).context("after the last fault")?;
     let load = running.finish()?;
@@ -140,7 +72,7 @@ pub fn check(group: &mut Group, running: RunningLoad) -> anyhow::Result<Summary>
         summary.revoked = clients.revoked();
     }
     if load.is_local() {
-        check_offline_writes(group, &load, &runtime)?;
+        check_offline_writes(restart_all, &load, &runtime)?;
         summary.accepted_alone = (0..load.kv.members())
             .map(|member| load.remembered.accepted_alone(member))
             .sum();
@@ -195,7 +127,7 @@ fn check_history(load: &Load, summary: &mut Summary) -> anyhow::Result<()> {
 /// Checks that queued offline writes are committed once a quorum is back, and that replaying them after a restart of
 /// all members does not overwrite later writes.
 fn check_offline_writes(
-    group: &mut Group,
+    restart_all: impl FnOnce() -> anyhow::Result<()>,
     load: &Load,
     runtime: &tokio::runtime::Runtime,
 ) -> anyhow::Result<()> {
@@ -221,8 +153,7 @@ fn check_offline_writes(
             "{key} cannot be set at the end: {answer:?}"
         );
     }
-    group.kill_all_members()?;
-    group.all_ready()?;
+    restart_all()?;
     // A member replays its queued writes when it regains a quorum, before it serves a consistent read.
     for key in promises.keys() {
         for member in 0..kv.members() {

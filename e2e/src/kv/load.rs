@@ -55,6 +55,9 @@ pub struct Load {
     pub(super) kv: Kv,
     /// The same client with a longer time limit, for requests that wait until a group has recovered.
     pub(super) patient: Kv,
+    /// The token of all clients, if the store needs one.
+    pub token: Option<String>,
+    think_time: Duration,
     options: LoadOptions,
     started: Instant,
     history: Mutex<Vec<Operation>>,
@@ -89,18 +92,31 @@ impl RunningLoad {
 
     /// Starts the clients against members at these addresses with their ports.
     pub fn start_at(addresses: Vec<String>, options: LoadOptions) -> anyhow::Result<Self> {
+        Self::start_as(addresses, options, None, THINK_TIME)
+    }
+
+    /// Like [`Self::start_at`], for a store that needs `token`, and with this pause between a client's operations.
+    pub fn start_as(
+        addresses: Vec<String>,
+        options: LoadOptions,
+        token: Option<&str>,
+        think_time: Duration,
+    ) -> anyhow::Result<Self> {
         let members = addresses.len();
         let (started, stop) = (now(), Arc::new(AtomicBool::new(false)));
         let etcd = || EtcdClients::new(addresses.clone(), options.seed, started, stop.clone());
         let etcd = options.etcd.then(etcd);
-        let token = etcd
+        let root = etcd
             .as_ref()
             .filter(|_| options.users)
             .map(EtcdClients::enable_authentication)
             .transpose()?;
+        let token = root.or(token.map(str::to_owned));
         let load = Arc::new(Load {
             kv: Kv::with_token(addresses.clone(), ANSWER_WITHIN, token.as_deref())?,
             patient: Kv::with_token(addresses, DEADLINE * 2, token.as_deref())?,
+            token,
+            think_time,
             options,
             started,
             history: Mutex::default(),
@@ -180,8 +196,13 @@ impl Load {
     }
 
     /// Whether some clients read and write without a quorum.
-    pub(super) fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.options.local
+    }
+
+    /// The number of members that the clients use.
+    pub(crate) fn members(&self) -> usize {
+        self.kv.members()
     }
 
     /// The guarantee violations that clients noticed during the load.
@@ -207,7 +228,8 @@ impl Load {
     /// A key that is in use now.
     pub(super) fn key(&self, rng: &mut StdRng) -> String {
         let round = self.begun.load(Ordering::Relaxed) / OPERATIONS_A_ROUND;
-        format!("r{round}-{}", rng.random_range(0..KEYS))
+        // The seed keeps the keys of two loads on one store apart.
+        format!("s{}r{round}-{}", self.options.seed, rng.random_range(0..KEYS))
     }
 
     pub(super) fn stopped(&self) -> bool {
@@ -335,7 +357,7 @@ impl Client {
             let request = self.draw();
             let reply = self.ask(&request).await;
             self.learn(&request, &reply);
-            tokio::time::sleep(THINK_TIME).await;
+            tokio::time::sleep(self.load.think_time).await;
         }
         Ok(())
     }

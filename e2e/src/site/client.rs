@@ -214,26 +214,35 @@ impl ServiceClient {
     }
 
     fn log_in(&self, name: &str) -> anyhow::Result<Read> {
-        let (hub, mut who, (sender, receiver)) = (self.address, AdcIdentity::new(name), mpsc::channel());
-        who.password.clone_from(&self.password);
+        let (client, who, (sender, receiver)) = (self.clone(), AdcIdentity::new(name), mpsc::channel());
         // `AdcUser` waits longer than this client may.
-        std::thread::spawn(move || sender.send(AdcUser::log_in_at(hub, &who)).ok());
+        std::thread::spawn(move || sender.send(client.enter(&who)).ok());
         let entered = receiver.recv_timeout(self.timeout);
-        match (entered.context("the hub does not respond")?, &self.password) {
-            (Ok(user), Some(password)) if user.seen.iter().any(|line| line.starts_with("IGPA ")) => {
-                Ok(Read::Found(password.clone()))
-            }
-            (Ok(_), _) => Ok(Read::Missing),
+        entered.context("the hub does not respond")?
+    }
+
+    fn enter(&self, who: &AdcIdentity) -> anyhow::Result<Read> {
+        let mut user = AdcUser::connect_at(self.address)?;
+        user.greet()?;
+        user.identify(who)?;
+        let (own, mut read) = (format!("BINF {} ", user.sid), Read::Missing);
+        loop {
+            let starts = [own.as_str(), "IGPA ", "ISTA 2"];
+            let line = user.expect("the end of the login", |line| {
+                starts.iter().any(|start| line.starts_with(start))
+            })?;
             // ADC §5.3.1: error 23 is "invalid password", and 26 is "registered users only".
-            (Err(error), Some(_)) if format!("{error:#}").contains("ISTA 226") => Ok(Read::Missing),
-            (Err(error), _)
-                if ["ISTA 223", "ISTA 226"]
-                    .iter()
-                    .any(|code| format!("{error:#}").contains(code)) =>
-            {
-                Ok(Read::Refused)
+            match (line.get(..8), &self.password) {
+                _ if line.starts_with(&own) => return Ok(read),
+                (_, Some(password)) if line.starts_with("IGPA ") => {
+                    user.answer_challenge(&line, password)?;
+                    read = Read::Found(password.clone());
+                }
+                (Some("ISTA 226"), Some(_)) => return Ok(Read::Missing),
+                (Some("ISTA 223" | "ISTA 226"), _) => return Ok(Read::Refused),
+                _ if line.starts_with("IGPA ") => return Ok(Read::Refused),
+                _ => bail!("the hub says {line:?}"),
             }
-            (Err(error), _) => Err(error),
         }
     }
 }

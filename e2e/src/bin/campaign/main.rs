@@ -7,11 +7,9 @@
 
 mod adc;
 mod caches;
-mod crossed;
 mod kill;
-mod kv;
 mod machines;
-mod mishaps;
+mod presets;
 mod upgrade;
 
 use clap::Parser;
@@ -21,24 +19,21 @@ use clap::Parser;
 #[command(name = "campaign")]
 enum Command {
     Kill(kill::Arguments),
-    Kv(kv::Arguments),
     Adc(adc::Arguments),
     Machines(machines::Arguments),
     Caches(caches::Arguments),
-    Mishaps(mishaps::Arguments),
-    Crossed(crossed::Arguments),
+    #[command(flatten)]
+    Preset(presets::Preset),
     Upgrade(upgrade::Arguments),
 }
 
 fn main() -> anyhow::Result<()> {
     match Command::parse() {
         Command::Kill(arguments) => kill::run(arguments),
-        Command::Kv(arguments) => kv::run(arguments),
         Command::Adc(arguments) => adc::run(arguments),
         Command::Machines(arguments) => machines::run(arguments),
         Command::Caches(arguments) => caches::run(arguments),
-        Command::Mishaps(arguments) => mishaps::run(arguments),
-        Command::Crossed(arguments) => crossed::run(arguments),
+        Command::Preset(preset) => presets::run(preset),
         Command::Upgrade(arguments) => upgrade::run(arguments),
     }
 }

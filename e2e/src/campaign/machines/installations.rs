@@ -1,12 +1,9 @@
 //! The one-time boots of a round on a boot server: one that must start at most once, and one that was cancelled.
 
-use std::fs;
-
 use anyhow::{Context as _, ensure};
 
-use super::Oracle;
-use super::clients::VIRTUAL_IP;
-use super::site::{CACHE, Site};
+use super::{HTTP_PORT, Oracle, Rack};
+use crate::Site as _;
 use crate::clock::{DEADLINE, eventually_slowly};
 use crate::ipxe::Ticket;
 use crate::machines::address;
@@ -14,6 +11,8 @@ use crate::machines::address;
 /// A server with two ports, and a machine whose installation is cancelled while it loads.
 pub(super) struct Installations {
     round: usize,
+    /// The edge cache, if there is one, and then the group.
+    servers: Vec<String>,
     cancelled: Ticket,
     /// The server's boots that have a ticket, and no response to it yet.
     loading: Vec<Ticket>,
@@ -25,32 +24,33 @@ fn mac(round: usize, port: usize) -> String {
     format!("525400{round:04x}{port:02x}")
 }
 
-fn group() -> String {
-    format!("{VIRTUAL_IP}:8080")
-}
-
-fn run(site: &Site, line: &str) -> anyhow::Result<()> {
-    eventually_slowly(line, DEADLINE, || {
-        site.machines.run(1, &Vec::from_iter(line.split(' '))).map(drop)
-    })
+fn run(rack: &Rack<'_>, line: &str) -> anyhow::Result<()> {
+    rack.machines.at(rack.admin()).await_cli(line, 0, "").map(drop)
 }
 
 impl Installations {
     /// Assigns both installations, and lets the second machine load its own.
-    pub(super) fn assign(site: &Site, round: usize) -> anyhow::Result<Self> {
-        fs::write(site.machines.disk(1).join("installer"), "#!ipxe\n")?;
+    pub(super) fn assign(rack: &Rack<'_>) -> anyhow::Result<Self> {
+        let (round, group) = (rack.round, rack.writer()?.address().to_string());
+        let script = rack.machines.write_file(rack.admin(), "installer", "#!ipxe\n")?;
         let devices = [0, 1, 2]
             .map(|port| format!("--device {}", mac(round, port)))
             .join(" ");
         run(
-            site,
-            &format!("boot --script /var/lib/quorate/installer --profile p --once {devices}"),
+            rack,
+            &format!("boot --script {script} --profile p --once {devices}"),
         )?;
         let cancelled = eventually_slowly("a ticket", DEADLINE, || {
-            Ticket::select(&group(), &format!("{}__", mac(round, 2)))?.context("the boot is not pending")
+            Ticket::select(&group, &format!("{}__", mac(round, 2)))?.context("the boot is not pending")
         })?;
         Ok(Self {
             round,
+            servers: rack
+                .cache()
+                .map(|cache| format!("{}:{HTTP_PORT}", address(cache)))
+                .into_iter()
+                .chain([group])
+                .collect(),
             cancelled,
             loading: Vec::new(),
             starts: 0,
@@ -59,8 +59,8 @@ impl Installations {
     }
 
     /// Cancels the second installation.
-    pub(super) fn cancel(&self, site: &Site) -> anyhow::Result<()> {
-        run(site, &format!("profiles assign local {}", mac(self.round, 2)))
+    pub(super) fn cancel(&self, rack: &Rack<'_>) -> anyhow::Result<()> {
+        run(rack, &format!("profiles assign local {}", mac(self.round, 2)))
     }
 
     /// Boots the server through its next port, from the group and from the edge cache, and retries all open tickets.
@@ -68,25 +68,23 @@ impl Installations {
         let uuid = format!("00112233-4455-6677-8899-aabbccdd{:04x}", self.round);
         let identity = format!("{}_{uuid}_", mac(self.round, self.boots % 2));
         self.boots += 1;
-        for server in [format!("{}:8080", address(CACHE)), group()] {
+        for server in &self.servers {
             self.loading
-                .extend(Ticket::select(&server, &identity).ok().flatten());
+                .extend(Ticket::select(server, &identity).ok().flatten());
             self.loading.retain(|ticket| {
-                let confirmed = ticket.confirm(&server);
+                let confirmed = ticket.confirm(server);
                 self.starts += usize::from(matches!(confirmed, Ok(true)));
                 confirmed.is_err()
             });
-            let is_cancelled = !matches!(self.cancelled.confirm(&server), Ok(true));
+            let is_cancelled = !matches!(self.cancelled.confirm(server), Ok(true));
             ensure!(
                 is_cancelled,
-                "failed oracles: {:?}: a cancelled boot starts at {server}",
-                Oracle::Boot
+                Oracle::Boot.failed(format!("a cancelled boot starts at {server}"))
             );
         }
         ensure!(
             self.starts <= 1,
-            "failed oracles: {:?}: a server is installed twice",
-            Oracle::Boot
+            Oracle::Boot.failed("a server is installed twice")
         );
         Ok(())
     }

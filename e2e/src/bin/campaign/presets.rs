@@ -1,0 +1,157 @@
+//! The presets of [`e2e::campaign`] on emulated machines.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use e2e::campaign::{Campaign, Deployment, Fault};
+use e2e::namespace::run_isolated;
+use operator_api::ServiceKind;
+
+#[derive(Subcommand)]
+pub(crate) enum Preset {
+    /// Causes one or two of all faults in each round, on two members, a witness and an edge cache.
+    Faults {
+        /// The group's service: tftp, kv or adc.
+        #[arg(value_parser = service)]
+        service: ServiceKind,
+        /// Draws only these faults, separated by commas.
+        #[arg(long, value_delimiter = ',')]
+        only: Vec<Fault>,
+        /// Number of rounds.
+        #[arg(long, default_value_t = 60)]
+        rounds: usize,
+        /// The binary of an earlier release. Without it, `older-cache` is not drawn.
+        #[arg(long)]
+        older_agent: Option<PathBuf>,
+        #[command(flatten)]
+        seed: Seed,
+    },
+    /// Causes faults of cables, disks and power on a boot server.
+    Mishaps {
+        /// Number of machines.
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=5))]
+        machines: u8,
+        /// Number of rounds, each with one or two faults.
+        #[arg(long, default_value_t = 60)]
+        rounds: usize,
+        #[command(flatten)]
+        seed: Seed,
+    },
+    /// Causes pairs of faults of files, restarts and restores, on two members, a witness and an edge cache.
+    Crossed {
+        /// The group's service: tftp, kv or adc.
+        #[arg(value_parser = service)]
+        service: ServiceKind,
+        /// Number of rounds, each with another pair; by default all pairs.
+        #[arg(long)]
+        rounds: Option<usize>,
+        #[command(flatten)]
+        seed: Seed,
+    },
+    /// Kills, pauses and wipes the members of one key-value group after the other, under load.
+    Kv {
+        /// Number of groups. They have three and five members by turns, and each has the next seed.
+        #[arg(long, default_value_t = 10)]
+        groups: u64,
+        /// Number of faults in each group.
+        #[arg(long, default_value_t = 30)]
+        faults: usize,
+        /// Number of clients with consistent operations in each group.
+        #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..))]
+        clients: u64,
+        #[command(flatten)]
+        seed: Seed,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Seed {
+    /// Seed of all random choices; by default a random one, which is printed.
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+impl Seed {
+    fn get(&self) -> u64 {
+        self.seed.unwrap_or_else(|| rand::random::<u32>().into())
+    }
+}
+
+fn service(name: &str) -> serde_json::Result<ServiceKind> {
+    serde_json::from_value(name.into())
+}
+
+pub(crate) fn run(preset: Preset) -> anyhow::Result<()> {
+    let campaign = match preset {
+        Preset::Faults {
+            service,
+            mut only,
+            rounds,
+            older_agent,
+            seed,
+        } => {
+            ensure!(
+                older_agent.is_some() || !only.contains(&Fault::OlderCache),
+                "older-cache needs --older-agent"
+            );
+            if only.is_empty() {
+                only = Campaign::faults(Deployment::Machines, service);
+                only.retain(|fault| *fault != Fault::OlderCache || older_agent.is_some());
+            }
+            if let Some(fault) = only
+                .iter()
+                .find(|fault| !fault.applies(Deployment::Machines, service))
+            {
+                anyhow::bail!("{fault:?} does not apply to {service} on machines");
+            }
+            Campaign {
+                older_agent,
+                ..Campaign::any(service, &only, rounds, seed.get())
+            }
+        }
+        Preset::Mishaps {
+            machines,
+            rounds,
+            seed,
+        } => Campaign::mishaps(machines.into(), rounds, seed.get()),
+        Preset::Crossed {
+            service,
+            rounds,
+            seed,
+        } => Campaign::crossed(service, rounds.unwrap_or(usize::MAX), seed.get()),
+        Preset::Kv {
+            groups: 1,
+            faults,
+            clients,
+            seed,
+        } => {
+            let seed = seed.get();
+            Campaign::kv(if seed.is_multiple_of(2) { 3 } else { 5 }, faults, clients, seed)
+        }
+        // Each group needs new namespaces.
+        Preset::Kv {
+            groups,
+            faults,
+            clients,
+            seed,
+        } => {
+            let first = seed.get();
+            return (0..groups).try_for_each(|group| {
+                let line = format!(
+                    "kv --groups 1 --faults {faults} --clients {clients} --seed {}",
+                    first.wrapping_add(group)
+                );
+                let status = std::process::Command::new(std::env::current_exe()?)
+                    .args(line.split(' '))
+                    .status()?;
+                ensure!(status.success(), "`campaign {line}` failed");
+                Ok(())
+            });
+        }
+    };
+    run_isolated(&Vec::from_iter(std::env::args_os().skip(1)), || {
+        println!("{:?}", campaign.on_machines(|line| println!("{line}"))?);
+        Ok(())
+    })
+}

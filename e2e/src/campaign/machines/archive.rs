@@ -1,0 +1,57 @@
+//! The oracles of the continuous backup.
+
+use anyhow::ensure;
+use operator_api::verdict::ContinuousStatus;
+
+use super::{Oracles, PASSWORD, Rack};
+use crate::archive::await_archived_by;
+use crate::{Admin, Site};
+
+impl Rack<'_> {
+    /// Waits until the archive has everything that the group has committed so far.
+    pub(super) fn await_archived(&self) -> anyhow::Result<ContinuousStatus> {
+        await_archived_by(&Admin::new()?, || {
+            self.machines.status(self.machines.await_leader()?)
+        })
+    }
+
+    /// Takes a full backup, and fails unless a replay of the timeline arrives at its hash.
+    pub(super) fn check_archive(&self) -> anyhow::Result<()> {
+        let status = self.await_archived()?;
+        ensure!(status.gap_unix_ms.is_none(), "{status:?}");
+        let (service, flags) = (self.campaign.service, self.archive.flags().join(" "));
+        let backup = format!("backup --keep-last 1 --service {service} {flags}");
+        self.machines.at(self.admin()).await_cli(&backup, 0, "")?;
+        self.await_archived()?;
+        let said = self.archive.run("restore --trial")?;
+        ensure!(said.contains("gives the state of"), "{said}");
+        Ok(())
+    }
+
+    /// Notes the time between two writes, and fails unless a restore to that time has only the first.
+    pub(super) fn check_moment(&mut self, oracles: &Oracles<'_>) -> anyhow::Result<()> {
+        // Two probes are at least one pause apart, which is how far the leader's clock may be from the client's.
+        let pass_time = || (0..2).try_for_each(|_| oracles.await_served(|| Ok(())));
+        let before = self.store()?;
+        pass_time()?;
+        let moment = format!("{:.3}", jiff::Timestamp::now());
+        pass_time()?;
+        let after = self.store()?;
+        self.await_archived()?;
+        let restored = self.archive.restore(self.campaign.service, &moment)?;
+        // A local group inherits no tokens file, but etcd's users are data.
+        let mut client = restored.client()?;
+        if self.campaign.clients > 0 {
+            client = client.with_password(self.history.token());
+        }
+        ensure!(
+            client.has(&before, PASSWORD)?,
+            "{moment} lacks `{before}`, which was acknowledged before it"
+        );
+        ensure!(
+            !client.has(&after, PASSWORD)?,
+            "{moment} has `{after}`, which was written after it"
+        );
+        Ok(())
+    }
+}
