@@ -403,6 +403,15 @@ impl Rack<'_> {
                 &["restore", "--check", &flags[0], &flags[1]],
             )
         })?;
+        // The spare machine does not mount the share, to which the restored `adoptArchive` would let it write.
+        let hide = format!(
+            r#"mount -t tmpfs none {} && exec "$0" "$@""#,
+            self.archive.files().display()
+        );
+        self.programs.insert(
+            spare,
+            vec!["sh".into(), "-c".into(), hide.into(), agent()?.into()],
+        );
         self.restart(spare, &[&flags[0], &flags[1]])?;
         crate::eventually("the drill's member runs", DEADLINE, || {
             self.machines.status(spare)
