@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::clock::eventually;
+use crate::clock::{DEADLINE, eventually};
 
 /// A child whose output goes to a file, and which is killed when it is dropped.
 #[derive(Debug)]
@@ -94,6 +94,15 @@ impl Process {
     /// Sends it a signal.
     pub fn signal(&self, with: Signal) -> anyhow::Result<()> {
         signal(self.pid(), with)
+    }
+
+    /// Waits until it has printed `part`.
+    pub fn await_output(&self, part: &str) -> anyhow::Result<()> {
+        eventually(&format!("{} prints {part:?}", self.name), DEADLINE, || {
+            let output = self.output();
+            ensure!(output.contains(part), "it has printed {output:?}");
+            Ok(())
+        })
     }
 
     /// What it printed so far.
