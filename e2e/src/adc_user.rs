@@ -180,6 +180,21 @@ impl AdcUser {
         self.expect_within(DEADLINE, what, wanted)
     }
 
+    /// Waits for a line that starts with `prefix`.
+    pub fn expect_prefix(&mut self, prefix: &str) -> anyhow::Result<String> {
+        self.expect(prefix, |line| line.starts_with(prefix))
+    }
+
+    /// Waits for a line that contains `part`, as it is escaped on the wire.
+    pub fn expect_part(&mut self, part: &str) -> anyhow::Result<String> {
+        self.expect(part, |line| line.contains(part))
+    }
+
+    /// Waits for exactly this line.
+    pub fn expect_line(&mut self, wanted: &str) -> anyhow::Result<String> {
+        self.expect(wanted, |line| line == wanted)
+    }
+
     /// Waits for a matching line. `timeout` is the timeout for each line that is read.
     pub fn expect_within(
         &mut self,
