@@ -5,80 +5,67 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use e2e::Group;
 use e2e::adc::ncdc::Ncdc;
 use e2e::adc_user::AdcIdentity;
 use e2e::admin::Reply;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::machines::{MachineFault, address};
-use e2e::namespace::isolated;
 use e2e::process::Process;
 use e2e::program::{guide_blocks, stock};
+use e2e::{Group, Setup, Site};
 use serde_json::{Value, json};
 
-use crate::adc_owner::{ask, has_seen, hears, log_in, refusal, start};
-use crate::adc_virtual_ip::{HUB, start_hub};
+use crate::adc_owner::{ask, has_seen, hears, is_refused, log_in, start};
 
 #[test]
-fn ncdc_gets_one_response_from_the_guides_bot_before_and_after_a_failover() {
-    isolated(
-        "adc_bots::ncdc_gets_one_response_from_the_guides_bot_before_and_after_a_failover",
-        || {
-            let place = tempfile::tempdir()?;
-            let mut machines = start_hub(place.path())?;
-            let leader = machines.leader(&[1, 2, 3], 3)?;
-            let add = [
-                "adc",
-                "bot",
-                "add",
-                "Sky",
-                "--command",
-                "weather=the weather in a city",
-            ];
-            let token = eventually("all members report their formats", DEADLINE, || {
-                machines.run(leader, &add)
-            })?;
-            let (token_file, script) = (place.path().join("sky.token"), place.path().join("sky.sh"));
-            fs::write(&token_file, token)?;
-            let blocks = guide_blocks("hub-bots", "sh")?;
-            fs::write(
-                &script,
-                blocks
-                    .iter()
-                    .find(|block| block.starts_with("#!"))
-                    .context("no script")?,
-            )?;
-            stock("jq", "jq")?;
-            let mut command = Command::new("sh");
-            command.arg(&script).arg(&token_file).arg(format!("{HUB}:9421"));
-            let bot = Process::start("the bot", command, place.path().join("sky.log"))?;
-            eventually("the bot listens", DEADLINE, || {
-                ensure!(bot.output().contains("listening"), "{}", bot.output());
-                Ok(())
-            })?;
+fn ncdc_gets_one_response_from_the_guides_bot_before_and_after_a_failover() -> anyhow::Result<()> {
+    Setup::adc().virtual_ip().on_machines(|machines| {
+        let (leader, place) = (machines.await_whole()?, machines.scratch().to_owned());
+        let add = [
+            "adc",
+            "bot",
+            "add",
+            "Sky",
+            "--command",
+            "weather=the weather in a city",
+        ];
+        let token = eventually("all members report their formats", DEADLINE, || {
+            machines.run(leader, &add)
+        })?;
+        let (token_file, script) = (place.join("sky.token"), place.join("sky.sh"));
+        fs::write(&token_file, token)?;
+        let blocks = guide_blocks("hub-bots", "sh")?;
+        let block = blocks.iter().find(|block| block.starts_with("#!"));
+        fs::write(&script, block.context("no script")?)?;
+        stock("jq", "jq")?;
+        let mut command = Command::new("sh");
+        command
+            .arg(&script)
+            .arg(&token_file)
+            .arg(format!("{}:9421", Setup::VIRTUAL_IP));
+        let bot = Process::start("the bot", command, place.join("sky.log"))?;
+        bot.await_output("listening")?;
 
-            // ncdc would wait 30 s to reconnect to the virtual IP, so it uses a machine that survives.
-            let ncdc = Ncdc::start_at("ann", false, Ipv4Addr::UNSPECIFIED)?;
-            ncdc.open(&format!("adc://{}:1511", address(leader % 3 + 1)))?;
-            ncdc.hears("NIann")?;
-            ncdc.hears("NISky")?;
-            let call = |city: &str| {
-                ncdc.say(&format!("!weather {city}"))?;
-                ncdc.see(&format!("<Sky> It is sunny in {city}"))
-                    .with_context(|| bot.output())
-            };
-            call("Oslo")?;
-            machines.lose(leader, MachineFault::CutOff)?;
-            machines.kill(leader);
-            call("Lima")?;
-            // The bot handles its events in order, so a second response would have come before this one.
-            call("Rome")?;
-            let counts = ["Oslo", "Lima"].map(|city| ncdc.count(&format!("sunny\\sin\\s{city}")));
-            ensure!(counts == [1, 1], "{counts:?}: {}", ncdc.log());
-            Ok(())
-        },
-    )
-    .unwrap();
+        // ncdc would wait 30 s to reconnect to the virtual IP, so it uses a machine that survives.
+        let ncdc = Ncdc::start_at("ann", false, Ipv4Addr::UNSPECIFIED)?;
+        ncdc.open(&format!("adc://{}:1511", address(leader % 3 + 1)))?;
+        ncdc.hears("NIann")?;
+        ncdc.hears("NISky")?;
+        let call = |city: &str| {
+            ncdc.say(&format!("!weather {city}"))?;
+            ncdc.see(&format!("<Sky> It is sunny in {city}"))
+                .with_context(|| bot.output())
+        };
+        call("Oslo")?;
+        machines.lose(leader, MachineFault::CutOff)?;
+        machines.kill(leader);
+        call("Lima")?;
+        // The bot handles its events in order, so a second response would have come before this one.
+        call("Rome")?;
+        let counts = ["Oslo", "Lima"].map(|city| ncdc.count(&format!("sunny\\sin\\s{city}")));
+        ensure!(counts == [1, 1], "{counts:?}: {}", ncdc.log());
+        Ok(())
+    })
 }
 
 /// Sends a request to the leader, and retries it during an election as a bot does.
@@ -104,13 +91,9 @@ fn a_bot_alone_reads_its_calls_until_its_token_is_revoked() {
         eventually("a new bot", DEADLINE, add).unwrap().trim().to_owned()
     };
     let (sky, other) = (add("[BOT]Sky", "weather=the forecast"), add("Dice", "roll"));
-    assert!(
-        group
-            .succeed(&["adc", "bot", "add", "Third", "--command", "kick"])
-            .is_err()
-    );
+    assert!(group.cli("adc bot add Third --command kick").is_err());
     assert!(hears(&mut ann, "NI[BOT]Sky").contains(" CT1 "));
-    assert!(refusal(ports[0], &AdcIdentity::new("[bot]sky")).contains("ISTA 221"));
+    is_refused(ports[0], &AdcIdentity::new("[bot]sky"), "ISTA 221");
     let get = |token: &str| request(&group, token, "events?from=0&waitSeconds=0", None).unwrap();
     let calls = |token: &str| {
         let page: Value = serde_json::from_str(&get(token).body).unwrap();
@@ -149,28 +132,23 @@ fn a_bot_alone_reads_its_calls_until_its_token_is_revoked() {
     );
     assert_eq!(post(&sky, "bots", json!({"nick": "Boss", "token": "x"})), 403);
     assert_eq!(post(&sky, "orders", json!({"order": "mute", "nick": "bob"})), 200);
-    assert!(
-        group
-            .succeed(&["adc", "mutes"])
-            .unwrap()
-            .contains("the bot [BOT]Sky")
-    );
+    group.cli_says("adc mutes", 0, "the bot [BOT]Sky").unwrap();
 
-    group.succeed(&["adc", "bot", "rm", "[BOT]Sky"]).unwrap();
+    group.cli("adc bot rm [BOT]Sky").unwrap();
     hears(&mut ann, &format!("IQUI {bot}"));
     assert_eq!([get(&sky).status, get(&other).status], [401, 200]);
     ask(&mut ann, "!weather Oslo", "There is no command");
 
     // A new token leaves the bot's commands as they are.
-    group.succeed(&["tokens", "revoke", "bot-dice"]).unwrap();
-    group.succeed(&["adc", "bot", "add", "Dice"]).unwrap();
-    assert!(group.succeed(&["adc", "bot", "ls"]).unwrap().contains("!roll"));
+    group.cli("tokens revoke bot-dice").unwrap();
+    group.cli("adc bot add Dice").unwrap();
+    assert!(group.cli("adc bot ls").unwrap().contains("!roll"));
 }
 
 #[test]
 fn read_token_with_the_name_of_a_bots_revoked_token_gets_none_of_its_calls() {
     let group = start(json!({}));
-    let add = || group.succeed(&["adc", "bot", "add", "Dice", "--command", "roll"]);
+    let add = || group.cli("adc bot add Dice --command roll");
     let own = eventually("a new bot", DEADLINE, add).unwrap();
     let mut ann = log_in(group.adc_member_ports()[0], &AdcIdentity::new("ann"));
     ann.say("!roll secretly").unwrap();
@@ -181,11 +159,7 @@ fn read_token_with_the_name_of_a_bots_revoked_token_gets_none_of_its_calls() {
             .body
     };
     assert!(events(&own).contains("secretly"));
-    group.succeed(&["tokens", "revoke", "bot-dice"]).unwrap();
-    let seen = events(
-        &group
-            .succeed(&["tokens", "create", "bot-dice", "--scope", "read"])
-            .unwrap(),
-    );
+    group.cli("tokens revoke bot-dice").unwrap();
+    let seen = events(&group.cli("tokens create bot-dice --scope read").unwrap());
     assert!(seen.contains("done") && !seen.contains("secretly"), "{seen}");
 }

@@ -1,21 +1,11 @@
 //! A short version of `e2e/run long adc`, in which users join and leave at random.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::time::Duration;
 
 use e2e::adc::churn::{Churn, run};
 use e2e::adc::unlimited;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
 
-fn hub() -> Group {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        adc_options: Some(unlimited(0)),
-        ..GroupOptions::default()
-    })
-    .unwrap()
-}
+use crate::adc_owner::start;
 
 fn churn(kills: u32) -> Churn {
     Churn {
@@ -29,13 +19,13 @@ fn churn(kills: u32) -> Churn {
 
 #[test]
 fn members_agree_on_who_is_left_and_keep_nothing_of_the_others() {
-    let done = run(&hub(), &churn(0)).unwrap();
+    let done = run(&start(unlimited(0)), &churn(0)).unwrap();
     let all = [done.joins, done.leaves, done.said, done.whispered, done.searched];
     assert!(all.iter().all(|count| *count > 50), "{done:?}");
 }
 
 #[test]
 fn members_agree_although_the_leader_was_killed_meanwhile() {
-    let done = run(&hub(), &churn(1)).unwrap();
+    let done = run(&start(unlimited(0)), &churn(1)).unwrap();
     assert!(done.joins > 100 && done.leaves > 50, "{done:?}");
 }

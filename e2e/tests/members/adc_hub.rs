@@ -1,19 +1,18 @@
 //! The features of a hub of three members, and its handling of protocol violations.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use std::io::Write as _;
 use std::net::Ipv4Addr;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Barrier;
 use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
 use e2e::clock::{DEADLINE, eventually};
-use e2e::program::agent;
-use e2e::{AdcUser, Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use e2e::{AdcUser, Group, Setup, Site};
 use serde_json::json;
+
+use crate::adc_owner::{has_seen, is_refused, join, log_in, registered, start};
 
 /// Log-ins that race for one nick.
 const RACES: usize = 1000;
@@ -23,15 +22,6 @@ const QUICK: usize = 200;
 const PROBES: usize = 2000;
 /// How long a test waits for a line that must not come.
 const QUIET: Duration = Duration::from_millis(300);
-
-fn group(options: serde_json::Value) -> Group {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        adc_options: Some(options),
-        ..GroupOptions::default()
-    })
-    .unwrap()
-}
 
 /// The number of a SID.
 fn number(sid: &str) -> u32 {
@@ -44,14 +34,14 @@ fn number(sid: &str) -> u32 {
 
 #[test]
 fn probes_cost_no_sid_and_one_of_two_gets_a_nick() {
-    let group = group(json!({}));
+    let group = start(json!({}));
     let ports = group.adc_member_ports();
     // Connections that send nothing consume no SID, so the next user gets the next one.
-    let before = AdcUser::log_in(ports[0], &AdcIdentity::new("before")).unwrap();
+    let before = join(ports[0], "before");
     for _ in 0..PROBES {
         drop(AdcUser::connect(ports[0], Ipv4Addr::LOCALHOST).unwrap());
     }
-    let after = AdcUser::log_in(ports[0], &AdcIdentity::new("after")).unwrap();
+    let after = join(ports[0], "after");
     assert_eq!(number(&after.sid), number(&before.sid) + 1);
     // Two clients on two members race for one nick, many times.
     let barrier = Barrier::new(2);
@@ -94,12 +84,12 @@ fn probes_cost_no_sid_and_one_of_two_gets_a_nick() {
 
 #[test]
 fn bad_input_is_rejected_and_reaches_no_other_user() {
-    let group = group(json!({ "setupSecondsMax": 2 }));
+    let group = start(json!({ "setupSecondsMax": 2 }));
     let ports = group.adc_member_ports();
     let who = AdcIdentity::new("ann");
     let mut ann = AdcUser::log_in(ports[0], &who).unwrap();
-    let mut bob = AdcUser::log_in(ports[1], &AdcIdentity::new("bob")).unwrap();
-    ann.expect("bob joins", |line| line.contains(" NIbob ")).unwrap();
+    let mut bob = join(ports[1], "bob");
+    ann.expect_part(" NIbob ").unwrap();
     // Invalid lines before a login, and the hub's response before it closes the connection.
     let connect = || AdcUser::connect(ports[2], Ipv4Addr::LOCALHOST).unwrap();
     for (line, answer) in [
@@ -134,7 +124,7 @@ fn bad_input_is_rejected_and_reaches_no_other_user() {
         let (from, to) = change;
         let inf = format!("BINF {} ID{} PD{} NIann", client.sid, who.cid, who.pid).replace(from, &to);
         client.send(&inf).unwrap();
-        client.expect(answer, |line| line.starts_with(answer)).unwrap();
+        client.expect_prefix(answer).unwrap();
     }
     // Commands that a user may not send.
     let (me, other) = (ann.sid.clone(), bob.sid.clone());
@@ -154,68 +144,43 @@ fn bad_input_is_rejected_and_reaches_no_other_user() {
     }
     ann.say("end").unwrap();
     let end = format!("BMSG {me} end ");
-    ann.expect("the last line", |line| line.starts_with(&end))
-        .unwrap();
-    let start = bob.seen.len();
-    bob.expect("the last line", |line| line.starts_with(&end))
-        .unwrap();
+    ann.expect_prefix(&end).unwrap();
+    let before = bob.seen.len();
+    bob.expect_prefix(&end).unwrap();
     bob.lines_until_quiet(QUIET);
-    assert_eq!(bob.seen.len(), start + 1, "{:?}", &bob.seen[start..]);
+    assert_eq!(bob.seen.len(), before + 1, "{:?}", &bob.seen[before..]);
     // No user ever receives a PID.
     for user in [&ann, &bob] {
-        assert!(!user.seen.iter().any(|line| line.contains(" PD")));
+        assert!(!has_seen(user, " PD"));
     }
 }
 
 #[test]
 fn operators_keep_order_from_inside_and_outside() {
-    let group = group(json!({ "selfRegistration": true, "motd": "be kind" }));
+    let group = start(json!({ "selfRegistration": true, "motd": "be kind" }));
     let ports = group.adc_member_ports();
     // The first owner is registered from the command line.
-    let mut put = Command::new(agent().unwrap())
-        .args(["adc", "account", "put", "op", "owner", "--dir"])
-        .arg(group.dir())
-        .stdin(Stdio::piped())
-        .spawn()
-        .unwrap();
-    put.stdin.take().unwrap().write_all(b"secret\n").unwrap();
-    assert!(put.wait().unwrap().success());
-    let op = AdcIdentity::new("op").with_password("secret");
+    let mut op = registered(&group, ports[0], "op", "owner");
     let wrong = AdcIdentity::new("op").with_password("guess");
-    let mut op = eventually("the account is known everywhere", DEADLINE, || {
-        AdcUser::log_in(ports[0], &op)
-    })
-    .unwrap();
     assert!(op.users[&op.sid].contains(" CT16"));
-    let error = AdcUser::log_in(ports[1], &wrong).unwrap_err();
-    assert!(format!("{error:#}").contains("ISTA 223"), "{error:#}");
+    is_refused(ports[1], &wrong, "ISTA 223");
     let bob = AdcIdentity::new("bob");
     let mut guest = AdcUser::log_in(ports[1], &bob).unwrap();
-    guest
-        .expect("the greeting", |line| line.contains("be\\skind"))
-        .unwrap();
+    guest.expect_part("be\\skind").unwrap();
     guest.say("+kick op").unwrap();
-    guest
-        .expect("no", |line| line.contains("you\\smay\\snot"))
-        .unwrap();
+    guest.expect_part("you\\smay\\snot").unwrap();
     op.say("+topic news").unwrap();
-    guest.expect("the topic", |line| line == "IINF DEnews").unwrap();
+    guest.expect_line("IINF DEnews").unwrap();
     op.say("+ban bob 1h spam").unwrap();
-    guest
-        .expect("why", |line| line.starts_with("ISTA 232 spam"))
-        .unwrap();
+    guest.expect_prefix("ISTA 232 spam").unwrap();
     let quit = format!("IQUI {} ID{} MSspam TL3", guest.sid, op.sid);
-    guest.expect("the end", |line| line.starts_with(&quit)).unwrap();
-    let error = AdcUser::log_in(ports[2], &bob).unwrap_err();
-    assert!(format!("{error:#}").contains("ISTA 232"), "{error:#}");
-    let bans = group.succeed(&["adc", "bans"]).unwrap();
+    guest.expect_prefix(&quit).unwrap();
+    is_refused(ports[2], &bob, "ISTA 232");
+    let bans = group.cli("adc bans").unwrap();
     assert!(bans.contains("nick bob") && bans.contains("spam"), "{bans}");
-    group.succeed(&["adc", "unban", "1"]).unwrap();
-    eventually("the ban is lifted everywhere", DEADLINE, || {
-        AdcUser::log_in(ports[2], &bob)
-    })
-    .unwrap();
-    let audit = group.succeed(&["adc", "audit"]).unwrap();
+    group.cli("adc unban 1").unwrap();
+    log_in(ports[2], &bob);
+    let audit = group.cli("adc audit").unwrap();
     for what in [
         "registered op as owner",
         "set the topic: news",
@@ -239,7 +204,7 @@ fn operators_keep_order_from_inside_and_outside() {
 
 #[test]
 fn a_user_is_redirected_as_its_client_knows_it() {
-    let group = group(json!({}));
+    let group = start(json!({}));
     let ports = group.adc_member_ports();
     let log_in = |nick: &str, port: u16, more: &str| {
         let mut user = AdcUser::connect(port, Ipv4Addr::LOCALHOST).unwrap();
@@ -259,11 +224,7 @@ fn a_user_is_redirected_as_its_client_knows_it() {
             .any(|line| line.starts_with("IINF ") && line.ends_with(" RP7"))
     );
     for nick in ["plain", "extended"] {
-        eventually("the leader knows them", DEADLINE, || {
-            ensure!(group.succeed(&["adc", "users"])?.contains(nick));
-            Ok(())
-        })
-        .unwrap();
+        group.await_cli("adc users", 0, nick).unwrap();
     }
     let redirect = |nick: &str, addresses: &str| {
         group.succeed(&["adc", "redirect", nick, addresses, "we moved", "--permanent"])
@@ -283,13 +244,10 @@ fn a_user_is_redirected_as_its_client_knows_it() {
     ] {
         redirect(nick, "adcs://a.example:1,adc://b.example:2").unwrap();
         let quit = format!("IQUI {} {expected} MSwe\\smoved", user.sid);
-        user.expect("the other hubs", |line| line == quit).unwrap();
+        user.expect_line(&quit).unwrap();
     }
-    let audit = group.succeed(&["adc", "audit"]).unwrap();
-    assert!(
-        audit.contains("redirected plain for good to adcs://a.example:1,adc://b.example:2: we moved"),
-        "{audit}"
-    );
+    let entry = "redirected plain for good to adcs://a.example:1,adc://b.example:2: we moved";
+    group.cli_says("adc audit", 0, entry).unwrap();
 }
 
 /// A connection that arrives over IPv6, according to the load balancer at 127.0.0.2.
@@ -302,7 +260,7 @@ fn over_ipv6(port: u16) -> AdcUser {
 }
 
 fn hybrid_group() -> Group {
-    group(json!({
+    start(json!({
         "proxyNetworks": ["127.0.0.2/32"],
         "hybrid": {"ipv4": "192.0.2.1", "ipv6": "2001:db8::1", "port": 411},
     }))
@@ -313,12 +271,12 @@ fn log_in_with_two(port: u16, nick: &str) -> (AdcUser, String) {
     let who = AdcIdentity::new(nick);
     let mut user = AdcUser::connect(port, Ipv4Addr::LOCALHOST).unwrap();
     user.send("HSUP ADBASE ADTIGR ADHBRI").unwrap();
-    user.expect("its SID", |line| line.starts_with("ISID ")).unwrap();
+    user.expect_prefix("ISID ").unwrap();
     let (sid, cid, pid) = (&user.sid, &who.cid, &who.pid);
     let inf = format!("BINF {sid} ID{cid} PD{pid} NI{nick} SUTCP4,TCP6,UDP6 I6:: U61412");
     user.send(&inf).unwrap();
     user.wait_until_in().unwrap();
-    let request = user.expect("a token", |line| line.starts_with("ITCP ")).unwrap();
+    let request = user.expect_prefix("ITCP ").unwrap();
     let token = request.strip_prefix("ITCP I62001:db8::1 P6411 TO").unwrap();
     (user, token.to_owned())
 }
@@ -326,16 +284,14 @@ fn log_in_with_two(port: u16, nick: &str) -> (AdcUser, String) {
 /// Proves an address by sending a token on a second connection. Returns the hub's response.
 fn prove(mut connection: AdcUser, token: &str) -> String {
     connection.send(&format!("HTCP I6:: U61412 TO{token}")).unwrap();
-    connection
-        .expect("an answer", |line| line.starts_with("ISTA "))
-        .unwrap()
+    connection.expect_prefix("ISTA ").unwrap()
 }
 
 #[test]
 fn a_second_address_is_proved_at_any_member() {
     let group = hybrid_group();
     let ports = group.adc_member_ports();
-    let mut bob = AdcUser::log_in(ports[2], &AdcIdentity::new("bob")).unwrap();
+    let mut bob = join(ports[2], "bob");
     for (nick, member) in [("near", 0), ("far", 1)] {
         let (mut user, token) = log_in_with_two(ports[0], nick);
         let (sid, token) = (user.sid.clone(), token.as_str());
@@ -352,13 +308,12 @@ fn a_second_address_is_proved_at_any_member() {
         assert!(prove(over_ipv6(ports[member]), token).starts_with("ISTA 000 "));
         let proved = format!("BINF {sid} SUTCP4,TCP6,UDP6 I62001:db8::7 U61412");
         for user in [&mut user, &mut bob] {
-            user.expect("the second address", |line| line == proved).unwrap();
+            user.expect_line(&proved).unwrap();
             let told = user.seen.iter().filter(|line| line.contains("2001:db8::7"));
             assert_eq!(told.filter(|line| line.contains(&sid)).count(), 1);
         }
         bob.send(&format!("FSCH {} +TCP6 ANgiraffe", bob.sid)).unwrap();
-        user.expect("a search for those with IPv6", |line| line.starts_with("FSCH "))
-            .unwrap();
+        user.expect_prefix("FSCH ").unwrap();
         // A token is valid only once.
         assert!(prove(over_ipv6(ports[member]), token).starts_with("ISTA 240 "));
     }
@@ -381,27 +336,23 @@ fn a_second_address_is_proved_at_a_member_that_hears_of_the_user_later() {
 fn bans_cover_second_addresses() {
     let group = hybrid_group();
     let ports = group.adc_member_ports();
-    let mut eve = AdcUser::log_in(ports[2], &AdcIdentity::new("eve")).unwrap();
+    let mut eve = join(ports[2], "eve");
     let (mut early, token) = log_in_with_two(ports[0], "early");
     assert!(prove(over_ipv6(ports[1]), &token).starts_with("ISTA 000 "));
     let proved = format!("BINF {} SUTCP4,TCP6,UDP6 I62001:db8::7 U61412", early.sid);
-    eve.expect("the second address", |line| line == proved).unwrap();
-    let users = group.succeed(&["adc", "users"]).unwrap();
-    assert!(users.contains("2001:db8::7"), "{users}");
+    eve.expect_line(&proved).unwrap();
+    group.cli_says("adc users", 0, "2001:db8::7").unwrap();
     let (late, token) = log_in_with_two(ports[0], "late");
     let (far, far_token) = log_in_with_two(ports[0], "far");
     // An operator bans a range in which one of the users has a proved address.
-    group
-        .succeed(&["adc", "ban", "2001:db8::/64", "spam", "--for", "1h"])
-        .unwrap();
+    group.cli("adc ban 2001:db8::/64 spam --for 1h").unwrap();
     let mut is_put_out = |user: &mut AdcUser| {
-        user.expect("why", |line| line.starts_with("ISTA 232 spam TL3"))
-            .unwrap();
+        user.expect_prefix("ISTA 232 spam TL3").unwrap();
         let quit = format!("IQUI {} MSspam TL3", user.sid);
-        user.expect("its QUI", |line| line.starts_with(&quit)).unwrap();
+        user.expect_prefix(&quit).unwrap();
         assert!(user.next_line(DEADLINE).is_err(), "the connection is closed");
         let quit = format!("IQUI {} MSspam DI1", user.sid);
-        eve.expect("the QUI", |line| line == quit).unwrap();
+        eve.expect_line(&quit).unwrap();
     };
     is_put_out(&mut early);
     // The others prove an address in that range only now, at their own member and at another one.
@@ -425,11 +376,11 @@ fn bans_cover_second_addresses() {
 
 #[test]
 fn muted_user_is_notified_and_reaches_no_other_user() {
-    let group = group(json!({}));
+    let group = start(json!({}));
     let ports = group.adc_member_ports();
-    let mut bob = AdcUser::log_in(ports[0], &AdcIdentity::new("bob")).unwrap();
-    let mut eve = AdcUser::log_in(ports[1], &AdcIdentity::new("eve")).unwrap();
-    group.succeed(&["adc", "mute", "bob", "--for", "1h"]).unwrap();
+    let mut bob = join(ports[0], "bob");
+    let mut eve = join(ports[1], "eve");
+    group.cli("adc mute bob --for 1h").unwrap();
     // Bob's member may learn of the mute a moment after the leader.
     eventually("bob is muted", DEADLINE, || {
         bob.say("spam")?;
@@ -440,22 +391,16 @@ fn muted_user_is_notified_and_reaches_no_other_user() {
     .unwrap();
     eve.lines_until_quiet(QUIET);
     bob.say("more spam").unwrap();
-    bob.expect("why", |line| line.starts_with("IMSG You\\sare\\smuted"))
-        .unwrap();
-    group.succeed(&["adc", "unmute", "bob"]).unwrap();
+    bob.expect_prefix("IMSG You\\sare\\smuted").unwrap();
+    group.cli("adc unmute bob").unwrap();
     eventually("bob may speak", DEADLINE, || {
         bob.say("hello")?;
         let own = format!("BMSG {} hello", bob.sid);
         bob.expect_within(QUIET, "his own line", |line| line.starts_with(&own))
     })
     .unwrap();
-    let hello = format!("BMSG {} hello", bob.sid);
-    eve.expect("bob", |line| line.starts_with(&hello)).unwrap();
-    assert!(
-        !eve.seen.iter().any(|line| line.contains("more\\sspam")),
-        "{:?}",
-        eve.seen
-    );
+    eve.expect_prefix(&format!("BMSG {} hello", bob.sid)).unwrap();
+    assert!(!has_seen(&eve, "more\\sspam"), "{:?}", eve.seen);
 }
 
 #[test]
@@ -470,10 +415,10 @@ fn user_removed_from_the_users_file_is_no_longer_registered() {
     let anna = json!({"nick": "anna", "password": "one", "class": "operator"});
     let bert = json!({"nick": "bert", "password": "two", "class": "registered"});
     write(json!([anna, bert]));
-    let group = group(json!({ "usersFile": file }));
+    let group = start(json!({ "usersFile": file }));
     let accounts = |wanted: &[&str], gone: &[&str]| {
         eventually("the group follows the file", DEADLINE, || {
-            let known = group.succeed(&["adc", "account", "ls"])?;
+            let known = group.cli("adc account ls")?;
             ensure!(
                 wanted.iter().all(|nick| known.contains(nick))
                     && !gone.iter().any(|nick| known.contains(nick)),
@@ -488,19 +433,13 @@ fn user_removed_from_the_users_file_is_no_longer_registered() {
     AdcUser::log_in(ports[0], &AdcIdentity::new("bert").with_password("two")).unwrap();
     write(json!([anna]));
     accounts(&["anna"], &["bert"]);
-    let mut guest = eventually("bert needs no password", DEADLINE, || {
-        AdcUser::log_in(ports[1], &AdcIdentity::new("bert"))
-    })
-    .unwrap();
+    let mut guest = log_in(ports[1], &AdcIdentity::new("bert"));
     // Once the nick is registered again, it requires the password.
     write(json!([anna, bert]));
     guest
-        .expect("why", |line| {
-            line.starts_with("ISTA 230 This\\snick\\sis\\sregistered\\snow")
-        })
+        .expect_prefix("ISTA 230 This\\snick\\sis\\sregistered\\snow")
         .unwrap();
-    let quit = format!("IQUI {} ", guest.sid);
-    guest.expect("its QUI", |line| line.starts_with(&quit)).unwrap();
+    guest.expect_prefix(&format!("IQUI {} ", guest.sid)).unwrap();
     AdcUser::log_in(ports[1], &AdcIdentity::new("bert").with_password("two")).unwrap();
 }
 
@@ -508,14 +447,8 @@ fn user_removed_from_the_users_file_is_no_longer_registered() {
 fn slow_readers_of_private_messages_share_one_budget() {
     let flood = json!({"private": {"burst": 1, "intervalMilliseconds": 0}});
     let options = json!({"threads": 1, "sendQueueBytesMax": "16Mi", "slowReaderSecondsMax": 3600, "floodLimits": flood});
-    let group = Group::start_with(GroupOptions {
-        replicas: 1,
-        service: ServiceKind::Adc,
-        adc_options: Some(options),
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let log_in = |nick: &str| AdcUser::log_in(group.adc_port(), &AdcIdentity::new(nick)).unwrap();
+    let group = Setup::adc().members(1).options(options).local().unwrap();
+    let log_in = |nick: &str| join(group.adc_port(), nick);
     let (stalled, mut sender) = (["a", "b", "c", "d"].map(log_in), log_in("sender"));
     // Each queue stays below its own limit.
     let (from, text) = (sender.sid.clone(), "x".repeat(16_000));
@@ -524,21 +457,15 @@ fn slow_readers_of_private_messages_share_one_budget() {
             .send(&format!("DMSG {from} {} {text} PM{from}", user.sid))
             .unwrap();
     }
-    sender
-        .expect("a slow reader is dropped", |line| line.starts_with("IQUI "))
-        .unwrap();
+    // A slow reader is dropped all the same.
+    sender.expect_prefix("IQUI ").unwrap();
 }
 
 #[test]
 fn status_shows_the_topic_only_of_an_open_hub() {
     for is_closed in [false, true] {
-        let group = Group::start_with(GroupOptions {
-            replicas: 1,
-            service: ServiceKind::Adc,
-            adc_options: Some(json!({"registeredOnly": is_closed})),
-            ..GroupOptions::default()
-        })
-        .unwrap();
+        let options = json!({"registeredOnly": is_closed});
+        let group = Setup::adc().members(1).options(options).local().unwrap();
         group.succeed(&["adc", "topic", "meeting at noon"]).unwrap();
         let status = group
             .admin()

@@ -12,7 +12,7 @@ use e2e::clock::{DEADLINE, eventually};
 use e2e::program::stock;
 use serde_json::json;
 
-use crate::adc_owner::{refusal, run, start};
+use crate::adc_owner::{is_refused, run, start};
 
 const SIMPLE: &str = r#"# credentials, nick, password
 ADMIN chief p\#w # the owner
@@ -124,7 +124,7 @@ fn each_visitor_has_the_rights_that_uhub_gives() {
         let outcomes = [uhub.port(), port].map(|port| outcome(port, nick, password));
         assert_eq!(outcomes, [expected; 2], "{nick} at uhub and here, after {report}");
     }
-    assert!(refusal(port, &AdcIdentity::new("guest")).contains("choose\\\\sanother"));
+    is_refused(port, &AdcIdentity::new("guest"), "choose\\\\sanother");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn bans_in_uhubs_database_are_imported_once_and_an_empty_table_is_no_error() {
     assert!(import_after(rows).contains("added 0 accounts and 2 bans"));
     assert!(import_after("SELECT 1 WHERE 0").contains("0 bans; the hub already had 2"));
     for (nick, status) in [("pest", "ISTA 231"), ("noisy", "ISTA 232")] {
-        assert!(refusal(group.adc_port(), &AdcIdentity::new(nick)).contains(status));
+        is_refused(group.adc_port(), &AdcIdentity::new(nick), status);
     }
 }
 
@@ -163,7 +163,7 @@ fn import_in_two_commands_makes_no_banned_nick_an_owner() {
     };
     eventually("an import", DEADLINE, || import("ban_nick evil")).unwrap();
     import("admin evil secret").unwrap_err();
-    assert!(refusal(group.adc_port(), &AdcIdentity::new("evil")).contains("ISTA 231"));
+    is_refused(group.adc_port(), &AdcIdentity::new("evil"), "ISTA 231");
     import("admin boss secret").unwrap();
     import("ban_nick boss").unwrap_err();
 }

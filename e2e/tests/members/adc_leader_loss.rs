@@ -9,23 +9,10 @@ use e2e::adc_user::AdcIdentity;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::group::{detail, pid};
 use e2e::process::signal;
-use e2e::{AdcUser, Group, GroupOptions};
-use operator_api::MemberStatus;
-use operator_api::config::ServiceKind;
+use e2e::{AdcUser, Group, Setup, Site};
 use rustix::process::Signal;
 
-fn group() -> Group {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        ..GroupOptions::default()
-    })
-    .unwrap()
-}
-
-/// The number of a member: `adc-2` is 2.
-fn number(member: &MemberStatus) -> usize {
-    member.name.rsplit('-').next().unwrap().parse().unwrap()
-}
+use crate::adc_owner::{join, log_in};
 
 /// The number of sessions that each responding member reserves for disconnected users.
 fn kept_places(group: &Group) -> Vec<u64> {
@@ -47,30 +34,22 @@ fn places_are_kept(group: &Group, count: u64) {
     .unwrap();
 }
 
-/// Logs a user in, retrying until the hub accepts it.
-fn come_back(port: u16, who: &AdcIdentity) -> AdcUser {
-    eventually("the user is back", DEADLINE, || AdcUser::log_in(port, who)).unwrap()
-}
-
 fn said(user: &mut AdcUser, by: &str, text: &str) {
-    let line = format!("BMSG {by} {text} ");
-    user.expect(text, |came| came.starts_with(&line)).unwrap();
+    user.expect_prefix(&format!("BMSG {by} {text} ")).unwrap();
 }
 
 #[test]
 fn users_stay_with_their_sids_when_the_leader_dies() {
-    let group = group();
-    let leader = number(&group.leader().unwrap());
+    let group = Setup::adc().local().unwrap();
+    let leader = group.await_leader().unwrap() - 1;
     let ports = group.adc_member_ports();
     let living: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
     let doomed = AdcIdentity::new("doomed").at(9);
-    let mut ann = AdcUser::log_in(ports[living[0]], &AdcIdentity::new("ann")).unwrap();
-    let mut bob = AdcUser::log_in(ports[living[1]], &AdcIdentity::new("bob")).unwrap();
+    let mut ann = join(ports[living[0]], "ann");
+    let mut bob = join(ports[living[1]], "bob");
     let old = AdcUser::log_in(ports[leader], &doomed).unwrap();
     for user in [&mut ann, &mut bob] {
-        let joined = format!("BINF {} ", old.sid);
-        user.expect("the doomed user joins", |line| line.starts_with(&joined))
-            .unwrap();
+        user.expect_prefix(&format!("BINF {} ", old.sid)).unwrap();
     }
     group.kill_leader().unwrap();
     // Chat continues between the surviving members, with the same SIDs.
@@ -82,14 +61,13 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
     // Private messages arrive too.
     bob.send(&format!("DMSG {bob_sid} {ann_sid} psst PM{bob_sid}"))
         .unwrap();
-    ann.expect("a line to one", |line| line.contains(" psst "))
-        .unwrap();
+    ann.expect_part(" psst ").unwrap();
     // A new user logs in.
-    let new = AdcUser::log_in(ports[living[0]], &AdcIdentity::new("new")).unwrap();
+    let new = join(ports[living[0]], "new");
     assert_eq!(new.sid_of("bob"), Some(bob_sid.as_str()));
     // The dead member's user reconnects elsewhere and keeps its SID. No other user sees it quit or join.
     places_are_kept(&group, 1);
-    let mut back = come_back(ports[living[1]], &doomed);
+    let mut back = log_in(ports[living[1]], &doomed);
     assert_eq!(back.sid, old.sid);
     back.say("back").unwrap();
     for user in [&mut ann, &mut bob] {
@@ -105,38 +83,22 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
 
 #[test]
 fn users_behind_one_address_resume_their_sessions() {
-    let group = group();
-    let leader = number(&group.leader().unwrap());
+    let group = Setup::adc().local().unwrap();
+    let leader = group.await_leader().unwrap() - 1;
     let ports = group.adc_member_ports();
     let other = (leader + 1) % 3;
-    let mut watcher = AdcUser::log_in(ports[other], &AdcIdentity::new("watcher")).unwrap();
+    let mut watcher = join(ports[other], "watcher");
     let family: Vec<AdcIdentity> = (0..5)
         .map(|number| AdcIdentity::new(&format!("n{number}")).at(7))
         .collect();
-    let sids: Vec<String> = family
-        .iter()
-        .map(|who| AdcUser::log_in(ports[leader], who).map(|user| (user.sid.clone(), user)))
-        .collect::<Result<Vec<_>, _>>()
-        .unwrap()
-        .into_iter()
-        .map(|(sid, user)| {
-            // Keeps the connection open until the leader dies.
-            std::mem::forget(user);
-            sid
-        })
-        .collect();
-    watcher
-        .expect("the last one joins", |line| {
-            line.starts_with(&format!("BINF {} ", sids[4]))
-        })
-        .unwrap();
+    // These connections stay open until the leader dies.
+    let connect = |who| AdcUser::log_in(ports[leader], who).unwrap();
+    let old = Vec::from_iter(family.iter().map(connect));
+    let sids = Vec::from_iter(old.iter().map(|user| user.sid.clone()));
+    watcher.expect_prefix(&format!("BINF {} ", sids[4])).unwrap();
     group.kill_leader().unwrap();
     places_are_kept(&group, 5);
-    let mut back: Vec<AdcUser> = family
-        .iter()
-        .rev()
-        .map(|who| come_back(ports[other], who))
-        .collect();
+    let mut back: Vec<AdcUser> = family.iter().rev().map(|who| log_in(ports[other], who)).collect();
     back.reverse();
     for (user, sid) in back.iter_mut().zip(&sids) {
         user.say("hello").unwrap();
@@ -146,7 +108,7 @@ fn users_behind_one_address_resume_their_sessions() {
     for (user, sid) in back.iter_mut().zip(&sids) {
         watcher.send(&format!("DMSG {} {sid} psst", watcher.sid)).unwrap();
         let mine = format!("DMSG {} {} psst", watcher.sid, user.sid);
-        user.expect("a line to one", |line| line == mine).unwrap();
+        user.expect_line(&mine).unwrap();
     }
     watcher.lines_until_quiet(Duration::from_millis(300));
     assert!(!watcher.seen.iter().any(|line| line.starts_with("IQUI")));
@@ -155,26 +117,22 @@ fn users_behind_one_address_resume_their_sessions() {
 
 #[test]
 fn a_member_that_was_given_up_by_mistake_misses_no_line_afterwards() {
-    let group = group();
-    let leader = group.leader().unwrap();
+    let group = Setup::adc().local().unwrap();
+    let leader = group.await_leader().unwrap() - 1;
     let ports = group.adc_member_ports();
-    let paused = (number(&leader) + 1) % 3;
-    let mut ann = AdcUser::log_in(ports[number(&leader)], &AdcIdentity::new("ann")).unwrap();
-    let mut bob = AdcUser::log_in(ports[paused], &AdcIdentity::new("bob")).unwrap();
-    let joined = format!("BINF {} ", bob.sid);
-    ann.expect("bob joins", |line| line.starts_with(&joined)).unwrap();
+    let paused = (leader + 1) % 3;
+    let mut ann = join(ports[leader], "ann");
+    let mut bob = join(ports[paused], "bob");
+    ann.expect_prefix(&format!("BINF {} ", bob.sid)).unwrap();
     let (from, to) = (ann.sid.clone(), bob.sid.clone());
     let mut whisper = |text: &str| {
         ann.send(&format!("DMSG {from} {to} {text}")).unwrap();
-        let whispered = format!("DMSG {from} {to} {text}");
-        bob.expect(text, |line| line == whispered).unwrap();
+        bob.expect_line(&format!("DMSG {from} {to} {text}")).unwrap();
     };
     for text in ["one", "two", "three"] {
         whisper(text);
     }
-    let statuses = group.statuses();
-    let member = statuses.iter().flatten().find(|status| number(status) == paused);
-    let process = pid(member.unwrap()).unwrap();
+    let process = pid(&group.member_status(paused + 1).unwrap()).unwrap();
     signal(process, Signal::STOP).unwrap();
     places_are_kept(&group, 1);
     signal(process, Signal::CONT).unwrap();

@@ -12,18 +12,12 @@ use e2e::adc::tls::{client_config, key_print};
 use e2e::adc_user::AdcIdentity;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::program::stock;
-use e2e::{AdcUser, Group, GroupOptions};
+use e2e::{AdcUser, Group, Setup, Site};
 use operator_api::admin::hub::HubEvents;
-use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
 
 pub(crate) fn start(options: Value) -> Group {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        adc_options: Some(options),
-        ..GroupOptions::default()
-    })
-    .unwrap()
+    Setup::adc().options(options).local().unwrap()
 }
 
 fn token(group: &Group) -> String {
@@ -49,16 +43,28 @@ pub(crate) fn log_in(port: u16, who: &AdcIdentity) -> AdcUser {
     eventually("a login", DEADLINE, || AdcUser::log_in(port, who)).unwrap()
 }
 
+/// Logs a guest in, which must succeed at the first attempt.
+#[track_caller]
+pub(crate) fn join(port: u16, nick: &str) -> AdcUser {
+    AdcUser::log_in(port, &AdcIdentity::new(nick)).unwrap()
+}
+
+/// Registers a user from the command line.
+pub(crate) fn register(group: &Group, nick: &str, class: &str) {
+    let put = group.admin_command(&["adc", "account", "put", nick, class]);
+    e2e::process::run(put.unwrap(), Some("secret\n")).unwrap();
+}
+
 pub(crate) fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
-    order(
-        group,
-        &json!({"order": "putAccount", "nick": nick, "class": class, "password": "secret"}),
-    );
+    register(group, nick, class);
     log_in(port, &AdcIdentity::new(nick).with_password("secret"))
 }
 
-pub(crate) fn refusal(port: u16, who: &AdcIdentity) -> String {
-    format!("{:#}", AdcUser::log_in(port, who).unwrap_err())
+/// Checks that the hub refuses a login with a line that contains `part`.
+#[track_caller]
+pub(crate) fn is_refused(port: u16, who: &AdcIdentity, part: &str) {
+    let refusal = format!("{:#}", AdcUser::log_in(port, who).unwrap_err());
+    assert!(refusal.contains(part), "{refusal}");
 }
 
 /// Waits for a line that contains the text, and returns it with plain spaces.
@@ -74,6 +80,15 @@ pub(crate) fn ask(user: &mut AdcUser, command: &str, response: &str) -> String {
 
 pub(crate) fn has_seen(user: &AdcUser, text: &str) -> bool {
     user.seen.iter().any(|line| line.contains(text))
+}
+
+/// Waits until the change of the options that sets this message of the day is in force.
+fn await_motd(user: &mut AdcUser, text: &str) {
+    eventually("the change is in force", DEADLINE, || {
+        ensure!(ask(user, "+motd", "IMSG") == format!("IMSG {text}"));
+        Ok(())
+    })
+    .unwrap();
 }
 
 /// The keyprint of the certificate that a member presents.
@@ -105,7 +120,7 @@ fn operators_find_and_hold_users_and_talk_among_themselves() {
     let seen = ask(&mut op, "+seen 127.0.0.7", "pest:");
     assert!(seen.contains(&first.cid) && seen.ends_with("left"), "{seen}");
     ask(&mut ann, "+seen pest", "You may not do this");
-    assert!(group.succeed(&["adc", "logins"]).unwrap().contains(&first.cid));
+    assert!(group.cli("adc logins").unwrap().contains(&first.cid));
     let log = fs::read_to_string(group.member_dir("adc-2").join("log")).unwrap();
     assert!(log.contains(&first.cid), "{log}");
 
@@ -137,15 +152,14 @@ fn operators_find_and_hold_users_and_talk_among_themselves() {
     hears(&mut op, "banned address 192.0.2.100/32");
     ask(&mut op, "+bans", "101: address 192.0.2.100/32");
     hears(&mut op, "There are 1 more bans");
-    assert!(refusal(ports[0], &AdcIdentity::new(&format!("sid:{}", ann.sid))).contains("ISTA 221"));
+    let impostor = AdcIdentity::new(&format!("sid:{}", ann.sid));
+    is_refused(ports[0], &impostor, "ISTA 221");
 }
 
 #[test]
 fn an_owner_changes_options_and_rights_from_the_chat_of_a_follower() {
     let group = start(json!({"natNetworks": ["127.0.0.9/32"], "natAddress": "203.0.113.1"}));
-    let leader = group.leader().unwrap().name;
-    let is_follower = |status: &Option<operator_api::MemberStatus>| status.as_ref().unwrap().name != leader;
-    let port = group.adc_member_ports()[group.statuses().iter().position(is_follower).unwrap()];
+    let port = group.adc_member_ports()[group.await_leader().unwrap() % 3];
     let mut boss = registered(&group, port, "boss", "owner");
     let mut member = registered(&group, port, "member", "registered");
     let mut guest = log_in(port, &AdcIdentity::new("guest").at(9));
@@ -168,17 +182,8 @@ fn an_owner_changes_options_and_rights_from_the_chat_of_a_follower() {
     ask(&mut boss, "+set tlsClassMin operator", "Changed");
     ask(&mut boss, "+set motd 42", "Changed");
     ask(&mut boss, "+set motd", "motd: \"42\"");
-    eventually("the last change is in force", DEADLINE, || {
-        ensure!(ask(&mut boss, "+motd", "IMSG") == "IMSG 42");
-        Ok(())
-    })
-    .unwrap();
-    assert!(
-        group
-            .succeed(&["config", "history"])
-            .unwrap()
-            .contains("+set by boss")
-    );
+    await_motd(&mut boss, "42");
+    group.cli_says("config history", 0, "+set by boss").unwrap();
 
     let (from, to) = (guest.sid.clone(), member.sid.clone());
     for (line, refused) in [
@@ -206,7 +211,7 @@ fn an_owner_changes_options_and_rights_from_the_chat_of_a_follower() {
     hears(&mut member, "1412 upload");
     assert!(!has_seen(&member, "denied"), "{:?}", member.seen);
     ask(&mut member, "my CASINO", "a word that this hub forbids");
-    assert!(refusal(port, &AdcIdentity::new("Admin2")).contains("ISTA 221"));
+    is_refused(port, &AdcIdentity::new("Admin2"), "ISTA 221");
     redirects_the_owner_to_tls(&group, port);
 }
 
@@ -224,7 +229,7 @@ fn redirects_the_owner_to_tls(group: &Group, port: u16) {
             .into_iter()
             .all(|port| keyprint_at(port) == keyprint)
     );
-    assert!(group.succeed(&["status"]).unwrap().contains(&keyprint));
+    assert!(group.cli("status").unwrap().contains(&keyprint));
 }
 
 #[test]
@@ -258,33 +263,16 @@ fn the_rules_hold_for_statuses_descriptions_disguises_and_passwords() {
     let mut disguised = log_in(ports[2], &AdcIdentity::new("e\u{200b}ve"));
     ask(&mut op, "+ban eve 1h", "check its spelling");
     hears(&mut disguised, "Please log in again");
-    assert!(refusal(ports[2], &AdcIdentity::new("Ev\u{200c}e")).contains("ISTA 221"));
+    is_refused(ports[2], &AdcIdentity::new("Ev\u{200c}e"), "ISTA 221");
 
     let mut guest = log_in(ports[2], &AdcIdentity::new("guest"));
     ask(&mut guest, "+regme first", "you are registered");
-    let options = group.scratch().join("tls.json");
-    fs::write(
-        &options,
-        r#"{"service": {"kind": "adc", "tlsClassMin": "registered", "motd": "TLS only"}}"#,
-    )
-    .unwrap();
-    group
-        .succeed(&["config", "apply", "--yes", &options.display().to_string()])
-        .unwrap();
-    eventually("the change is in force", DEADLINE, || {
-        ensure!(ask(&mut guest, "+motd", "IMSG") == "IMSG TLS only");
-        Ok(())
-    })
-    .unwrap();
+    let options = json!({"service": {"kind": "adc", "tlsClassMin": "registered", "motd": "TLS only"}});
+    group.cli_with_file("config apply --yes", &options).unwrap();
+    await_motd(&mut guest, "TLS only");
     ask(&mut guest, "+regme second", "only over TLS");
-    assert_eq!(
-        group
-            .succeed(&["adc", "audit"])
-            .unwrap()
-            .matches("registered guest")
-            .count(),
-        1
-    );
+    let audit = group.cli("adc audit").unwrap();
+    assert_eq!(audit.matches("registered guest").count(), 1);
 }
 
 #[test]
@@ -297,9 +285,7 @@ fn a_renamed_account_keeps_its_class_and_password() {
     ask(&mut boss, "+rename ann Anna", "renamed the account ann to Anna");
     hears(&mut ann, "Your account is called Anna now");
     hears(&mut ann, "Please log in again");
-    group
-        .succeed(&["adc", "account", "rename", "anna", "Anne"])
-        .unwrap();
+    group.cli("adc account rename anna Anne").unwrap();
     let anne = log_in(port, &AdcIdentity::new("Anne").with_password("secret"));
     assert!(anne.users[&anne.sid].contains(" CT4"));
     let former = log_in(port, &AdcIdentity::new("ann"));
@@ -334,7 +320,7 @@ fn the_users_file_undoes_neither_a_new_password_nor_a_dismissal() {
         let mut user = log_in(port, &AdcIdentity::new(nick).with_password(password));
         ask(&mut user, "+passwd fresh", "you are registered");
     }
-    group.succeed(&["adc", "account", "rm", "bob"]).unwrap();
+    group.cli("adc account rm bob").unwrap();
     write(&[
         ("ann", "leaked", "registered"),
         ("bob", "b", "operator"),
@@ -342,15 +328,10 @@ fn the_users_file_undoes_neither_a_new_password_nor_a_dismissal() {
     ]);
     // A new leader reads the file at once.
     group.transfer().unwrap();
-    let accounts = eventually("the file is followed", DEADLINE, || {
-        let accounts = group.succeed(&["adc", "account", "ls"])?;
-        ensure!(accounts.contains("dee"));
-        Ok(accounts)
-    })
-    .unwrap();
+    let accounts = group.await_cli("adc account ls", 0, "dee").unwrap();
     assert!(!accounts.contains("operator"), "{accounts}");
     log_in(port, &AdcIdentity::new("ann").with_password("fresh"));
-    assert!(group.succeed(&["adc", "audit"]).unwrap().lines().count() < 10);
+    assert!(group.cli("adc audit").unwrap().lines().count() < 10);
 }
 
 #[test]
@@ -391,11 +372,8 @@ fn a_bot_continues_its_events_at_the_next_leader() {
 pub(crate) fn run(directory: &Path, package: &str, line: &str) -> Vec<u8> {
     let (program, arguments) = line.split_once(' ').unwrap();
     let mut command = Command::new(stock(program, package).unwrap());
-    let output = command
-        .args(arguments.split(' '))
-        .current_dir(directory)
-        .output()
-        .unwrap();
+    command.args(arguments.split(' ')).current_dir(directory);
+    let output = command.output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     output.stdout
 }
@@ -412,7 +390,7 @@ fn a_hub_moves_in_with_its_users_bans_and_old_certificate() {
     openssl("x509 -req -in request.pem -days 30 -signkey key.pem -out cert.pem");
     let group = start(json!({"tls": {"certFile": path("cert.pem"), "keyFile": path("key.pem")}}));
     let keyprint = key_print(&openssl("x509 -in cert.pem -outform DER"));
-    assert!(group.succeed(&["status"]).unwrap().contains(&keyprint));
+    assert!(group.cli("status").unwrap().contains(&keyprint));
 
     for line in [
         "create",
@@ -457,7 +435,7 @@ fn a_hub_moves_in_with_its_users_bans_and_old_certificate() {
     assert!(boss.users[&boss.sid].contains(" CT16"));
     log_in(port, &AdcIdentity::new("taken").with_password("secret"));
     for banned in [AdcIdentity::new("Pest"), AdcIdentity::new("neighbour").at(8)] {
-        assert!(refusal(port, &banned).contains("ISTA 231"));
+        is_refused(port, &banned, "ISTA 231");
     }
 }
 
@@ -476,11 +454,7 @@ fn plain_login_that_began_before_the_tls_rule_is_sent_to_tls() {
     let challenge = hears(&mut ann, "IGPA ");
     ask(&mut boss, "+set tlsClassMin registered", "Changed");
     ask(&mut boss, "+set motd 42", "Changed");
-    eventually("the last change is in force", DEADLINE, || {
-        ensure!(ask(&mut boss, "+motd", "IMSG") == "IMSG 42");
-        Ok(())
-    })
-    .unwrap();
+    await_motd(&mut boss, "42");
     ann.answer_challenge(&challenge, "secret").unwrap();
     let refusal = ann.wait_until_in().unwrap_err().to_string();
     assert!(refusal.contains("ISTA 262"), "{refusal}");

@@ -8,23 +8,25 @@ use e2e::adc::{Eiskalt, Ncdc};
 use e2e::adc_user::AdcIdentity;
 use e2e::clock::{self, DEADLINE};
 use e2e::machines::{MachineFault, Machines, address};
-use e2e::namespace::isolated;
 use e2e::program::{guide_blocks, stock};
-use e2e::{AdcUser, eventually};
-use operator_api::ServiceKind;
+use e2e::{AdcUser, Setup, Site, eventually};
+
+use crate::adc_virtual_ip::{log_in, tracks_connections};
 
 const ALL: [usize; 3] = [1, 2, 3];
 const HUB: &str = "10.0.0.100:1511";
 
-fn start(place: &std::path::Path) -> anyhow::Result<Machines> {
-    let mut machines = Machines::connect(3, place)?.running(ServiceKind::Adc);
+/// Runs a test on three machines that have the guide's configuration file.
+fn on_the_guides_hub(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let fields = serde_json::from_str(&guide_blocks("public-hub", "json")?[0])?;
-    for number in ALL {
-        machines.configure(number, &fields)?;
-        machines.start_configured(number)?;
-    }
-    machines.leader(&ALL, 3)?;
-    Ok(machines)
+    Setup::adc().on_idle_machines(|machines| {
+        for number in ALL {
+            machines.configure(number, &fields)?;
+            machines.start_configured(number)?;
+        }
+        machines.await_whole()?;
+        test(machines)
+    })
 }
 
 /// Runs the guide's `quorate-agent` commands on the first machine, and returns their output.
@@ -51,12 +53,10 @@ fn run_commands(machines: &Machines) -> anyhow::Result<String> {
 }
 
 #[test]
-fn the_guide_leads_to_a_public_hub() {
-    isolated("adc_public_hub::the_guide_leads_to_a_public_hub", || {
-        let place = tempfile::tempdir()?;
-        let machines = start(place.path())?;
+fn the_guide_leads_to_a_public_hub() -> anyhow::Result<()> {
+    on_the_guides_hub(|machines| {
         let keyprint = eventually("the status names the keyprint", DEADLINE, || {
-            let printed = run_commands(&machines)?;
+            let printed = run_commands(machines)?;
             let keyprint = printed
                 .split_whitespace()
                 .find(|word| word.starts_with("SHA256/"));
@@ -76,22 +76,18 @@ fn the_guide_leads_to_a_public_hub() {
         }
         eventually("a guest is greeted", DEADLINE, || {
             let mut guest = AdcUser::log_in_at(HUB.parse()?, &AdcIdentity::new("guest"))?;
-            guest.expect("the topic", |line| line.starts_with("IMSG Topic"))?;
+            guest.expect_prefix("IMSG Topic")?;
             ensure!(guest.seen.iter().any(|line| line.starts_with("IMSG Welcome")));
             Ok(())
         })
     })
-    .unwrap();
 }
 
 /// The local end of the program's connection to the virtual IP.
 fn connection_of(program: &str) -> anyhow::Result<Option<String>> {
     let mut ss = Command::new(stock("ss", "iproute2")?);
-    let sockets = String::from_utf8(
-        ss.args(["-Htnp", "state", "established", "dst", HUB])
-            .output()?
-            .stdout,
-    )?;
+    ss.args(["-Htnp", "state", "established", "dst", HUB]);
+    let sockets = e2e::process::run(ss, None)?;
     let socket = sockets.lines().find(|line| line.contains(program));
     Ok(socket
         .and_then(|line| line.split_whitespace().nth(2))
@@ -99,11 +95,8 @@ fn connection_of(program: &str) -> anyhow::Result<Option<String>> {
 }
 
 #[test]
-fn real_clients_return_after_a_power_cut_a_transfer_and_a_stop() {
-    let name = "adc_public_hub::real_clients_return_after_a_power_cut_a_transfer_and_a_stop";
-    isolated(name, || {
-        let place = tempfile::tempdir()?;
-        let mut machines = start(place.path())?;
+fn real_clients_return_after_a_power_cut_a_transfer_and_a_stop() -> anyhow::Result<()> {
+    on_the_guides_hub(|machines| {
         let (ncdc, eiskalt) = (
             Ncdc::start_at("ncdc", false, Ipv4Addr::UNSPECIFIED)?,
             Eiskalt::start_at("eiskalt", Ipv4Addr::UNSPECIFIED)?,
@@ -116,20 +109,17 @@ fn real_clients_return_after_a_power_cut_a_transfer_and_a_stop() {
         ncdc.hears("NIeiskalt")?;
         // The power cut comes first: later, the members' gauges also count connections that are closed.
         for fault in ["cut", "transfer", "stop"] {
-            let leader = machines.leader(&ALL, 3)?;
-            let survivor = format!("{}:1511", address(leader % 3 + 1)).parse()?;
-            let mut writer = eventually("a login", DEADLINE, || {
-                AdcUser::log_in_at(survivor, &AdcIdentity::new(fault))
-            })?;
+            let leader = machines.await_whole()?;
+            let mut writer = log_in(&address(leader % 3 + 1), fault)?;
             let before = [connection_of("ncdc")?, connection_of("eiskalt")?];
             ensure!(before.iter().all(Option::is_some), "{before:?}");
             if fault == "cut" {
                 let mut others = ALL.into_iter().filter(|number| *number != leader);
-                others.try_for_each(|number| crate::adc_virtual_ip::tracks_connections(number, 2))?;
+                others.try_for_each(|number| tracks_connections(machines, number, 2))?;
             }
             let began = clock::now();
             match fault {
-                "transfer" => drop(machines.run(leader, &["members", "transfer", "--service", "adc"])?),
+                "transfer" => drop(machines.at(leader).cli("members transfer --service adc")?),
                 "stop" => machines.lose(leader, MachineFault::Drained)?,
                 _ => machines
                     .lose(leader, MachineFault::CutOff)
@@ -164,5 +154,4 @@ fn real_clients_return_after_a_power_cut_a_transfer_and_a_stop() {
         }
         Ok(())
     })
-    .unwrap();
 }

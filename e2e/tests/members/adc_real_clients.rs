@@ -1,6 +1,5 @@
 //! ncdc, eiskaltdcpp-daemon and an AirDC++-like client use one hub, each through a different member, while members are
 //! killed, replaced and drained.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,44 +13,22 @@ use e2e::adc_user::AdcIdentity;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::group::pid;
 use e2e::process::signal;
-use e2e::{Group, GroupOptions};
-use operator_api::MemberStatus;
-use operator_api::config::ServiceKind;
+use e2e::{Group, Site};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// A group of three, and the address of each member's own port.
-fn hub(options: serde_json::Value) -> Group {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        adc_options: Some(options),
-        ..GroupOptions::default()
-    })
-    .unwrap()
-}
+use crate::adc_owner::start;
 
-/// ncdc on the member number `ncdc`, eiskaltdcpp-daemon on the next one, our own client on the one after.
-fn spread(group: &Group, ncdc: usize) -> HubAddresses {
+/// Our own client on the member number `air`, ncdc on the next one, and eiskaltdcpp-daemon on the one after.
+fn spread(group: &Group, air: usize) -> HubAddresses {
     let ports = group.adc_member_ports();
-    let url = |index: usize| format!("adc://127.0.0.1:{}", ports[index % ports.len()]);
+    let url = |member: usize| format!("adc://127.0.0.1:{}", ports[(member - 1) % ports.len()]);
     HubAddresses {
-        ncdc: url(ncdc),
-        eiskalt: url(ncdc + 1),
-        air: url(ncdc + 2),
+        ncdc: url(air + 1),
+        eiskalt: url(air + 2),
+        air: url(air),
         ncdc_is_active: true,
     }
-}
-
-/// The number of a member: the index of its ports.
-fn index(group: &Group, member: &MemberStatus) -> usize {
-    let is_it = |status: &Option<MemberStatus>| status.as_ref().is_some_and(|one| one.name == member.name);
-    group.statuses().iter().position(is_it).unwrap()
-}
-
-/// Any follower.
-fn follower(group: &Group, leader: &MemberStatus) -> MemberStatus {
-    let other = |status: &MemberStatus| status.name != leader.name;
-    group.statuses().into_iter().flatten().find(other).unwrap()
 }
 
 /// The same scenario passes on uhub, which shows that it demands nothing specific to Quorate.
@@ -64,8 +41,8 @@ fn clients_meet_on_uhub() {
 
 #[test]
 fn clients_meet_on_three_members() {
-    let group = hub(json!({}));
-    let mut meeting = Meeting::start(spread(&group, 0)).unwrap();
+    let group = start(json!({}));
+    let mut meeting = Meeting::start(spread(&group, 3)).unwrap();
     meeting.everything().unwrap();
 }
 
@@ -77,8 +54,8 @@ fn clients_meet_over_tls_and_check_the_key_print() {
     let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
     fs::write(&cert, made.cert.pem()).unwrap();
     fs::write(&key, made.signing_key.serialize_pem()).unwrap();
-    let group = hub(json!({"tls": {"certFile": cert, "keyFile": key}}));
-    let places = spread(&group, 0);
+    let group = start(json!({"tls": {"certFile": cert, "keyFile": key}}));
+    let places = spread(&group, 3);
     let print = key_print(made.cert.der());
     let secure = |url: &str| format!("{}/?kp={print}", url.replace("adc://", "adcs://"));
     let meet = || {
@@ -102,10 +79,10 @@ fn clients_meet_over_tls_and_check_the_key_print() {
 /// The two clients on other members notice nothing. The third one comes back by itself.
 #[test]
 fn clients_continue_when_the_leader_is_killed() {
-    let group = hub(json!({}));
+    let group = start(json!({}));
     let leader = group.leader().unwrap();
     // Our own client is the one on the leader.
-    let mut meeting = Meeting::start(spread(&group, index(&group, &leader) + 1)).unwrap();
+    let mut meeting = Meeting::start(spread(&group, group.await_leader().unwrap())).unwrap();
     meeting.everything().unwrap();
     let sids = meeting.sids();
     let killed = group.kill_leader().unwrap();
@@ -120,12 +97,12 @@ fn clients_continue_when_the_leader_is_killed() {
 
 #[test]
 fn clients_continue_when_a_follower_is_killed() {
-    let group = hub(json!({}));
-    let follower = follower(&group, &group.leader().unwrap());
-    let mut meeting = Meeting::start(spread(&group, index(&group, &follower) + 1)).unwrap();
+    let group = start(json!({}));
+    let follower = group.await_leader().unwrap() % 3 + 1;
+    let mut meeting = Meeting::start(spread(&group, follower)).unwrap();
     meeting.talk().unwrap();
     let sids = meeting.sids();
-    group.kill(&follower).unwrap();
+    group.kill(&group.member_status(follower).unwrap()).unwrap();
     meeting.talk_without_air().unwrap();
     meeting.air.logged_in(2).unwrap();
     meeting.all_here().unwrap();
@@ -137,8 +114,8 @@ fn clients_continue_when_a_follower_is_killed() {
 /// No client loses its connection.
 #[test]
 fn clients_do_not_notice_a_transfer_of_leadership() {
-    let group = hub(json!({}));
-    let mut meeting = Meeting::start(spread(&group, 0)).unwrap();
+    let group = start(json!({}));
+    let mut meeting = Meeting::start(spread(&group, 3)).unwrap();
     meeting.talk().unwrap();
     let sids = meeting.sids();
     group.transfer().unwrap();
@@ -151,9 +128,9 @@ fn clients_do_not_notice_a_transfer_of_leadership() {
 /// On SIGTERM a member tells its users to come back, and they do so at once.
 #[test]
 fn client_of_a_drained_member_is_told_when_to_come_back() {
-    let group = hub(json!({}));
+    let group = start(json!({}));
     let leader = group.leader().unwrap();
-    let mut meeting = Meeting::start(spread(&group, index(&group, &leader) + 1)).unwrap();
+    let mut meeting = Meeting::start(spread(&group, group.await_leader().unwrap())).unwrap();
     meeting.talk().unwrap();
     let sids = meeting.sids();
     signal(pid(&leader).unwrap(), Signal::TERM).unwrap();
@@ -176,7 +153,7 @@ fn client_of_a_drained_member_is_told_when_to_come_back() {
 #[test]
 fn clients_that_request_compression_get_it_and_see_all_users() {
     const USERS: usize = 600;
-    let group = hub(json!({"connectionsPerAddressMax": 0}));
+    let group = start(json!({"connectionsPerAddressMax": 0}));
     let port = group.adc_member_ports()[0];
     let mut swarm = Swarm::new(vec![port], USERS).unwrap();
     swarm.log_in_all(100, DEADLINE).unwrap();

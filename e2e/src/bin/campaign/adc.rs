@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use e2e::Setup;
 use e2e::adc::churn::{self, Churn};
 use e2e::adc::swarm::raise_limit_of_files;
 use e2e::adc::unlimited;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
 
 /// Makes users join and leave a hub, and checks that the members agree on the user list and leak no state.
 #[derive(Args)]
@@ -29,12 +28,8 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     // The members inherit the limit, so it is raised before they start.
     raise_limit_of_files(arguments.users)?;
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        // Disable the flood limits, because a random user may chat more than a person would.
-        adc_options: Some(unlimited(0)),
-        ..GroupOptions::default()
-    })?;
+    // Disable the flood limits, because a random user may chat more than a person would.
+    let group = Setup::adc().options(unlimited(0)).local()?;
     let churn = Churn {
         users: arguments.users,
         lasts: Duration::from_secs(arguments.seconds),
