@@ -12,9 +12,10 @@ use crate::data::MIB;
 use crate::firmware::{BOOT_WITHIN, Firmware, Machine, Switch};
 use crate::machines::Machines;
 use crate::namespace::run;
+use crate::{Setup, Site as _};
 
 /// The group's virtual IP.
-pub const VIRTUAL_IP: &str = "10.0.0.100";
+pub const VIRTUAL_IP: &str = Setup::VIRTUAL_IP;
 /// The MAC address of a QEMU machine's first network card, unless it is given another.
 pub const MAC: &str = "52:54:00:12:34:56";
 const MEMBERS: [usize; 3] = [1, 2, 3];
@@ -42,10 +43,9 @@ impl BootSite {
     /// Starts a group of three with a virtual IP, and these options of the service.
     pub fn with_group(service: &serde_json::Value) -> anyhow::Result<Self> {
         let mut site = Self::connect(MEMBERS.len())?;
-        let seeds = MEMBERS.map(crate::machines::address);
-        let fields = json!({"seeds": seeds, "addresses": [format!("{VIRTUAL_IP}/24")], "service": service});
+        let setup = Setup::tftp().virtual_ip().options(service.clone());
         for number in MEMBERS {
-            site.servers.configure(number, &fields)?;
+            site.servers.configure(number, &setup.file(number))?;
             site.servers.start_configured(number)?;
         }
         site.leader()?;
@@ -89,11 +89,16 @@ impl BootSite {
         self.switch.power_on(firmware, hardware, self.place.path())
     }
 
+    /// Slows down the link of the machine that is powered on, so that the kernel's download lasts seconds.
+    pub fn slow_down_guest(&self) -> anyhow::Result<()> {
+        let slow = "qdisc add dev guest root tbf rate 40mbit burst 64k latency 100ms";
+        run("tc", &Vec::from_iter(slow.split(' ')))
+    }
+
     /// The requests of the machine with `mac`, as the member on a server knows them.
     pub fn requests(&self, server: usize, mac: &str) -> anyhow::Result<Vec<DeviceRequest>> {
-        let json = self
-            .servers
-            .run(server, &["devices", mac, "--json", "--admin", "127.0.0.1:9401"])?;
+        let line = format!("devices {mac} --json --admin 127.0.0.1:9401");
+        let json = self.servers.at(server).cli(&line)?;
         let Devices { mut devices, .. } = serde_json::from_str(&json)?;
         ensure!(devices.len() == 1, "{devices:?}");
         Ok(devices.remove(0).requests)
@@ -132,9 +137,7 @@ impl BootSite {
         )?;
         let leader = site.leader()?;
         let mut machine = site.power_on(firmware, &[])?;
-        // Slow the link down, so that the kernel's download lasts seconds.
-        let slow = "qdisc add dev guest root tbf rate 40mbit burst 64k latency 100ms";
-        run("tc", &Vec::from_iter(slow.split(' ')))?;
+        site.slow_down_guest()?;
         site.has_request(leader % 3 + 1, "", "answered")?;
         site.servers.start_configured(leader)?;
 

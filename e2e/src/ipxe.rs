@@ -1,34 +1,16 @@
 //! The requests of a machine's iPXE during a one-time boot, over HTTP, one step at a time.
 
-use std::process::Command;
+use anyhow::bail;
 
-use anyhow::{Context, bail};
+use crate::curl;
 
 /// How long a request may take, in seconds. iPXE's scripts wait as long.
 const TIMEOUT_SECONDS: &str = "5";
 
 /// Requests `quorate-boot/NAME` from `server`, which is `HOST:PORT`. Returns the status and the body.
 pub fn request(server: &str, name: &str, options: &[&str]) -> anyhow::Result<(u16, String)> {
-    let mut curl = Command::new("curl");
-    curl.args([
-        "-sS",
-        "--noproxy",
-        "*",
-        "-m",
-        TIMEOUT_SECONDS,
-        "-w",
-        "%{http_code}",
-    ]);
-    let output = curl
-        .args(options)
-        .arg(format!("http://{server}/quorate-boot/{name}"))
-        .output();
-    let output = output.context("running curl")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    match text.split_at_checked(text.len().saturating_sub(3)) {
-        Some((body, status)) if output.status.success() => Ok((status.parse()?, body.to_owned())),
-        _ => bail!("{}", String::from_utf8_lossy(&output.stderr)),
-    }
+    let request = curl(format!("http://{server}/quorate-boot/{name}"));
+    request.args(["-m", TIMEOUT_SECONDS]).args(options).response()
 }
 
 /// The URL with which one boot confirms its one-time assignment, below `quorate-boot/`.

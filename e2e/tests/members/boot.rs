@@ -2,9 +2,10 @@
 
 use anyhow::ensure;
 use e2e::boot_site::{BootSite, MAC};
-use e2e::clock::{DEADLINE, eventually};
 use e2e::firmware::Firmware;
-use e2e::namespace::isolated;
+use e2e::namespace::isolate;
+use e2e::{Site, curl};
+use serde_json::json;
 
 const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
 const OTHER_MAC: &str = "52:54:00:00:00:02";
@@ -21,20 +22,12 @@ fn serve(site: &mut BootSite, more: &[&str]) -> anyhow::Result<()> {
         "console=ttyS0 quiet one=command",
     ];
     site.servers.start(1, &[&words, more].concat())?;
-    says(site, "ready: start the machines")
-}
-
-fn says(site: &BootSite, text: &str) -> anyhow::Result<()> {
-    eventually(text, DEADLINE, || {
-        let output = site.servers.agent(1)?.output();
-        ensure!(output.contains(text), "{output}");
-        Ok(())
-    })
+    site.servers.await_log(1, "ready: start the machines")
 }
 
 #[test]
-fn one_command_boots_the_named_machines_and_no_other() {
-    isolated("boot::one_command_boots_the_named_machines_and_no_other", || {
+fn one_command_boots_the_named_machines_and_no_other() -> anyhow::Result<()> {
+    isolate(|| {
         let mut site = BootSite::connect(1)?;
         serve(&mut site, &["--device", MAC, "--device", UUID])?;
         let card = format!("virtio-net-pci.mac={OTHER_MAC}");
@@ -45,7 +38,8 @@ fn one_command_boots_the_named_machines_and_no_other() {
             requests.iter().all(|request| request.end == "unknown"),
             "{requests:?}"
         );
-        says(&site, "no profile is assigned to the device")?;
+        site.servers
+            .await_log(1, "no profile is assigned to the device")?;
         drop(other);
         for (firmware, hardware) in [
             (Firmware::Ipxe, &[][..]),
@@ -56,58 +50,40 @@ fn one_command_boots_the_named_machines_and_no_other() {
         }
         site.has_request(1, "UEFI HTTP", "answered")
     })
-    .unwrap();
 }
 
 #[test]
-fn a_machine_boots_once_through_two_failovers() {
-    isolated("boot::a_machine_boots_once_through_two_failovers", || {
-        BootSite::boot_through_two_failovers(Firmware::Ipxe)
-    })
-    .unwrap();
+fn a_machine_boots_once_through_two_failovers() -> anyhow::Result<()> {
+    isolate(|| BootSite::boot_through_two_failovers(Firmware::Ipxe))
 }
 
 /// The group has no HTTP port, so iPXE loads everything over TFTP.
 #[test]
-fn a_script_profile_boots_a_machine_that_is_named_by_its_serial_number() {
-    isolated(
-        "boot::a_script_profile_boots_a_machine_that_is_named_by_its_serial_number",
-        || {
-            let site =
-                BootSite::with_group(&serde_json::json!({"kind": "tftp", "proxyDhcp": {"answerAll": true}}))?;
-            let script = site.scratch().join("menu.ipxe");
-            std::fs::write(
-                &script,
-                "\u{feff}#!ipxe\r\necho the script of ${serial} runs\r\nshell\r\n",
-            )?;
-            let script = script.display().to_string();
-            site.servers.run(
-                1,
-                &["boot", "--script", &script, "--device", "serial:CZ 1/2", "--once"],
-            )?;
-            let machine = site.power_on(Firmware::Ipxe, &["-smbios", "type=1,serial=CZ 1/2"])?;
-            machine.says("the script of CZ 1/2 runs")?;
-            let listed = site.servers.run(3, &["profiles", "ls"])?;
-            ensure!(listed.contains("serial:CZ 1/2  local"), "{listed}");
-            Ok(())
-        },
-    )
-    .unwrap();
+fn a_script_profile_boots_a_machine_that_is_named_by_its_serial_number() -> anyhow::Result<()> {
+    isolate(|| {
+        let site = BootSite::with_group(&json!({"kind": "tftp", "proxyDhcp": {"answerAll": true}}))?;
+        let script = site.scratch().join("menu.ipxe");
+        std::fs::write(
+            &script,
+            "\u{feff}#!ipxe\r\necho the script of ${serial} runs\r\nshell\r\n",
+        )?;
+        let script = script.display().to_string();
+        site.servers.run(
+            1,
+            &["boot", "--script", &script, "--device", "serial:CZ 1/2", "--once"],
+        )?;
+        let machine = site.power_on(Firmware::Ipxe, &["-smbios", "type=1,serial=CZ 1/2"])?;
+        machine.says("the script of CZ 1/2 runs")?;
+        let third = site.servers.at(3);
+        third.cli_says("profiles ls", 0, "serial:CZ 1/2  local").map(drop)
+    })
 }
 
 #[test]
-fn profiles_are_stored_from_urls_replaced_and_removed() {
-    isolated("boot::profiles_are_stored_from_urls_replaced_and_removed", || {
-        let site =
-            BootSite::with_group(&serde_json::json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}))?;
-        let check = |words: &str, code: i32, text: &str| {
-            let outcome = site.servers.outcome(1, &Vec::from_iter(words.split(' ')))?;
-            ensure!(
-                outcome.0 == code && outcome.1.contains(text),
-                "{words}: {outcome:?}"
-            );
-            Ok(outcome.1)
-        };
+fn profiles_are_stored_from_urls_replaced_and_removed() -> anyhow::Result<()> {
+    isolate(|| {
+        let site = BootSite::with_group(&json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}))?;
+        let check = |line: &str, code, part: &str| site.servers.cli_says(line, code, part);
         site.servers.put(1, "first", b"1")?;
         site.servers.put(1, "second", b"2")?;
         let url = format!("http://10.0.0.{}", site.leader()?);
@@ -132,15 +108,11 @@ fn profiles_are_stored_from_urls_replaced_and_removed() {
         check(&format!("profiles unassign {MAC}"), 0, "")?;
         check("profiles rm p", 0, "")?;
         ensure!(!check("files ls", 0, "loaders/")?.contains("profiles/"));
-        let page = std::process::Command::new("curl")
-            .args(["-sS", "http://10.0.0.2:9401/"])
-            .output()?;
-        let page = String::from_utf8(page.stdout)?;
+        let page = curl("http://10.0.0.2:9401/").text()?;
         ensure!(
             page.contains("Names most often missed") && page.contains("absent"),
             "{page}"
         );
         Ok(())
     })
-    .unwrap();
 }

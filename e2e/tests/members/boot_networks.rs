@@ -5,9 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use e2e::Site;
 use e2e::boot_site::{BootSite, MAC, VIRTUAL_IP};
 use e2e::clock::{DEADLINE, eventually, now};
-use e2e::namespace::{ip, isolated};
+use e2e::namespace::{ip, isolate};
 use e2e::process::Process;
 use e2e::program::{stock, unpacked};
 use serde_json::json;
@@ -36,8 +37,7 @@ fn boot(site: &BootSite, more: &[&str]) -> anyhow::Result<String> {
 /// Waits until the server shows `text` among the requests of [`MAC`].
 fn devices_show(site: &BootSite, text: &str) -> anyhow::Result<()> {
     eventually(text, e2e::firmware::BOOT_WITHIN, || {
-        let shown = site.servers.run(1, &["devices", MAC])?;
-        ensure!(shown.contains(text), "{shown}");
+        site.servers.cli_says(&format!("devices {MAC}"), 0, text)?;
         Ok(())
     })
 }
@@ -95,13 +95,6 @@ impl Bios {
     }
 }
 
-fn prints(process: &Process, text: &str) -> anyhow::Result<()> {
-    eventually(text, DEADLINE, || {
-        ensure!(process.output().contains(text), "{}", process.output());
-        Ok(())
-    })
-}
-
 /// Starts dnsmasq on the first server, as a DHCP server with its default sockets and these further arguments.
 fn dnsmasq(site: &BootSite, more: &[&str]) -> anyhow::Result<Process> {
     let mut command = Command::new("ip");
@@ -113,7 +106,7 @@ fn dnsmasq(site: &BootSite, more: &[&str]) -> anyhow::Result<Process> {
         .args(["--dhcp-range=10.0.0.20,10.0.0.99", "--dhcp-boot=of-dnsmasq"])
         .args(more);
     let process = Process::start("dnsmasq", command, site.scratch().join("dnsmasq.output"))?;
-    prints(&process, "IP range")?;
+    process.await_output("IP range")?;
     Ok(process)
 }
 
@@ -138,9 +131,8 @@ fn site_without_dhcp() -> anyhow::Result<BootSite> {
 }
 
 #[test]
-fn a_group_offers_the_virtual_ip_of_each_network_and_reports_other_networks() {
-    let name = "boot_networks::a_group_offers_the_virtual_ip_of_each_network_and_reports_other_networks";
-    isolated(name, || {
+fn a_group_offers_the_virtual_ip_of_each_network_and_reports_other_networks() -> anyhow::Result<()> {
+    isolate(|| {
         let mut site = site_without_dhcp()?;
         site.servers.add_client_network()?;
         for words in [
@@ -163,45 +155,38 @@ fn a_group_offers_the_virtual_ip_of_each_network_and_reports_other_networks() {
         Bios::new("lan", MAC, Some("10.0.0.1"))?.ask()?;
         devices_show(&site, "the relay sent the request to 10.0.0.1")?;
 
-        site.servers
-            .run(1, &["profiles", "assign", "raspberry-pi", MAC])?;
+        site.servers.cli(&format!("profiles assign raspberry-pi {MAC}"))?;
         Bios::new("lan", MAC, None)?.is_offered(VIRTUAL_IP, "Raspberry Pi Boot")?;
-        site.servers.run(1, &["profiles", "assign", "local", MAC])?;
+        site.servers.cli(&format!("profiles assign local {MAC}"))?;
         Bios::new("lan", MAC, None)?.is_offered(VIRTUAL_IP, BIOS_LOADER)
     })
-    .unwrap();
 }
 
 #[test]
-fn one_command_and_dnsmasq_both_answer_whichever_starts_first() {
-    isolated(
-        "boot_networks::one_command_and_dnsmasq_both_answer_whichever_starts_first",
-        || {
-            let site = site_without_dhcp()?;
-            let both_answer = || {
-                [None, Some("10.0.0.1")].into_iter().try_for_each(|relayed_to| {
-                    let bios = Bios::new("lan", MAC, relayed_to)?;
-                    bios.is_offered("10.0.0.1", BIOS_LOADER)?;
-                    bios.is_offered("10.0.0.1", "of-dnsmasq")
-                })
-            };
-            let first = dnsmasq(&site, &[])?;
-            let server = one_command(&site, &[])?;
-            prints(&server, "ready: start the machines")?;
-            prints(&server, "http://10.0.0.1:69/")?;
-            both_answer()?;
-            drop(first);
-            let _second = dnsmasq(&site, &[])?;
-            both_answer()
-        },
-    )
-    .unwrap();
+fn one_command_and_dnsmasq_both_answer_whichever_starts_first() -> anyhow::Result<()> {
+    isolate(|| {
+        let site = site_without_dhcp()?;
+        let both_answer = || {
+            [None, Some("10.0.0.1")].into_iter().try_for_each(|relayed_to| {
+                let bios = Bios::new("lan", MAC, relayed_to)?;
+                bios.is_offered("10.0.0.1", BIOS_LOADER)?;
+                bios.is_offered("10.0.0.1", "of-dnsmasq")
+            })
+        };
+        let first = dnsmasq(&site, &[])?;
+        let server = one_command(&site, &[])?;
+        server.await_output("ready: start the machines")?;
+        server.await_output("http://10.0.0.1:69/")?;
+        both_answer()?;
+        drop(first);
+        let _second = dnsmasq(&site, &[])?;
+        both_answer()
+    })
 }
 
 #[test]
-fn one_command_without_raw_sockets_names_bind_interfaces_and_then_answers() {
-    let name = "boot_networks::one_command_without_raw_sockets_names_bind_interfaces_and_then_answers";
-    isolated(name, || {
+fn one_command_without_raw_sockets_names_bind_interfaces_and_then_answers() -> anyhow::Result<()> {
+    isolate(|| {
         let (site, unprivileged) = (
             site_without_dhcp()?,
             ["--bounding-set=-net_raw", "--inh-caps=-net_raw"],
@@ -217,54 +202,34 @@ fn one_command_without_raw_sockets_names_bind_interfaces_and_then_answers() {
         drop(exclusive);
         let _sharing = dnsmasq(&site, &["--bind-interfaces"])?;
         let server = one_command(&site, &unprivileged)?;
-        prints(&server, "ready: start the machines")?;
+        server.await_output("ready: start the machines")?;
         Bios::new("lan", MAC, None)?.is_offered("10.0.0.1", BIOS_LOADER)
     })
-    .unwrap();
 }
 
 #[test]
-fn a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configuration() {
-    let name =
-        "boot_networks::a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configuration";
-    isolated(name, || {
+fn a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configuration() -> anyhow::Result<()> {
+    isolate(|| {
         let mut site = site_without_dhcp()?;
         start_member(&mut site, &["10.0.0.100/24"])?;
         let (signed, kernel) = (unpacked("shim-signed")?, site.file("linux"));
-        let check = |more: &[&str], code, text: &str| {
-            let words = [&["boot", &kernel, "--device", MAC, "--loader", "shim"], more].concat();
-            let outcome = site.servers.outcome(1, &words)?;
-            ensure!(
-                outcome.0 == code && outcome.1.contains(text),
-                "{more:?}: {outcome:?}"
-            );
-            Ok(())
+        let check = |loaders: &str, code, part: &str| {
+            let line = format!("boot {kernel} --device {MAC} --loader shim --loaders {loaders}");
+            site.servers.cli_says(&line, code, part)
         };
         let (for_disks, loaders) = (site.file("grubx64.efi"), signed.display().to_string());
         std::fs::copy(
             signed.join("usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed"),
             &for_disks,
         )?;
-        check(&["--loaders", &site.file("")], 1, "no signed shim.efi was found")?;
-        check(
-            &["--loaders", &loaders, "--attach", &for_disks],
-            1,
-            "cannot use TFTP",
-        )?;
-        let own = site.scratch().join("own.cfg");
-        std::fs::write(&own, "the site's own menu")?;
-        site.servers
-            .run(1, &["files", "put", &own.display().to_string(), "grub/grub.cfg"])?;
+        check(&site.file(""), 1, "no signed shim.efi was found")?;
+        check(&format!("{loaders} --attach {for_disks}"), 1, "cannot use TFTP")?;
+        site.servers.put(1, "grub/grub.cfg", b"the site's own menu")?;
         for _ in 0..2 {
-            check(
-                &["--loaders", &loaders],
-                0,
-                "GRUB will run the group's grub/grub.cfg instead",
-            )?;
+            check(&loaders, 0, "GRUB will run the group's grub/grub.cfg instead")?;
         }
         Ok(())
     })
-    .unwrap();
 }
 
 /// The tests with emulated machines.
@@ -299,10 +264,9 @@ mod firmware {
     }
 
     #[test]
-    fn an_assignment_wins_over_the_dhcp_servers_file_and_local_skips_the_other_network_entries() {
-        let name = "boot_networks::firmware::\
-                    an_assignment_wins_over_the_dhcp_servers_file_and_local_skips_the_other_network_entries";
-        isolated(name, || {
+    fn an_assignment_wins_over_the_dhcp_servers_file_and_local_skips_the_other_network_entries()
+    -> anyhow::Result<()> {
+        isolate(|| {
             let mut site = site_with_group()?;
             site.configure_dhcp(&["dhcp-boot=another-loader,,10.0.0.100"])?;
             boot(
@@ -317,13 +281,11 @@ mod firmware {
             continues_with(&site, Firmware::Uefi, &["debian"], FROM_DISK)?;
             continues_with(&site, Firmware::Uefi, &["debian", "other"], NEXT_ENTRY)
         })
-        .unwrap();
     }
 
     #[test]
-    fn secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_the_disk() {
-        let name = "boot_networks::firmware::secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_the_disk";
-        isolated(name, || {
+    fn secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_the_disk() -> anyhow::Result<()> {
+        isolate(|| {
             let mut site = site_with_group()?;
             boot(&site, &[])?;
             let machine = site.power_on(Firmware::SecureBoot, &[])?;
@@ -369,13 +331,11 @@ mod firmware {
             let _machine = site.power_on(Firmware::SecureBoot, &hardware)?;
             devices_show(&site, "the firmware chooses")
         })
-        .unwrap();
     }
 
     #[test]
-    fn u_boot_ignores_the_offer_and_loads_ipxe_with_the_line_that_devices_shows() {
-        let name = "boot_networks::firmware::u_boot_ignores_the_offer_and_loads_ipxe_with_the_line_that_devices_shows";
-        isolated(name, || {
+    fn u_boot_ignores_the_offer_and_loads_ipxe_with_the_line_that_devices_shows() -> anyhow::Result<()> {
+        isolate(|| {
             let mut site = site_with_group()?;
             site.configure_dhcp(&["dhcp-boot=,,10.0.0.100"])?;
             boot(&site, &[])?;
@@ -386,6 +346,5 @@ mod firmware {
             site.configure_dhcp(&[line])?;
             site.power_on(Firmware::UBoot, &[])?.says("iPXE initialising")
         })
-        .unwrap();
     }
 }

@@ -3,16 +3,15 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::clock::{DEADLINE, eventually};
 use e2e::data::MIB;
 use e2e::firmware::{FIRST_MACHINE, Firmware, SERVER, Switch};
-use e2e::namespace::{ip, isolated, run};
+use e2e::namespace::{ip, isolate, run};
 use e2e::process::Process;
-use e2e::{Group, GroupOptions};
+use e2e::{Group, GroupOptions, curl};
 use serde_json::json;
 
 /// The longest stall that does not count as an interruption. An election plus one retransmission takes a third of it.
@@ -24,30 +23,20 @@ const RACK: &str = "r17";
 fn machines_that_vanish(group: &Group) -> anyhow::Result<()> {
     // Mount a private /run, because named network namespaces are files below it.
     run("mount", &["-t", "tmpfs", "names", "/run"])?;
-    ip("netns add others")?;
-    ip("link add port type veth peer name eth0 netns others")?;
+    // `Curl::on` runs in the namespace of this name.
+    ip("netns add m1")?;
+    ip("link add port type veth peer name eth0 netns m1")?;
     ip("link set port master switch up")?;
-    ip("-n others link set eth0 up")?;
+    ip("-n m1 link set eth0 up")?;
     let mut downloads = Vec::new();
     for host in [100, 101] {
         let address = format!("10.99.7.{host}");
-        ip(&format!("-n others addr add {address}/24 dev eth0"))?;
-        let (mut client, file) = (Command::new("ip"), group.scratch().join(&address));
-        client.args([
-            "netns",
-            "exec",
-            "others",
-            "curl",
-            "-sS",
-            "--interface",
-            &address,
-            "-o",
-        ]);
-        client.arg(&file).arg(format!("tftp://{SERVER}/large"));
-        downloads.push((
-            Process::start("a download", client, group.scratch().join("client"))?,
-            file,
-        ));
+        ip(&format!("-n m1 addr add {address}/24 dev eth0"))?;
+        let file = group.scratch().join(&address);
+        let request = curl(format!("tftp://{SERVER}/large")).args(["--interface", &address, "-o"]);
+        let client = request.args([&file]).on(1).command();
+        let download = Process::start("a download", client, group.scratch().join("client"))?;
+        downloads.push((download, file));
     }
     eventually("both have begun", DEADLINE, || {
         for (_, file) in &downloads {
@@ -84,11 +73,7 @@ fn serve(firmware: Firmware, place: &Path) -> anyhow::Result<Group> {
         listen: Some(format!("{SERVER}:69").parse()?),
         ..GroupOptions::default()
     })?;
-    eventually("the directory is imported", DEADLINE, || {
-        let said = group.supervisor()?.output();
-        ensure!(said.contains("files imported"), "{said}");
-        Ok(())
-    })?;
+    group.supervisor()?.await_output("files imported")?;
     Ok(group)
 }
 
@@ -108,8 +93,8 @@ fn boot(switch: &Switch, firmware: Firmware) -> anyhow::Result<Duration> {
     Ok(pause)
 }
 
-fn boots_through_a_fail_over(test: &str, firmware: Firmware) -> anyhow::Result<()> {
-    isolated(test, || {
+fn boots_through_a_fail_over(firmware: Firmware) -> anyhow::Result<()> {
+    isolate(|| {
         let place = tempfile::tempdir().context("creating a directory")?;
         let switch = Switch::start(place.path())?;
         let pause = boot(&switch, firmware)?;
@@ -119,34 +104,30 @@ fn boots_through_a_fail_over(test: &str, firmware: Firmware) -> anyhow::Result<(
 }
 
 #[test]
-fn ipxe_boots_through_a_fail_over() {
-    boots_through_a_fail_over("firmware::ipxe_boots_through_a_fail_over", Firmware::Ipxe).unwrap();
+fn ipxe_boots_through_a_fail_over() -> anyhow::Result<()> {
+    boots_through_a_fail_over(Firmware::Ipxe)
 }
 
 #[test]
-fn pxelinux_boots_through_a_fail_over() {
-    boots_through_a_fail_over("firmware::pxelinux_boots_through_a_fail_over", Firmware::Pxelinux).unwrap();
+fn pxelinux_boots_through_a_fail_over() -> anyhow::Result<()> {
+    boots_through_a_fail_over(Firmware::Pxelinux)
 }
 
 #[test]
-fn uefi_and_grub_boot_through_fail_overs() {
-    boots_through_a_fail_over("firmware::uefi_and_grub_boot_through_fail_overs", Firmware::Uefi).unwrap();
+fn uefi_and_grub_boot_through_fail_overs() -> anyhow::Result<()> {
+    boots_through_a_fail_over(Firmware::Uefi)
 }
 
 #[test]
-fn uefi_and_ipxe_boot_over_http_through_a_fail_over() {
-    isolated(
-        "firmware::uefi_and_ipxe_boot_over_http_through_a_fail_over",
-        || {
-            let place = tempfile::tempdir().context("creating a directory")?;
-            let switch = Switch::start(place.path())?;
-            let group = serve(Firmware::UefiHttp, place.path())?;
-            let root = place.path().join("root/site");
-            let mut machine = switch.boot(Firmware::UefiHttp, &root, place.path())?;
-            // UEFI's own client loads less than this, and would give up if its server died.
-            group.kill_http_server_after(4 * MIB as u64)?;
-            machine.runs_linux(&format!("rack={RACK}")).map(drop)
-        },
-    )
-    .unwrap();
+fn uefi_and_ipxe_boot_over_http_through_a_fail_over() -> anyhow::Result<()> {
+    isolate(|| {
+        let place = tempfile::tempdir().context("creating a directory")?;
+        let switch = Switch::start(place.path())?;
+        let group = serve(Firmware::UefiHttp, place.path())?;
+        let root = place.path().join("root/site");
+        let mut machine = switch.boot(Firmware::UefiHttp, &root, place.path())?;
+        // UEFI's own client loads less than this, and would give up if its server died.
+        group.kill_http_server_after(4 * MIB as u64)?;
+        machine.runs_linux(&format!("rack={RACK}")).map(drop)
+    })
 }

@@ -7,7 +7,6 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, UdpSocket};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -15,32 +14,21 @@ use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::disk::Disk;
 use e2e::group::{detail, pid};
-use e2e::machines::Machines;
-use e2e::namespace::isolated;
-use e2e::process::signal;
 use e2e::wire::{Packet, decode, request};
-use e2e::{Client, Group, GroupOptions, eventually};
-use operator_api::MemberStatus;
-use operator_api::config::ServiceKind;
-use rustix::process::Signal;
+use e2e::{Client, Group, Setup, Site, curl, eventually};
 
 /// How long a stock client may take for a file of some mebibytes.
 const WITHIN: Duration = Duration::from_secs(90);
 
 /// A group of three, each member on a disk of its own. The disks come second, so that tests drop them first.
 fn group_on_disks() -> (Group, Vec<Disk>) {
-    let mut group = Group::prepare(GroupOptions::default()).unwrap();
+    let mut group = Group::prepare(Setup::tftp().group_options()).unwrap();
     let disks = (0..3)
         .map(|number| Disk::small(&group.member_dir(&format!("tftp-{number}"))))
         .collect::<anyhow::Result<_>>()
         .unwrap();
     group.launch().unwrap();
     (group, disks)
-}
-
-fn disk_of<'a>(disks: &'a [Disk], member: &MemberStatus) -> &'a Disk {
-    let found = disks.iter().find(|disk| disk.is_of(&member.name));
-    found.expect("each member has a disk")
 }
 
 fn pids(group: &Group) -> Vec<u32> {
@@ -53,20 +41,10 @@ fn pids(group: &Group) -> Vec<u32> {
     eventually("all members respond", DEADLINE, all).unwrap()
 }
 
-fn alarm_of(group: &Group, member: &MemberStatus) -> anyhow::Result<Option<String>> {
-    let statuses = group.statuses().into_iter().flatten();
-    let found = statuses.into_iter().find(|status| status.name == member.name);
-    let found = found.with_context(|| format!("{} does not respond", member.name))?;
-    Ok(detail(&found)?.alarm.clone())
-}
-
-fn says_what_to_do(group: &Group, member: &MemberStatus) {
-    eventually("the member asks for space", DEADLINE, || {
-        let alarm = alarm_of(group, member)?.context("no alarm")?;
-        ensure!(alarm.contains("is full: free some space"), "{alarm}");
-        Ok(())
-    })
-    .unwrap();
+fn says_what_to_do(group: &Group, member: usize) {
+    group
+        .await_alarm(member, Some("is full: free some space"))
+        .unwrap();
 }
 
 fn fetch_all(group: &Group, clients: &[Client], name: &str, content: &[u8]) {
@@ -98,27 +76,28 @@ fn member_with_a_full_disk_neither_stops_nor_holds_the_others_up() {
     group.put("image.bin", &content).unwrap();
     let before = pids(&group);
     // First a follower's disk is full, which clients must not notice.
-    let leader = group.all_ready().unwrap();
-    let statuses: Vec<_> = group.statuses().into_iter().flatten().collect();
-    let follower = statuses.iter().find(|status| status.name != leader.name).unwrap();
-    disk_of(&disks, follower).fill().unwrap();
+    let follower = group.await_whole().unwrap() % 3 + 1;
+    disks[follower - 1].fill().unwrap();
     says_what_to_do(&group, follower);
     let second = random_bytes(2, MIB);
     group.put("second.bin", &second).unwrap();
     fetch_all(&group, &Client::USUAL, "second.bin", &second);
-    disk_of(&disks, follower).free().unwrap();
+    disks[follower - 1].free().unwrap();
     group.all_ready().unwrap();
-    assert_eq!(alarm_of(&group, follower).unwrap(), None);
+    assert_eq!(
+        detail(&group.member_status(follower).unwrap()).unwrap().alarm,
+        None
+    );
     // Then the leader's disk is full.
-    let leader = group.leader().unwrap();
-    disk_of(&disks, &leader).fill().unwrap();
-    says_what_to_do(&group, &leader);
+    let leader = group.await_leader().unwrap();
+    disks[leader - 1].fill().unwrap();
+    says_what_to_do(&group, leader);
     fetch_all(&group, &Client::USUAL, "image.bin", &content);
     assert_eq!(pids(&group), before, "a process was restarted");
     // The leader dies, and starts again although it cannot write. The others serve meanwhile.
-    signal(pid(&leader).unwrap(), Signal::KILL).unwrap();
+    group.kill(&group.member_status(leader).unwrap()).unwrap();
     fetch_all(&group, &[Client::TftpHpa], "image.bin", &content);
-    disk_of(&disks, &leader).free().unwrap();
+    disks[leader - 1].free().unwrap();
     group.all_ready().unwrap();
     let third = random_bytes(3, MIB);
     group.put("third.bin", &third).unwrap();
@@ -149,13 +128,11 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
         disk.fill().unwrap();
     }
     running_download.ends_identical(&content, WITHIN).unwrap();
-    for status in group.statuses().iter().flatten() {
-        says_what_to_do(&group, status);
-    }
+    (1..=3).for_each(|member| says_what_to_do(&group, member));
     put_is_refused(&group, MIB).unwrap();
     fetch_all(&group, &Client::USUAL, "image.bin", &content);
     // A file can be removed although the disk is full: that is how users free space.
-    group.succeed(&["files", "rm", "other.bin"]).unwrap();
+    group.cli("files rm other.bin").unwrap();
     // Sessions are opened until not even the log has room.
     let mut running_download = Client::Curl { block_size: 512 }
         .start(group.tftp_port(), "image.bin", &running)
@@ -170,9 +147,7 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     })
     .unwrap();
     assert_eq!(pids(&group), before, "a process was restarted");
-    for status in group.statuses().iter().flatten() {
-        says_what_to_do(&group, status);
-    }
+    (1..=3).for_each(|member| says_what_to_do(&group, member));
     // An election needs space in the log too.
     group.kill_leader().unwrap();
     group.leader().unwrap();
@@ -186,23 +161,12 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     .unwrap();
     fetch_all(&group, &Client::USUAL, "image.bin", &content);
     assert_eq!(group.get(&long).unwrap(), content[..MIB]);
-    eventually("no member asks for space any more", DEADLINE, || {
-        for status in group.statuses().iter().flatten() {
-            ensure!(detail(status)?.alarm.is_none(), "{:?}", detail(status)?.alarm);
-        }
-        Ok(())
-    })
-    .unwrap();
+    (1..=3).for_each(|member| group.await_alarm(member, None).unwrap());
 }
 
 #[test]
 fn store_that_outgrows_its_disk_runs_on_and_starts_again() {
-    let mut group = Group::prepare(GroupOptions {
-        service: ServiceKind::Kv,
-        replicas: 1,
-        ..GroupOptions::default()
-    })
-    .unwrap();
+    let mut group = Group::prepare(Setup::kv().members(1).group_options()).unwrap();
     let disk = Disk::small(&group.member_dir("kv-0")).unwrap();
     group.launch().unwrap();
     let before = pids(&group);
@@ -210,49 +174,39 @@ fn store_that_outgrows_its_disk_runs_on_and_starts_again() {
     fs::write(&value, "v".repeat(1_000_000)).unwrap();
     let put = |number: usize| {
         let url = format!("http://127.0.0.1:{}/v1/kv/k{number}", group.kv_port());
-        let mut curl = Command::new("curl");
-        curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "-T"]);
-        curl.arg(&value).arg(url).output().unwrap().stdout
+        curl(url).args(["-T"]).args([&value]).response()
     };
     // The disk has 64 MiB, and a snapshot needs as much room again as the values.
-    assert!((0..100).any(|number| put(number) == b"507"));
-    let member = group.leader().unwrap();
-    says_what_to_do(&group, &member);
+    assert!((0..100).any(|number| put(number).is_ok_and(|(status, _)| status == 507)));
+    says_what_to_do(&group, 1);
     assert_eq!(pids(&group), before, "the process was restarted");
     group.stop().unwrap();
     disk.fill().unwrap();
     group.launch().unwrap();
-    says_what_to_do(&group, &member);
-    let first = group.succeed(&["kv", "get", "k0", "--blocking"]).unwrap();
+    says_what_to_do(&group, 1);
+    let first = group.cli("kv get k0 --blocking").unwrap();
     assert_eq!(first.len(), 1_000_000);
 }
 
 #[test]
-fn machine_starts_with_a_full_disk() {
-    isolated("full_disk::machine_starts_with_a_full_disk", || {
-        let place = tempfile::tempdir()?;
-        let mut machines = Machines::connect(1, place.path())?;
+fn machine_starts_with_a_full_disk() -> anyhow::Result<()> {
+    Setup::tftp().members(1).on_idle_machines(|machines| {
         let disk = Disk::small(&machines.disk(1))?;
         let secret = machines.secret_file()?.display().to_string();
         let line = ["run", "tftp", "--seeds", "10.0.0.1", "--secret-file", &secret];
         disk.fill()?;
         machines.start(1, &line)?;
-        eventually("the new member waits for space", DEADLINE, || {
-            let log = fs::read_to_string(place.path().join("m1.log"))?;
-            ensure!(log.contains("starts once there is space"), "{log}");
-            Ok(())
-        })?;
+        machines.await_log(1, "starts once there is space")?;
         disk.free()?;
-        machines.put(machines.leader(&[1], 1)?, "image", b"content")?;
+        machines.put(machines.await_whole()?, "image", b"content")?;
         machines.kill(1);
         disk.fill()?;
         machines.start(1, &line)?;
-        eventually("the file", DEADLINE, || machines.serves(1, "image", b"content"))?;
+        machines.await_served(1, "image", b"content")?;
         let alarm = detail(&machines.status(1)?)?.alarm.clone();
         ensure!(alarm.is_some_and(|alarm| alarm.contains("is full")));
         Ok(())
     })
-    .unwrap();
 }
 
 /// Opens and abandons transfers until one is rejected for lack of space. Returns the server's message.

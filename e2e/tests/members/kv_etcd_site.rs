@@ -9,12 +9,10 @@ use anyhow::ensure;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::etcd::programs;
 use e2e::machines::Machines;
-use e2e::namespace::isolated;
 use e2e::process::Process;
 use e2e::program::stock;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
-use serde_json::{Value, json};
+use e2e::{Group, Setup, Site};
+use serde_json::json;
 use tempfile::TempDir;
 
 /// Writes `NAME.crt` and `NAME.key` for each kind of certificate, the bundle `trusted.crt`, and the list `revoked.der`.
@@ -40,19 +38,17 @@ printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_m
 touch index; echo 01 > number
 openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -revoke revoked.crt
 openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -gencrl | openssl crl -outform DER -out revoked.der
+echo certified
 "#;
 
 /// Adds `root`, and `app` with the right to the prefix `app/`.
 const USERS: &str = "etcdctl user add root:pw && etcdctl user grant-role root root && etcdctl role add app &&
     etcdctl role grant-permission app --prefix readwrite app/ && etcdctl user add app:pw && etcdctl user grant-role app app";
 
-fn start(replicas: u16, options: Value) -> anyhow::Result<Group> {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        replicas,
-        kv_options: Some(options),
-        ..GroupOptions::default()
-    })
+/// The client address of each member.
+fn endpoints(group: &Group) -> Vec<String> {
+    let ports = group.kv_member_ports().into_iter();
+    Vec::from_iter(ports.map(|port| format!("127.0.0.1:{port}")))
 }
 
 /// A script that runs in `place` with `etcdctl` on its path, and with `$URL` as its endpoints.
@@ -86,18 +82,13 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
     stock("openssl", "openssl")?;
     let (place, metrics) = (TempDir::new()?, format!("127.0.0.1:{}", e2e::ports::free_run(1)?));
     let file = |name| place.path().join(name);
-    prints(
-        place.path(),
-        "",
-        &format!("{CERTIFY} echo certified"),
-        "certified",
-    )?;
+    prints(place.path(), "", CERTIFY, "certified")?;
     let options = json!({
         "tls": {"certFile": file("store.crt"), "keyFile": file("store.key")}, "clientCaFile": file("trusted.crt"),
         "clientCrlFile": file("revoked.der"), "allowedClientHostnames": ["app.example", "127.0.0.1"], "metricsListen": metrics,
     });
-    let group = start(1, options)?;
-    let url = format!("https://127.0.0.1:{}", group.kv_member_ports()[0]);
+    let group = Setup::kv().members(1).options(options).local()?;
+    let url = format!("https://{}", group.member_address(1)?);
     let prints = |script: &str, part: &str| prints(place.path(), &url, script, part);
     let curl = |name, tls| {
         format!("curl -sS --tls-max {tls} --cacert ca.crt --cert {name}.crt --key {name}.key $URL/version")
@@ -107,8 +98,10 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
         prints(&curl(name, "1.2"), "etcdserver")?;
         prints(&curl(name, "1.3"), "etcdserver")?;
     }
-    let etcdctl =
-        |name| format!("export ETCDCTL_CACERT=ca.crt ETCDCTL_CERT={name}.crt ETCDCTL_KEY={name}.key;");
+    let with_certificate = |name: &str, script: &str, part: &str| {
+        let export = format!("export ETCDCTL_CACERT=ca.crt ETCDCTL_CERT={name}.crt ETCDCTL_KEY={name}.key");
+        prints(&format!("{export}; {script}"), part)
+    };
     for (name, reason) in [
         ("revoked", "is revoked"),
         ("untrusted", "is not signed by a trusted CA"),
@@ -119,13 +112,8 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
         ),
     ] {
         // OpenSSL itself refuses to present SHA-1.
-        prints(
-            &format!(
-                "{} ETCDCTL_COMMAND_TIMEOUT=1s ETCDCTL_DIAL_TIMEOUT=1s etcdctl get k || echo refused",
-                etcdctl(name)
-            ),
-            "refused",
-        )?;
+        let get = "ETCDCTL_COMMAND_TIMEOUT=1s ETCDCTL_DIAL_TIMEOUT=1s etcdctl get k || echo refused";
+        with_certificate(name, get, "refused")?;
         eventually("the log has the reason and the address", DEADLINE, || {
             let log = fs::read_to_string(group.member_dir("kv-0").join("log"))?;
             ensure!(
@@ -136,63 +124,32 @@ fn certificates_are_accepted_or_logged_and_monitoring_needs_none() -> anyhow::Re
             Ok(())
         })?;
     }
-    prints(
-        &format!(
-            "{} etcdctl put k v && {USERS} && etcdctl auth enable",
-            etcdctl("root")
-        ),
-        "Authentication Enabled",
-    )?;
-    prints(
-        &format!("{} etcdctl endpoint health", etcdctl("stranger")),
-        "is healthy",
-    )?;
-    prints(
-        &format!("{} etcdctl get k", etcdctl("stranger")),
-        "permission denied",
-    )?;
+    let enable = format!("etcdctl put k v && {USERS} && etcdctl auth enable");
+    with_certificate("root", &enable, "Authentication Enabled")?;
+    with_certificate("stranger", "etcdctl endpoint health", "is healthy")?;
+    with_certificate("stranger", "etcdctl get k", "permission denied")?;
     check_monitoring(&group, &metrics)?;
     check_open_connection(&group, place.path())?;
-    check_revocation_alarm(&group, &file("revoked.der"))
+    // A revocation list that cannot be used makes the group degraded.
+    fs::write(file("revoked.der"), "no list")?;
+    group.await_cli("status --check", 4, "revoked.der").map(drop)
 }
 
 /// Newly applied host names also refuse the requests of a connection that is already open.
 fn check_open_connection(group: &Group, place: &Path) -> anyhow::Result<()> {
-    let url = format!("https://127.0.0.1:{}", group.kv_member_ports()[0]);
+    let url = format!("https://{}", group.member_address(1)?);
     let script =
         "exec curl -sN --rate 10/s --cacert ca.crt --cert root.crt --key root.key \"$URL/version?[1-1200]\"";
     let client = Process::start("curl", shell(place, &url, script)?, place.join("curl.log"))?;
-    let gets = |part| {
-        eventually(part, DEADLINE, || {
-            ensure!(client.output().contains(part), "{}", client.output());
-            Ok(())
-        })
-    };
-    gets("etcdserver")?;
-    let file = place.join("names.json");
+    client.await_output("etcdserver")?;
     let names = json!({"service": {"kind": "kv", "allowedClientHostnames": ["other.example"]}});
-    fs::write(&file, names.to_string())?;
-    group.succeed(&["config", "apply", &file.to_string_lossy(), "--yes"])?;
-    gets("valid for none of allowedClientHostnames")
-}
-
-/// A revocation list that cannot be used makes the group degraded.
-fn check_revocation_alarm(group: &Group, revoked: &Path) -> anyhow::Result<()> {
-    fs::write(revoked, "no list")?;
-    eventually("the verdict names the list", DEADLINE, || {
-        let status = group.command(&["status", "--check"])?;
-        let said = String::from_utf8_lossy(&status.stdout);
-        ensure!(
-            status.status.code() == Some(4) && said.contains("revoked.der"),
-            "{said}"
-        );
-        Ok(())
-    })
+    group.cli_with_file("config apply --yes", &names)?;
+    client.await_output("valid for none of allowedClientHostnames")
 }
 
 /// Checks the plain ports of a group that has had one put.
 fn check_monitoring(group: &Group, metrics: &str) -> anyhow::Result<()> {
-    let admin = format!("127.0.0.1:{}", group.admin_port(0));
+    let admin = group.admin_address(1)?.to_string();
     for (port, path, part) in [
         (metrics, "metrics", "\netcd_mvcc_put_total 1\n"),
         (
@@ -214,14 +171,10 @@ fn check_monitoring(group: &Group, metrics: &str) -> anyhow::Result<()> {
 }
 
 /// Starts a member with mTLS and these allowed host names. Then starts an edge cache with mTLS, and one without TLS.
-fn start_with_caches(place: &Path, hostnames: &[&str]) -> anyhow::Result<Machines> {
-    prints(
-        place,
-        "",
-        &format!("SAN=IP:10.0.0.1,IP:10.0.0.2 {CERTIFY} echo certified"),
-        "certified",
-    )?;
-    let mut machines = Machines::connect(3, place)?;
+fn start_with_caches(machines: &mut Machines, hostnames: &[&str]) -> anyhow::Result<()> {
+    let place = machines.scratch();
+    let certify = format!("SAN=IP:10.0.0.1,IP:10.0.0.2 {CERTIFY}");
+    prints(place, "", &certify, "certified")?;
     let tls = json!({"certFile": place.join("store.crt"), "keyFile": place.join("store.key")});
     let service =
         json!({"kind": "kv", "listen": "0.0.0.0:2379", "tls": tls, "clientCaFile": place.join("ca.crt")});
@@ -232,7 +185,7 @@ fn start_with_caches(place: &Path, hostnames: &[&str]) -> anyhow::Result<Machine
         machines.configure(number, &fields)?;
         machines.start_configured(number)?;
     }
-    Ok(machines)
+    Ok(())
 }
 
 /// Checks the HTTP status of a put with the certificate `name`. The status of a closed connection is `000`.
@@ -245,48 +198,39 @@ fn put_gets(place: &Path, url: &str, name: &str, status: &str) -> anyhow::Result
 
 #[test]
 fn new_edge_cache_admits_only_its_groups_client_hostnames() -> anyhow::Result<()> {
-    isolated(
-        "kv_etcd_site::new_edge_cache_admits_only_its_groups_client_hostnames",
-        || {
-            let place = TempDir::new()?;
-            let machines = start_with_caches(place.path(), &["10.0.0.1"])?;
-            let put_gets = |url, name, status| put_gets(place.path(), url, name, status);
-            eventually("the cache serves", DEADLINE, || {
-                put_gets("https://10.0.0.2:2379", "root", "200")
-            })?;
-            put_gets("https://10.0.0.2:2379", "other-host", "000")?;
-            eventually("the cache without a client CA gives up", DEADLINE, || {
-                let status = machines.outcome(3, &["status"])?.1;
-                ensure!(status.contains("serves no client"), "{status}");
-                Ok(())
-            })?;
-            put_gets("http://10.0.0.3:2391", "root", "503")
-        },
-    )
+    Setup::kv().on_idle_machines(|machines| {
+        start_with_caches(machines, &["10.0.0.1"])?;
+        let put_gets = |url, name, status| put_gets(machines.scratch(), url, name, status);
+        eventually("the cache serves", DEADLINE, || {
+            put_gets("https://10.0.0.2:2379", "root", "200")
+        })?;
+        put_gets("https://10.0.0.2:2379", "other-host", "000")?;
+        eventually("the cache without a client CA gives up", DEADLINE, || {
+            let status = machines.outcome(3, &["status"])?.1;
+            ensure!(status.contains("serves no client"), "{status}");
+            Ok(())
+        })?;
+        put_gets("http://10.0.0.3:2391", "root", "503")
+    })
 }
 
 #[test]
 fn edge_cache_of_a_group_without_rules_serves_at_the_port_that_status_shows() -> anyhow::Result<()> {
-    isolated(
-        "kv_etcd_site::edge_cache_of_a_group_without_rules_serves_at_the_port_that_status_shows",
-        || {
-            let place = TempDir::new()?;
-            let machines = start_with_caches(place.path(), &[])?;
-            eventually("the cache serves", DEADLINE, || {
-                put_gets(place.path(), "https://10.0.0.2:2379", "other-host", "200")
-            })?;
-            let status = machines.outcome(2, &["status"])?.1;
-            ensure!(status.contains("10.0.0.2:2379"), "{status}");
-            Ok(())
-        },
-    )
+    Setup::kv().on_idle_machines(|machines| {
+        start_with_caches(machines, &[])?;
+        eventually("the cache serves", DEADLINE, || {
+            put_gets(machines.scratch(), "https://10.0.0.2:2379", "other-host", "200")
+        })?;
+        let status = machines.outcome(2, &["status"])?.1;
+        ensure!(status.contains("10.0.0.2:2379"), "{status}");
+        Ok(())
+    })
 }
 
 #[test]
 fn right_to_write_all_keys_is_not_enough_to_compact() -> anyhow::Result<()> {
-    let group = start(1, json!({}))?;
-    group.all_ready()?;
-    let url = format!("127.0.0.1:{}", group.kv_member_ports()[0]);
+    let group = Setup::kv().members(1).local()?;
+    let url = group.member_address(1)?.to_string();
     let prints = |script: &str, part: &str| prints(group.scratch(), &url, script, part);
     let grant = "etcdctl role grant-permission app --prefix readwrite ''";
     prints(
@@ -300,14 +244,8 @@ fn right_to_write_all_keys_is_not_enough_to_compact() -> anyhow::Result<()> {
 
 #[test]
 fn raised_alarm_shows_at_every_member_until_it_is_disarmed() -> anyhow::Result<()> {
-    let group = start(3, json!({}))?;
-    group.all_ready()?;
-    let urls = Vec::from_iter(
-        group
-            .kv_member_ports()
-            .iter()
-            .map(|port| format!("127.0.0.1:{port}")),
-    );
+    let group = Setup::kv().local()?;
+    let urls = endpoints(&group);
     let at = |member: usize, script: &str, part: &str| prints(group.scratch(), &urls[member], script, part);
     let raise =
         r#"curl -s $URL/v3/maintenance/alarm -d '{"action": "ACTIVATE", "memberID": 9, "alarm": "CORRUPT"}'"#;
@@ -333,14 +271,8 @@ fn raised_alarm_shows_at_every_member_until_it_is_disarmed() -> anyhow::Result<(
 
 #[test]
 fn watches_and_locks_continue_when_authentication_is_enabled_or_a_password_is_set() -> anyhow::Result<()> {
-    let group = start(3, json!({}))?;
-    group.all_ready()?;
-    let urls = Vec::from_iter(
-        group
-            .kv_member_ports()
-            .iter()
-            .map(|port| format!("127.0.0.1:{port}")),
-    );
+    let group = Setup::kv().local()?;
+    let urls = endpoints(&group);
     let (place, urls) = (group.scratch(), urls.join(","));
     let as_root = |script: &str, part: &str| {
         prints(
@@ -353,12 +285,6 @@ fn watches_and_locks_continue_when_authentication_is_enabled_or_a_password_is_se
     let client = |name: &str, words: &str| {
         let command = shell(place, &urls, &format!("exec etcdctl --user app:pw {words}"))?;
         Process::start(name, command, place.join(name))
-    };
-    let has_printed = |client: &Process, part: &str| {
-        eventually(&format!("the client prints `{part}`"), DEADLINE, || {
-            ensure!(client.output().contains(part), "{}", client.output());
-            Ok(())
-        })
     };
     eventually("users can be added", DEADLINE, || {
         as_root("etcdctl role add first", "created")
@@ -384,8 +310,8 @@ fn watches_and_locks_continue_when_authentication_is_enabled_or_a_password_is_se
             &format!("etcdctl {change} && etcdctl put app/k after-{step}"),
             "OK",
         )?;
-        has_printed(&watcher, &format!("after-{step}"))?;
+        watcher.await_output(&format!("after-{step}"))?;
     }
     as_root("etcdctl del app/door/holder", "1")?;
-    has_printed(&waiter, "app/door/")
+    waiter.await_output("app/door/")
 }

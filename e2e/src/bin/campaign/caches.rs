@@ -7,10 +7,10 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::clock::{DEADLINE, now};
 use e2e::data::{MIB, random_bytes};
-use e2e::eventually;
 use e2e::machines::Machines;
 use e2e::namespace::run_isolated;
 use e2e::wan::{LinkQuality, LinkTraffic, WanLink};
+use e2e::{Setup, Site as _, eventually};
 
 /// Takes the WAN link of an edge cache down several times while files change.
 #[derive(Args)]
@@ -44,8 +44,7 @@ const IDLE: Duration = Duration::from_secs(60);
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
     run_isolated(&words, || {
-        let place = tempfile::tempdir().context("creating a directory")?;
-        let mut machines = Machines::connect(CACHE, place.path())?;
+        let mut machines = Setup::tftp().cache().connect()?;
         let line = machines.add_wan_link(
             CACHE,
             LinkQuality {
@@ -54,19 +53,12 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
                 seed: 1,
             },
         )?;
-        let secret = machines.secret_file()?.display().to_string();
-        let seeds = "10.0.0.1,10.0.0.2,10.0.0.3";
-        let member = ["run", "tftp", "--seeds", seeds, "--secret-file", &secret];
-        for number in 1..CACHE {
-            machines.start(number, &member)?;
-        }
-        let leader = machines.leader(&[1, 2, 3], 3)?;
+        machines.start_all(1..CACHE)?;
+        let leader = machines.await_whole()?;
         let mut present = random_bytes(0, MIB / 8);
         machines.put(leader, "image", &present)?;
-        machines.start(CACHE, &[&member[..], &["--role", "cache"]].concat())?;
-        eventually("the first file", DEADLINE, || {
-            machines.serves(CACHE, "image", &present)
-        })?;
+        machines.start_configured(CACHE)?;
+        machines.await_served(CACHE, "image", &present)?;
 
         let before = line.passed();
         std::thread::sleep(IDLE);

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::Client;
 use e2e::data::{MIB, random_bytes};
 use e2e::firmware::Firmware;
 use e2e::latency::Latencies;
 use e2e::machines::{MachineFault, Machines};
 use e2e::namespace::run_isolated;
+use e2e::{Client, Setup, Site as _};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
 const ALL: [usize; 3] = [1, 2, 3];
 
 /// The group's virtual IP.
-const ADDRESS: &str = "10.0.0.100";
+const ADDRESS: &str = Setup::VIRTUAL_IP;
 
 /// A bootstrap takes less than this, so a machine is killed before, during or after it.
 const KILLED_WITHIN_MS: u64 = 1500;
@@ -43,22 +43,12 @@ const KILLED_WITHIN_MS: u64 = 1500;
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
     run_isolated(&words, || {
-        let place = tempfile::tempdir().context("creating a directory")?;
-        let mut machines = Machines::connect(ALL.len(), place.path())?;
+        let mut machines = Setup::tftp().connect()?;
         let secret = machines.secret_file()?.display().to_string();
-        let address = format!("{ADDRESS}/24");
         let seeds = "10.0.0.1,10.0.0.2,10.0.0.3";
-        let line = [
-            "run",
-            "tftp",
-            "--seeds",
-            seeds,
-            "--address",
-            &address,
-            "--virtual-mac",
-            "--secret-file",
-            &secret,
-        ];
+        let line =
+            format!("run tftp --seeds {seeds} --address {ADDRESS}/24 --virtual-mac --secret-file {secret}");
+        let line = Vec::from_iter(line.split(' '));
         let seed = arguments.seed.unwrap_or_else(rand::random);
         println!("seed {seed}");
         let mut random = StdRng::seed_from_u64(seed);
@@ -86,13 +76,13 @@ fn bootstrap(machines: &mut Machines, line: &[&str], random: &mut StdRng) -> any
     std::thread::sleep(Duration::from_millis(random.random_range(0..KILLED_WITHIN_MS)));
     machines.kill(killed);
     machines.start(killed, line)?;
-    machines.leader(&ALL, ALL.len())?;
+    machines.await_whole()?;
     Ok(())
 }
 
 /// Fails the leader `times` times in each way while a file is downloaded.
 fn lose(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()> {
-    let leader = machines.leader(&ALL, ALL.len())?;
+    let leader = machines.await_whole()?;
     let content = random_bytes(1, 11 * MIB);
     machines.put(leader, "image", &content)?;
     for how in MachineFault::ALL {
