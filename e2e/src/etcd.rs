@@ -4,6 +4,7 @@ mod running;
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
@@ -50,12 +51,30 @@ impl Store {
 
 /// The folder of `etcd`, `etcdctl` and `etcdutl`, which `e2e/etcd.d/build` builds if they are missing.
 pub fn programs() -> anyhow::Result<PathBuf> {
-    build(&[])
+    // The script takes longer than many of the commands that need the folder.
+    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(folder) = FOLDER.get() {
+        return Ok(folder.clone());
+    }
+    let folder = build(&[])?;
+    Ok(FOLDER.get_or_init(|| folder).clone())
 }
 
 /// Like [`programs`], but the folder also has `benchmark` and `apiserver-storage`, which take minutes more to build.
 pub fn all_programs() -> anyhow::Result<PathBuf> {
     build(&["all"])
+}
+
+/// Prepares a command that has [`programs`] on its path. `etcdctl` talks to the members at these loopback ports, and
+/// `$URL` lists them too.
+pub fn client(ports: &[u16], program: &str, arguments: &[&str]) -> anyhow::Result<Command> {
+    let urls = Vec::from_iter(ports.iter().map(|port| format!("http://127.0.0.1:{port}"))).join(",");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths([programs()?].into_iter().chain(std::env::split_paths(&path)))?;
+    let mut command = Command::new(program);
+    command.args(arguments).env("PATH", path).env("no_proxy", "*");
+    command.env("URL", &urls).env("ETCDCTL_ENDPOINTS", &urls);
+    Ok(command)
 }
 
 fn build(arguments: &[&str]) -> anyhow::Result<PathBuf> {

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use operator_api::config::ServiceKind;
 use tempfile::TempDir;
 
 use super::Store;
 use crate::admin::Admin;
 use crate::clock::{DEADLINE, eventually};
-use crate::group::{Group, GroupOptions, pid};
+use crate::group::{Group, pid};
 use crate::ports::free_run;
 use crate::process::Process;
+use crate::site::Setup;
 
 /// A running store.
 #[derive(Debug)]
@@ -51,12 +51,8 @@ fn start_etcd(commands: &[Vec<OsString>], directory: &Path) -> anyhow::Result<Ve
 impl RunningStore {
     /// Starts a group of Quorate with its defaults, and etcd's quota.
     pub fn quorate(members: u16) -> anyhow::Result<Self> {
-        let group = Group::start_with(GroupOptions {
-            replicas: members,
-            service: ServiceKind::Kv,
-            kv_options: Some(serde_json::json!({"storageBytesMax": QUOTA_BYTES})),
-            ..GroupOptions::default()
-        })?;
+        let options = serde_json::json!({"storageBytesMax": QUOTA_BYTES});
+        let group = Setup::kv().members(members.into()).options(options).local()?;
         let statuses = group.statuses();
         let pids = statuses.iter().flatten().map(pid);
         Ok(Self {

@@ -84,6 +84,17 @@ impl Group {
         Ok(leader)
     }
 
+    /// Pauses the supervisor, and kills all members but the number `index`. They return when the supervisor resumes.
+    pub fn leave_alone(&self, index: usize) -> anyhow::Result<()> {
+        self.supervisor()?.signal(Signal::STOP)?;
+        let mut others = self.statuses();
+        others.remove(index);
+        for status in others {
+            self.kill(&status.context("a member does not respond")?)?;
+        }
+        Ok(())
+    }
+
     /// Kills every member at once.
     pub fn kill_all_members(&self) -> anyhow::Result<()> {
         for status in self.statuses().iter().flatten() {
