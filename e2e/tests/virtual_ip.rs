@@ -35,8 +35,8 @@ const IPV4: &str = "10.0.0.2/24";
 const IPV6: &str = "fd00::2/64";
 
 /// Runs the body of a test in namespaces of its own, beside two machines. What it starts ends with it.
-fn isolated(test: &str, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    e2e::namespace::isolated(test, || {
+fn isolated(body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    e2e::namespace::isolate(|| {
         // Named network namespaces are files below /run. Hide those of the host.
         run("mount -t tmpfs none /run")?;
         machines()?;
@@ -295,7 +295,7 @@ fn client_believes(network: &str, machine: &str) -> anyhow::Result<()> {
 
 #[test]
 fn address_moves_with_leadership_and_neighbours_hear_of_it() -> anyhow::Result<()> {
-    isolated("address_moves_with_leadership_and_neighbours_hear_of_it", || {
+    isolated(|| {
         let both = format!("{IPV4} {IPV6}");
         let mut first = Member::start("first", &both)?;
         let mut second = Member::start("second", &both)?;
@@ -333,7 +333,7 @@ fn address_moves_with_leadership_and_neighbours_hear_of_it() -> anyhow::Result<(
 /// GRUB resolves the server's MAC address once, and not again before the download ends.
 #[test]
 fn virtual_mac_moves_with_the_address() -> anyhow::Result<()> {
-    isolated("virtual_mac_moves_with_the_address", || {
+    isolated(|| {
         let own = format!("{VIRTUAL_MAC}=yes");
         let mut first = Member::start_with("first", IPV4, &["env", &own])?;
         let mut second = Member::start_with("second", IPV4, &["env", &own])?;
@@ -372,7 +372,7 @@ fn virtual_mac_moves_with_the_address() -> anyhow::Result<()> {
 /// Another member may have led in between, and neighbours may have cached its MAC address.
 #[test]
 fn address_is_announced_again_in_each_term() -> anyhow::Result<()> {
-    isolated("address_is_announced_again_in_each_term", || {
+    isolated(|| {
         let mut first = Member::start("first", IPV4)?;
         for _ in 0..3 {
             // Each order starts a new term.
@@ -385,7 +385,7 @@ fn address_is_announced_again_in_each_term() -> anyhow::Result<()> {
 
 #[test]
 fn machine_connects_to_others_from_its_own_address() -> anyhow::Result<()> {
-    isolated("machine_connects_to_others_from_its_own_address", || {
+    isolated(|| {
         let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;
         first.order("lead")?;
         first.says("holds [10")?;
@@ -399,7 +399,7 @@ fn machine_connects_to_others_from_its_own_address() -> anyhow::Result<()> {
 
 #[test]
 fn renewals_keep_the_address_and_the_route_of_its_network() -> anyhow::Result<()> {
-    isolated("renewals_keep_the_address_and_the_route_of_its_network", || {
+    isolated(|| {
         // Use an address with a TTL, as from a router. Linux gives a subnet's route the TTL of the newest address in
         // it.
         run("ip -n first address del fd00::11/64 dev eth0")?;
@@ -419,7 +419,7 @@ fn renewals_keep_the_address_and_the_route_of_its_network() -> anyhow::Result<()
 
 #[test]
 fn named_interface_gets_an_address_of_another_network() -> anyhow::Result<()> {
-    isolated("named_interface_gets_an_address_of_another_network", || {
+    isolated(|| {
         run("ip address add 192.168.0.1/24 dev client")?;
         run("ip address add fd01::1/64 dev client nodad")?;
         let mut first = Member::start("first", "192.168.0.2/24 fd01::2/64 on eth0")?;
@@ -432,7 +432,7 @@ fn named_interface_gets_an_address_of_another_network() -> anyhow::Result<()> {
 
 #[test]
 fn address_expires_when_its_process_stalls() -> anyhow::Result<()> {
-    isolated("address_expires_when_its_process_stalls", || {
+    isolated(|| {
         let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;
         first.order("lead")?;
         first.says("holds [10")?;
@@ -453,26 +453,23 @@ fn address_expires_when_its_process_stalls() -> anyhow::Result<()> {
 
 #[test]
 fn address_of_a_killed_process_is_taken_over_by_the_next_one() -> anyhow::Result<()> {
-    isolated(
-        "address_of_a_killed_process_is_taken_over_by_the_next_one",
-        || {
-            let mut killed = Member::start("first", IPV4)?;
-            killed.order("lead")?;
-            killed.says("holds [10")?;
-            killed.signal("KILL")?;
-            let mut next = Member::start("first", IPV4)?;
-            next.says("checked: all is well")?;
-            next.order("lead")?;
-            next.says("holds [10")?;
-            answers(IPV4)
-        },
-    )
+    isolated(|| {
+        let mut killed = Member::start("first", IPV4)?;
+        killed.order("lead")?;
+        killed.says("holds [10")?;
+        killed.signal("KILL")?;
+        let mut next = Member::start("first", IPV4)?;
+        next.says("checked: all is well")?;
+        next.order("lead")?;
+        next.says("holds [10")?;
+        answers(IPV4)
+    })
 }
 
 /// UEFI clients abort on ICMP "port unreachable", although the next leader is about to respond.
 #[test]
 fn killed_process_leaves_no_closed_port() -> anyhow::Result<()> {
-    isolated("killed_process_leaves_no_closed_port", || {
+    isolated(|| {
         let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;
         first.order("lead")?;
         first.says("holds [10")?;
@@ -510,7 +507,7 @@ fn killed_process_leaves_no_closed_port() -> anyhow::Result<()> {
 /// As in a pod, only a process that starts as root gets capabilities.
 #[test]
 fn member_that_gave_up_root_holds_addresses() -> anyhow::Result<()> {
-    isolated("member_that_gave_up_root_holds_addresses", || {
+    isolated(|| {
         // Other users may be unable to read the build directory.
         let place = tempfile::tempdir()?;
         std::fs::set_permissions(place.path(), Permissions::from_mode(0o755))?;
@@ -538,7 +535,7 @@ fn member_that_gave_up_root_holds_addresses() -> anyhow::Result<()> {
 
 #[test]
 fn duplicate_address_raises_an_alarm_until_it_is_gone() -> anyhow::Result<()> {
-    isolated("duplicate_address_raises_an_alarm_until_it_is_gone", || {
+    isolated(|| {
         // A second interface of the leader's machine responds for its addresses, too. That is no duplicate.
         run("ip link add extra type veth peer name eth1 netns first")?;
         run("ip link set extra master client up")?;
@@ -563,7 +560,7 @@ fn duplicate_address_raises_an_alarm_until_it_is_gone() -> anyhow::Result<()> {
 
 #[test]
 fn address_that_a_person_configured_stays() -> anyhow::Result<()> {
-    isolated("address_that_a_person_configured_stays", || {
+    isolated(|| {
         let mut first = Member::start("first", IPV4)?;
         first.order("lead")?;
         first.says("holds [10")?;
@@ -580,7 +577,7 @@ fn address_that_a_person_configured_stays() -> anyhow::Result<()> {
 
 #[test]
 fn errors_say_what_to_do_and_do_not_last() -> anyhow::Result<()> {
-    isolated("errors_say_what_to_do_and_do_not_last", || {
+    isolated(|| {
         for (capability, name) in [("-net_admin", "CAP_NET_ADMIN"), ("-net_raw", "CAP_NET_RAW")] {
             let without = ["setpriv", "--bounding-set", capability, "--inh-caps", capability];
             for network in [IPV4, IPV6] {

@@ -1,10 +1,9 @@
 //! Messages reach subscribers on every member. An unreachable member is reported, and rejoins the bus when it returns.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use e2e::{Setup, Site as _, curl};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 /// A subscriber's connection.
@@ -14,7 +13,8 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    async fn at(http: &reqwest::Client, port: u16) -> anyhow::Result<Self> {
+    async fn at(port: u16) -> anyhow::Result<Self> {
+        let http = reqwest::Client::builder().no_proxy().timeout(DEADLINE).build()?;
         let url = format!("http://127.0.0.1:{port}/v1/bus/news/subscribe");
         let response = http.get(url).send().await?;
         let mut subscriber = Self {
@@ -33,93 +33,56 @@ impl Subscriber {
                 self.text = rest.to_owned();
                 return Ok(block);
             }
-            let piece = self.response.chunk().await?;
-            let piece = piece.ok_or_else(|| anyhow::anyhow!("the events ended"))?;
+            let piece = self.response.chunk().await?.context("the events ended")?;
             self.text += std::str::from_utf8(&piece)?;
         }
     }
 
-    async fn data(&mut self) -> Value {
+    async fn data(&mut self) -> anyhow::Result<Value> {
         loop {
-            let block = self.block().await.unwrap();
-            if let Some((_, data)) = block.split_once("data: ") {
-                return serde_json::from_str(data).unwrap();
+            if let Some((_, data)) = self.block().await?.split_once("data: ") {
+                return Ok(serde_json::from_str(data)?);
             }
         }
     }
 }
 
-async fn publish(http: &reqwest::Client, port: u16, text: &'static str) -> anyhow::Result<Value> {
+/// Publishes a message, and checks the fields `valid` and `delivered` of the response, which it returns.
+fn publish(port: u16, text: &str, valid: bool, delivered: u64) -> anyhow::Result<Value> {
     let url = format!("http://127.0.0.1:{port}/v1/bus/news/publish");
-    let answer = http.post(url).body(text).send().await?.text().await?;
-    Ok(serde_json::from_str(&answer)?)
+    let answer = curl(url).post(text).json()?;
+    let is_expected = answer["valid"] == valid && answer["delivered"] == delivered;
+    ensure!(is_expected, "{answer}");
+    Ok(answer)
 }
 
 #[test]
-fn messages_reach_all_members_that_are_there() {
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    let http = reqwest::Client::builder()
-        .no_proxy()
-        .timeout(DEADLINE)
-        .build()
-        .unwrap();
+fn messages_reach_all_members_that_are_there() -> anyhow::Result<()> {
+    let group = Setup::kv().local()?;
+    let runtime = tokio::runtime::Runtime::new()?;
     let ports = group.kv_member_ports();
-    let leader = group.leader().unwrap();
-    let place = group
-        .statuses()
-        .iter()
-        .position(|status| status.as_ref().is_some_and(|status| status.name == leader.name))
-        .unwrap();
-    let mut subscribers: Vec<Subscriber> = ports
-        .iter()
-        .map(|port| runtime.block_on(Subscriber::at(&http, *port)).unwrap())
-        .collect();
-    let answer = runtime.block_on(publish(&http, ports[0], "one")).unwrap();
-    assert_eq!(
-        (&answer["valid"], &answer["delivered"]),
-        (&json!(true), &json!(3))
-    );
+    let place = group.await_leader()? - 1;
+    let (leader, follower) = (group.member_status(place + 1)?, ports[(place + 1) % 3]);
+    let subscribe = |port: &u16| runtime.block_on(Subscriber::at(*port));
+    let mut subscribers = ports.iter().map(subscribe).collect::<Result<Vec<_>, _>>()?;
+    publish(ports[0], "one", true, 3)?;
     for subscriber in &mut subscribers {
-        assert_eq!(runtime.block_on(subscriber.data())["value"], "one");
+        assert_eq!(runtime.block_on(subscriber.data())?["value"], "one");
     }
-    group
-        .supervisor()
-        .unwrap()
-        .signal(rustix::process::Signal::STOP)
-        .unwrap();
-    group.kill(&leader).unwrap();
-    let answer = runtime
-        .block_on(publish(&http, ports[(place + 1) % 3], "two"))
-        .unwrap();
-    assert_eq!(
-        (&answer["valid"], &answer["delivered"]),
-        (&json!(false), &json!(2))
-    );
+    group.supervisor()?.signal(Signal::STOP)?;
+    group.kill(&leader)?;
+    let answer = publish(follower, "two", false, 2)?;
     assert_eq!(answer["unreached"], json!([leader.name]));
     for more in [1, 2] {
         let subscriber = &mut subscribers[(place + more) % 3];
-        assert_eq!(runtime.block_on(subscriber.data())["value"], "two");
+        assert_eq!(runtime.block_on(subscriber.data())?["value"], "two");
     }
-    group
-        .supervisor()
-        .unwrap()
-        .signal(rustix::process::Signal::CONT)
-        .unwrap();
-    group.all_ready().unwrap();
-    let mut back = runtime.block_on(Subscriber::at(&http, ports[place])).unwrap();
+    group.supervisor()?.signal(Signal::CONT)?;
+    group.all_ready()?;
+    let mut back = subscribe(&ports[place])?;
     eventually("all members are reached again", DEADLINE, || {
-        let answer = runtime.block_on(publish(&http, ports[(place + 1) % 3], "three"))?;
-        ensure!(answer["valid"] == true && answer["delivered"] == 3, "{answer}");
-        Ok(())
-    })
-    .unwrap();
-    assert_eq!(runtime.block_on(back.data())["value"], "three");
+        publish(follower, "three", true, 3)
+    })?;
+    assert_eq!(runtime.block_on(back.data())?["value"], "three");
+    Ok(())
 }

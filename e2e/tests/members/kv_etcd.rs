@@ -7,13 +7,13 @@ use std::fmt::Write as _;
 use std::fs;
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use e2e::clock::{DEADLINE, eventually};
-use e2e::etcd::{Store, all_programs, programs};
-use e2e::process::{Process, signal};
-use e2e::{Group, GroupOptions};
+use e2e::etcd::{Store, all_programs, client};
+use e2e::group::pid;
+use e2e::process::{Process, outcome, signal};
+use e2e::{Setup, Site as _};
 use expect_test::expect;
-use operator_api::config::ServiceKind;
 use regex_lite::Regex;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -40,7 +40,7 @@ until_text() {
 
 # ask PATH [OPTIONS]: what the store answers to curl, with its status and type.
 ask() {
-    curl --silent --show-error --noproxy '*' --write-out '\n%{http_code} %{content_type}\n' "$ENDPOINT$1" "${@:2}"
+    curl --silent --show-error --noproxy '*' --write-out '\n%{http_code} %{content_type}\n' "$URL$1" "${@:2}"
 }
 
 # The lease that a line wrote to the file `granted`.
@@ -153,24 +153,14 @@ fn same_as_etcd(script: &str) {
 
 /// What the lines of the script print on a new store.
 fn transcript(store: Store, script: &str) -> String {
-    let programs = programs().unwrap();
     let store = store.start(3).unwrap();
-    let endpoint = format!("http://127.0.0.1:{}", store.leader);
-    let path = std::env::var_os("PATH").unwrap();
-    let path = std::env::join_paths([programs].into_iter().chain(std::env::split_paths(&path))).unwrap();
     let place = TempDir::new().unwrap();
     let mut transcript = String::new();
     for command in script.lines().filter(|line| !line.is_empty()) {
         // `timeout` also kills the shell's children.
-        let output = Command::new("timeout")
-            .arg(DEADLINE.as_secs().to_string())
-            .args(["bash", "-c", &format!("{SHELL}\n{command}")])
-            .current_dir(place.path())
-            .env("PATH", &path)
-            .env("ENDPOINT", &endpoint)
-            .env("ETCDCTL_ENDPOINTS", &endpoint)
-            .output()
-            .unwrap();
+        let (limit, script) = (DEADLINE.as_secs().to_string(), format!("{SHELL}\n{command}"));
+        let mut shell = client(&[store.leader], "timeout", &[&limit, "bash", "-c", &script]).unwrap();
+        let output = shell.current_dir(place.path()).output().unwrap();
         let status = output.status.code().unwrap();
         let told = readable(&String::from_utf8_lossy(&output.stdout));
         assert_ne!(status, 124, "{command} did not end, and printed {told}");
@@ -361,24 +351,17 @@ etcdctl get --prefix "" -w json
 "#;
 
 #[test]
-fn etcdctl_watches_on_while_one_member_after_the_other_is_stopped() {
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let endpoints = group.kv_member_ports().into_iter();
-    let endpoints: Vec<_> = endpoints.map(|port| format!("127.0.0.1:{port}")).collect();
+fn etcdctl_watches_on_while_one_member_after_the_other_is_stopped() -> anyhow::Result<()> {
+    let group = Setup::kv().local()?;
     let etcdctl = |words: &[&str]| {
-        let mut command = Command::new(programs().unwrap().join("etcdctl"));
-        command.env("ETCDCTL_ENDPOINTS", endpoints.join(",")).args(words);
-        Process::start("etcdctl", command, group.scratch().join(words[0])).unwrap()
+        let command = client(&group.kv_member_ports(), "etcdctl", words)?;
+        Process::start("etcdctl", command, group.scratch().join(words[0]))
     };
-    let watch = etcdctl(&["watch", "key", "--rev=1"]);
+    let watch = etcdctl(&["watch", "key", "--rev=1"])?;
     let mut expected = String::new();
     let mut is_told = |value: &str| {
-        etcdctl(&["put", "key", value]).succeed(DEADLINE).unwrap();
-        writeln!(expected, "PUT\nkey\n{value}").unwrap();
+        etcdctl(&["put", "key", value])?.succeed(DEADLINE)?;
+        writeln!(expected, "PUT\nkey\n{value}")?;
         eventually("the watch tells each change once", DEADLINE, || {
             let output = watch.output();
             // The client's log is JSON.
@@ -386,20 +369,20 @@ fn etcdctl_watches_on_while_one_member_after_the_other_is_stopped() {
             ensure!(told.eq(expected.lines()), "{output}");
             Ok(())
         })
-        .unwrap();
     };
-    is_told("first");
-    for index in 0..3 {
-        let pid = || e2e::group::pid(group.statuses()[index].as_ref()?).ok();
-        let stopped = eventually("the member answers", DEADLINE, || pid().context("no status")).unwrap();
-        signal(stopped, Signal::TERM).unwrap();
+    is_told("first")?;
+    for member in 1..=3 {
+        let pid = || pid(&group.member_status(member)?);
+        let stopped = eventually("the member answers", DEADLINE, pid)?;
+        signal(stopped, Signal::TERM)?;
         eventually("the member is started again", DEADLINE, || {
-            pid().filter(|pid| *pid != stopped).context("no new process")
-        })
-        .unwrap();
-        group.all_ready().unwrap();
-        is_told(&index.to_string());
+            ensure!(pid()? != stopped, "no new process");
+            Ok(())
+        })?;
+        group.all_ready()?;
+        is_told(&member.to_string())?;
     }
+    Ok(())
 }
 
 #[test]
@@ -480,12 +463,8 @@ etcdctl check datascale 2>/dev/null
 fn etcdctl_checks_the_performance_without_an_error() {
     let store = Store::judged().start(3).unwrap();
     let etcdctl = |arguments: &[&str]| {
-        let output = Command::new(programs().unwrap().join("etcdctl"))
-            .env("ETCDCTL_ENDPOINTS", format!("http://127.0.0.1:{}", store.leader))
-            .args(arguments)
-            .output()
-            .unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        let etcdctl = client(&[store.leader], "etcdctl", arguments).unwrap();
+        outcome(etcdctl).unwrap().1
     };
     let told = etcdctl(&["check", "perf", "--auto-compact", "--auto-defrag"]);
     assert!(
@@ -525,7 +504,7 @@ fn etcdctl_mirrors_keys_as_on_etcd() {
 
 const MIRROR: &str = r#"
 etcdctl put from/a old
-etcdctl make-mirror --prefix from/ --dest-prefix to/ $ENDPOINT >/dev/null & until_text old etcdctl watch to/a --rev 1; etcdctl put from/a new; until_text new etcdctl watch to/a --rev 1; kill $(jobs -p)
+etcdctl make-mirror --prefix from/ --dest-prefix to/ $URL >/dev/null & until_text old etcdctl watch to/a --rev 1; etcdctl put from/a new; until_text new etcdctl watch to/a --rev 1; kill $(jobs -p)
 "#;
 
 #[test]
@@ -542,9 +521,9 @@ ask /v3/kv/range --data '{"key":"YQ==","revision":"100"}'
 ask /v3/kv/txn --data '{"compare":[{"target":"VALUE","key":"YQ==","value":"Mg=="}],"success":[{"request_put":{"key":"Yg==","value":"ZW5k"}},{"request_range":{"key":"YQ=="}}]}'
 ask /v3/kv/txn --data '{"compare":[{"target":"LEASE","key":"YQ==","lease":"1","result":"LESS"}],"success":[{"request_range":{"key":"Yg=="}}]}'
 ask /v3/kv/txn --data '{"compare":[{"target":"CREATE","key":"YQ==","create_revision":"9","result":"GREATER"}],"failure":[{"request_delete_range":{"key":"YQ=="}}]}'
-until_text ZW5k curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/watch --data '{"create_request":{"key":"Yg==","start_revision":"2"}}'
-until_text DELETE curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/watch --data '{"create_request":{"key":"YQ==","start_revision":"2","filters":["NOPUT"]}}'
-until_text ZW5k curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/watch --data '{"create_request":{"key":"AA==","range_end":"AA==","start_revision":"2","filters":["NODELETE"]}}'
+until_text ZW5k curl --silent --no-buffer --noproxy '*' $URL/v3/watch --data '{"create_request":{"key":"Yg==","start_revision":"2"}}'
+until_text DELETE curl --silent --no-buffer --noproxy '*' $URL/v3/watch --data '{"create_request":{"key":"YQ==","start_revision":"2","filters":["NOPUT"]}}'
+until_text ZW5k curl --silent --no-buffer --noproxy '*' $URL/v3/watch --data '{"create_request":{"key":"AA==","range_end":"AA==","start_revision":"2","filters":["NODELETE"]}}'
 ask /v3/kv/deleterange --data '{"key":"Yg==","prev_kv":true}'
 ask /v3/kv/compaction --data '{"revision":"3"}'
 ask /v3/kv/range --data '{"key":"YQ==","revision":"2"}'
@@ -555,7 +534,7 @@ ask /v3/election/leader --data '{"name":"ZQ=="}'
 ask /v3/election/campaign --data '{"name":"ZQ==","lease":"77","value":"MQ=="}' | head -n 1 >won; cat won
 ask /v3/election/proclaim --data "{$(grep -o '"leader":{[^}]*}' won),\"value\":\"ZW5k\"}"
 ask /v3/election/leader --data '{"name":"ZQ=="}'
-until_text ZW5k curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/election/observe --data '{"name":"ZQ=="}'
+until_text ZW5k curl --silent --no-buffer --noproxy '*' $URL/v3/election/observe --data '{"name":"ZQ=="}'
 ask /v3/election/resign --data "{$(grep -o '"leader":{[^}]*}' won)}"
 ask /v3/election/proclaim --data "{$(grep -o '"leader":{[^}]*}' won),\"value\":\"Mg==\"}"
 ask /v3/lease/revoke --data '{"ID":"77"}'

@@ -61,9 +61,7 @@ fn compare(seed: u64, count: usize) -> anyhow::Result<BTreeMap<String, usize>> {
         seen: BTreeMap::new(),
         differences: Vec::new(),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Runtime::new()?;
     let mut ended = Ok(());
     while ended.is_ok() && run.drawn < count && run.differences.len() < DIFFERENCES_MAX {
         ended = runtime.block_on(run.round());

@@ -1,13 +1,12 @@
 //! A group is restored from an etcd snapshot, and responds to `etcdctl` as that etcd did.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
-use std::process::Command;
+use std::path::Path;
 
-use e2e::etcd::{Store, programs};
-use e2e::process::Process;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use anyhow::Context as _;
+use e2e::etcd::{Store, client};
+use e2e::process::{Process, run};
+use e2e::{Group, GroupOptions, Setup, Site as _};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -25,7 +24,7 @@ lease=$(etcdctl lease grant 1000 | cut -d ' ' -f 2)
 etcdctl put leased 1 --lease=$lease
 etcdctl put leased 2 --lease=$lease
 etcdctl del b
-etcdctl snapshot save "$1"
+etcdctl snapshot save snapshot.db
 "#;
 
 /// Users, roles and a long key. Enough roles that their bucket takes several pages.
@@ -41,7 +40,7 @@ etcdctl role grant-permission app readwrite --prefix app/
 etcdctl user grant-role app app
 for number in 1 2 3 4 5; do etcdctl role add "$(printf %02000d $number)"; done
 etcdctl auth enable
-etcdctl --user root:password snapshot save "$1"
+etcdctl --user root:password snapshot save snapshot.db
 "#;
 
 /// Succeeds if the users of [`GUARD`] have their passwords and rights, and others are refused.
@@ -56,153 +55,92 @@ refuses 'authentication failed' --user app:password get app/new
 refuses 'user name is empty' get app/new
 "#;
 
-/// What a command prints about the store at a port.
-fn printed(port: u16, program: &str, arguments: &[&str]) -> String {
-    let path = std::env::var_os("PATH").unwrap();
-    let path = std::env::join_paths(
-        [programs().unwrap()]
-            .into_iter()
-            .chain(std::env::split_paths(&path)),
-    );
-    let output = Command::new(program)
-        .args(arguments)
-        .env("PATH", path.unwrap())
-        .env("ETCDCTL_ENDPOINTS", format!("127.0.0.1:{port}"))
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{arguments:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+/// What a script prints about the store at a port. It runs in `place`, and must succeed.
+fn printed(place: &Path, port: u16, script: &str) -> anyhow::Result<String> {
+    let mut shell = client(&[port], "bash", &["-c", script])?;
+    shell.current_dir(place);
+    run(shell, None)
 }
 
 /// All keys as `etcdctl` prints them, and the revision of the store.
-fn all_keys(port: u16) -> (Value, u64) {
-    let etcdctl = programs().unwrap().join("etcdctl");
-    let answer = printed(
-        port,
-        etcdctl.to_str().unwrap(),
+fn all_keys(port: u16) -> anyhow::Result<(Value, u64)> {
+    let get = client(
+        &[port],
+        "etcdctl",
         &["get", "--prefix", "", "--write-out", "json"],
-    );
-    let mut answer: Value = serde_json::from_str(&answer).unwrap();
-    let header = answer.as_object_mut().unwrap().remove("header").unwrap();
-    (answer, header["revision"].as_u64().unwrap())
+    )?;
+    let mut answer: Value = serde_json::from_str(&run(get, None)?)?;
+    let header = answer["header"].take();
+    Ok((answer, header["revision"].as_u64().context("no revision")?))
+}
+
+fn restore(snapshot: &Path) -> anyhow::Result<Group> {
+    Group::start_with(GroupOptions {
+        restore: Some(snapshot.to_owned()),
+        ..Setup::kv().group_options()
+    })
 }
 
 #[test]
-fn group_is_restored_from_an_etcd_snapshot() {
-    let place = TempDir::new().unwrap();
-    let snapshot = place.path().join("snapshot.db");
-    let old = Store::Etcd.start(1).unwrap();
-    printed(
-        old.leader,
-        "bash",
-        &["-c", FILL, "fill", snapshot.to_str().unwrap()],
-    );
-    let (expected, revision) = all_keys(old.leader);
+fn group_is_restored_from_an_etcd_snapshot() -> anyhow::Result<()> {
+    let temp = TempDir::new()?;
+    let (place, snapshot) = (temp.path(), temp.path().join("snapshot.db"));
+    let old = Store::Etcd.start(1)?;
+    printed(place, old.leader, FILL)?;
+    let (expected, revision) = all_keys(old.leader)?;
     assert_eq!(expected["count"], 6, "{expected}");
     drop(old);
 
-    let group = Group::prepare(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let check = |file: &str| group.command(&["restore", "--check", file]).unwrap();
-    let said = String::from_utf8(check(snapshot.to_str().unwrap()).stdout).unwrap();
+    let group = Group::prepare(Setup::kv().group_options())?;
+    let said = group.cli(&format!("restore --check {}", snapshot.display()))?;
     assert_eq!(said, format!("the keys of an etcd at revision {revision}\n"));
-    let other = place.path().join("other");
-    fs::write(&other, "something else").unwrap();
-    let refused = check(other.to_str().unwrap());
-    let words = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success()
-            && words.contains("neither a backup")
-            && words.contains("nor a snapshot of etcd"),
-        "{words}"
-    );
+    let other = place.join("other");
+    fs::write(&other, "something else")?;
+    for part in ["neither a backup", "nor a snapshot of etcd"] {
+        group.cli_refuses(&format!("restore --check {}", other.display()), part)?;
+    }
     drop(group);
 
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        restore: Some(snapshot),
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let (found, restored) = all_keys(group.kv_port());
+    let group = restore(&snapshot)?;
+    let (found, restored) = all_keys(group.kv_port())?;
     assert_eq!(found, expected);
-    assert!(
-        (revision + 1..100_000_000_000_000).contains(&restored),
-        "{restored}"
-    );
+    let later = revision + 1..100_000_000_000_000;
+    assert!(later.contains(&restored), "{restored}");
     // A watcher that resumes from a revision of the old store has to list the keys again.
-    let etcdctl = programs().unwrap().join("etcdctl");
-    let resumed = format!(
-        "{} watch a --rev {} 2>&1 || true",
-        etcdctl.display(),
-        revision + 1
-    );
-    let words = printed(group.kv_port(), "bash", &["-c", &resumed]);
+    let resumed = format!("etcdctl watch a --rev {} 2>&1 || true", revision + 1);
+    let words = printed(place, group.kv_port(), &resumed)?;
     assert!(words.contains("compacted"), "{words}");
+    Ok(())
 }
 
 #[test]
-fn users_and_roles_move_from_etcd_and_back() {
-    let place = TempDir::new().unwrap();
-    let [from, back] =
-        ["from.db", "back.db"].map(|name| place.path().join(name).to_str().unwrap().to_owned());
-    let old = Store::Etcd.start(1).unwrap();
-    printed(old.leader, "bash", &["-c", GUARD, "guard", &from]);
+fn users_and_roles_move_from_etcd_and_back() -> anyhow::Result<()> {
+    let temp = TempDir::new()?;
+    let (place, snapshot) = (temp.path(), temp.path().join("snapshot.db"));
+    let old = Store::Etcd.start(1)?;
+    printed(place, old.leader, GUARD)?;
     drop(old);
 
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        restore: Some(from.clone().into()),
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let port = group.kv_port();
-    printed(port, "bash", &["-c", GUARDED]);
-    let save = r#"etcdctl --user root:password user add late:comer && etcdctl --user root:password snapshot save "$1""#;
-    printed(port, "bash", &["-c", save, "save", &back]);
-    let checked = group.succeed(&["restore", &from, "--check"]).unwrap();
-    assert!(
-        checked.ends_with("users: 2, roles: 6, authentication: enabled\n"),
-        "{checked}"
-    );
-    group
-        .succeed(&["restore", &from, "--trial", "--drop-users"])
-        .unwrap();
+    let group = restore(&snapshot)?;
+    printed(place, group.kv_port(), GUARDED)?;
+    let save = "etcdctl --user root:password user add late:comer && etcdctl --user root:password snapshot save back.db";
+    printed(place, group.kv_port(), save)?;
+    let checked = group.cli(&format!("restore {} --check", snapshot.display()))?;
+    let users = "users: 2, roles: 6, authentication: enabled\n";
+    assert!(checked.ends_with(users), "{checked}");
+    group.cli(&format!("restore {} --trial --drop-users", snapshot.display()))?;
     drop(group);
 
-    let (data, first) = (place.path().join("data"), e2e::ports::free_run(2).unwrap());
-    printed(
-        first,
-        "etcdutl",
-        &["snapshot", "restore", &back, "--data-dir", data.to_str().unwrap()],
+    let port = e2e::ports::free_run(2)?;
+    printed(place, port, "etcdutl snapshot restore back.db --data-dir data")?;
+    let start = format!(
+        "exec etcd --data-dir data --listen-peer-urls http://127.0.0.1:{} --listen-client-urls $URL --advertise-client-urls $URL",
+        port + 1
     );
-    let (mut etcd, url) = (Command::new(programs().unwrap().join("etcd")), |port: u16| {
-        format!("http://127.0.0.1:{port}")
-    });
-    etcd.arg("--data-dir")
-        .arg(data)
-        .args(["--listen-peer-urls", &url(first + 1)]);
-    etcd.args([
-        "--listen-client-urls",
-        &url(first),
-        "--advertise-client-urls",
-        &url(first),
-    ]);
-    let _etcd = Process::start("etcd", etcd, place.path().join("etcd.log")).unwrap();
-    printed(
-        first,
-        "etcdctl",
-        &[
-            "--dial-timeout=60s",
-            "--user",
-            "late:comer",
-            "user",
-            "get",
-            "late",
-        ],
-    );
-    printed(first, "bash", &["-c", GUARDED]);
+    let mut etcd = client(&[port], "bash", &["-c", &start])?;
+    etcd.current_dir(place);
+    let _etcd = Process::start("etcd", etcd, place.join("etcd.log"))?;
+    let log_in = "etcdctl --dial-timeout=60s --user late:comer user get late";
+    printed(place, port, log_in)?;
+    printed(place, port, GUARDED).map(drop)
 }

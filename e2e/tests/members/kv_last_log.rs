@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use e2e::Setup;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::kv::request::Ticket;
 use e2e::kv::{Kv, Reply};
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
 
 #[path = "../../examples/last_log.rs"]
 #[expect(dead_code, reason = "its `main` is for people")]
@@ -100,24 +99,13 @@ async fn call_by_swap(members: Vec<String>, scene: Arc<GrowingLog>, number: usiz
     }
 }
 
-fn each_record_is_accepted_once(by_swap: bool) {
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap();
+fn each_record_is_accepted_once(by_swap: bool) -> anyhow::Result<()> {
+    let group = Setup::kv().local()?;
     let ports = group.kv_member_ports();
-    let kv = Kv::new(ports.clone(), DEADLINE).unwrap();
-    let members: Vec<String> = ports
-        .iter()
-        .map(|port| format!("http://127.0.0.1:{port}"))
-        .collect();
+    let kv = Kv::new(ports.clone(), DEADLINE)?;
+    let members = Vec::from_iter(ports.iter().map(|port| format!("http://127.0.0.1:{port}")));
     let scene = Arc::new(GrowingLog::default());
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Runtime::new()?;
     let callers: Vec<_> = (0..CALLERS)
         .map(|number| {
             let scene = scene.clone();
@@ -133,46 +121,41 @@ fn each_record_is_accepted_once(by_swap: bool) {
         for _ in 0..records {
             scene.grow();
             eventually("a record is accepted", DEADLINE, || {
-                let (accepted, all) = (
-                    scene.accepted_lines.load(Ordering::SeqCst),
-                    scene.records.load(Ordering::SeqCst),
-                );
+                let accepted = scene.accepted_lines.load(Ordering::SeqCst);
+                let all = scene.records.load(Ordering::SeqCst);
                 anyhow::ensure!(accepted + 2 > all, "{accepted} of {all}");
                 Ok(())
-            })
-            .unwrap();
+            })?;
         }
+        anyhow::Ok(())
     };
-    grow(RECORDS_BETWEEN);
+    grow(RECORDS_BETWEEN)?;
     for _ in 0..2 {
         // Records also arrive while there is no leader.
         for _ in 0..10 {
             scene.grow();
         }
-        group.kill_leader().unwrap();
-        grow(RECORDS_BETWEEN);
-        group.all_ready().unwrap();
+        group.kill_leader()?;
+        grow(RECORDS_BETWEEN)?;
+        group.all_ready()?;
     }
     scene.is_complete.store(true, Ordering::SeqCst);
-    runtime.block_on(async {
-        for caller in callers {
-            caller.await.unwrap();
-        }
-    });
+    runtime.block_on(futures::future::try_join_all(callers))?;
     let mut wanted: BTreeMap<String, usize> = BTreeMap::new();
     for record in scene.copy().lines() {
         *wanted.entry(record.to_owned()).or_default() += 1;
     }
     assert_eq!(scene.records.load(Ordering::SeqCst), 3 * RECORDS_BETWEEN + 20);
     assert_eq!(*scene.accepted.lock().unwrap(), wanted);
+    Ok(())
 }
 
 #[test]
-fn twenty_callers_extract_each_record_once() {
-    each_record_is_accepted_once(false);
+fn twenty_callers_extract_each_record_once() -> anyhow::Result<()> {
+    each_record_is_accepted_once(false)
 }
 
 #[test]
-fn twenty_callers_swap_for_each_record_once() {
-    each_record_is_accepted_once(true);
+fn twenty_callers_swap_for_each_record_once() -> anyhow::Result<()> {
+    each_record_is_accepted_once(true)
 }

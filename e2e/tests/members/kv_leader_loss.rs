@@ -1,77 +1,44 @@
 //! Runs the README's `curl` commands on a real group, and kills the leader between two of them.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use std::process::Command;
-
+use anyhow::ensure;
 use e2e::clock::{DEADLINE, eventually};
-use e2e::program::stock;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use e2e::curl::Curl;
+use e2e::{Setup, curl};
 
-fn group() -> Group {
-    Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap()
-}
-
-/// Runs curl with these arguments; its output as JSON.
-fn curl(arguments: &[&str]) -> serde_json::Value {
-    let mut curl = Command::new(stock("curl", "curl").unwrap());
-    let output = curl
-        .args(["-sS", "--noproxy", "*", "--max-time", "60"])
-        .args(arguments)
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "curl {arguments:?}: {output:?}");
-    serde_json::from_str(&text).unwrap_or_else(|error| panic!("curl {arguments:?} printed {text:?}: {error}"))
-}
-
-/// The fields `valid`, `timeout` and `value` of a response.
-fn words(answer: &serde_json::Value) -> (bool, bool, &str) {
-    (
-        answer["valid"].as_bool().unwrap(),
-        answer["timeout"].as_bool().unwrap(),
-        answer["value"].as_str().unwrap(),
-    )
+/// Sends a request, which must not time out, and checks the fields `valid` and `value` of the response.
+fn answers(request: Curl, valid: bool, value: &str) -> anyhow::Result<()> {
+    let answer = request.json()?;
+    let is_expected = answer["valid"] == valid && answer["timeout"] == false && answer["value"] == value;
+    ensure!(is_expected, "{request:?}: {answer}");
+    Ok(())
 }
 
 #[test]
-fn curl_sets_gets_and_swaps_and_a_dead_leader_is_not_noticed_for_long() {
-    let group = group();
+fn curl_sets_gets_and_swaps_and_a_dead_leader_is_not_noticed_for_long() -> anyhow::Result<()> {
+    let group = Setup::kv().local()?;
     let url = format!("http://127.0.0.1:{}/v1/kv/greeting", group.kv_port());
     let swap = |old: &str, new: &str| {
         let body = format!(r#"{{"oldValue":"{old}","newValue":"{new}"}}"#);
-        curl(&["-X", "POST", "-d", &body, &format!("{url}/swap?blocking=true")])
+        curl(format!("{url}/swap?blocking=true")).post(&body)
     };
-    assert_eq!(words(&curl(&[&url])), (false, false, ""));
-    let set = curl(&["-X", "PUT", "-d", "hello", &url]);
+    answers(curl(&url), false, "")?;
+    let set = curl(&url).put("hello").json()?;
     assert!(set["valid"] == true && set["timeout"] == false, "{set}");
-    assert_eq!(words(&curl(&[&url])), (true, false, "hello"));
-    assert_eq!(words(&swap("hello", "goodbye")), (true, false, "goodbye"));
-    assert_eq!(words(&swap("hello", "again")), (false, false, "goodbye"));
-    let killed = group.kill_leader().unwrap();
-    let set = curl(&["-X", "PUT", "-d", "still here", &format!("{url}?blocking=true")]);
+    answers(curl(&url), true, "hello")?;
+    answers(swap("hello", "goodbye"), true, "goodbye")?;
+    answers(swap("hello", "again"), false, "goodbye")?;
+    group.kill_leader()?;
+    let set = curl(format!("{url}?blocking=true")).put("still here").json()?;
     assert!(set["valid"] == true && set["timeout"] == false, "{set}");
-    assert_eq!(words(&curl(&[&url])), (true, false, "still here"));
-    group.all_ready().unwrap();
+    answers(curl(&url), true, "still here")?;
+    group.all_ready()?;
     // On every member's own port, the killed one's too.
     for port in group.kv_member_ports() {
         let url = format!("http://127.0.0.1:{port}/v1/kv/greeting");
-        let answer = curl(&[&format!("{url}?blocking=true")]);
-        assert_eq!(
-            words(&answer),
-            (true, false, "still here"),
-            "{} was killed",
-            killed.name
-        );
+        answers(curl(format!("{url}?blocking=true")), true, "still here")?;
         eventually("the member has learned it, too", DEADLINE, || {
-            let answer = curl(&[&format!("{url}?consistent=false")]);
-            anyhow::ensure!(words(&answer) == (true, false, "still here"), "{answer}");
-            Ok(())
-        })
-        .unwrap();
+            answers(curl(format!("{url}?consistent=false")), true, "still here")
+        })?;
     }
+    Ok(())
 }

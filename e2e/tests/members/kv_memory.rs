@@ -13,13 +13,12 @@ use data_encoding::BASE64;
 use e2e::clock::{DEADLINE, eventually_slowly};
 use e2e::group::pid;
 use e2e::process::peak_resident_bytes;
-use e2e::{Group, GroupOptions, setting};
+use e2e::{Group, Setup, setting};
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use operator_api::config::ServiceKind;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
@@ -225,15 +224,9 @@ async fn client(mut rng: StdRng, ports: Vec<u16>, calls: Arc<[Call]>, statuses: 
 
 #[test]
 fn members_with_300_mib_survive_the_largest_requests_of_100_slow_clients() {
-    let (seed, seconds) = (
-        setting("QUORATE_LOAD_SEED", 1_u64).unwrap(),
-        setting("QUORATE_LOAD_SECONDS", 15).unwrap(),
-    );
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap();
+    let seed = setting("QUORATE_LOAD_SEED", 1_u64).unwrap();
+    let seconds = setting("QUORATE_LOAD_SECONDS", 15).unwrap();
+    let group = Setup::kv().local().unwrap();
     let (ports, members) = (group.kv_member_ports(), limit_memory(&group));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

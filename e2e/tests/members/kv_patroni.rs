@@ -10,11 +10,10 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::namespace::{isolated, run};
+use e2e::namespace::{isolate, run};
 use e2e::process::{Process, all_running_on, signal};
 use e2e::program::unpacked;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use e2e::{Group, Setup};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -202,10 +201,7 @@ struct Databases {
 
 impl Databases {
     fn start() -> anyhow::Result<Self> {
-        let group = Group::start_with(GroupOptions {
-            service: ServiceKind::Kv,
-            ..GroupOptions::default()
-        })?;
+        let group = Setup::kv().local()?;
         // Patroni must also find its way in a store that others have used over HTTP.
         group.succeed(&["kv", "set", "greeting", "hello"])?;
         let mut place = tempfile::Builder::new();
@@ -337,8 +333,8 @@ fn end_of(output: &str) -> String {
 }
 
 #[test]
-fn patroni_replaces_only_a_primary_that_is_lost() {
-    isolated("kv_patroni::patroni_replaces_only_a_primary_that_is_lost", || {
+fn patroni_replaces_only_a_primary_that_is_lost() -> anyhow::Result<()> {
+    isolate(|| {
         let packages = unpacked("patroni")?;
         let packages = packages.to_str().context("a path that is not UTF-8")?;
         run("mount", &["--bind", "--options", "ro", packages, PACKAGES])?;
@@ -349,5 +345,4 @@ fn patroni_replaces_only_a_primary_that_is_lost() {
         });
         outcome.with_context(|| databases.told())
     })
-    .unwrap();
 }

@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use e2e::Setup;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::kv::{Kv, Request};
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
 
 /// Number of changes between two kills.
 const CHANGES: usize = 100;
@@ -62,19 +61,11 @@ fn take(event: &str, seen: &WatchedEvents) {
 }
 
 #[test]
-fn watchers_see_each_change_once_and_in_order() {
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })
-    .unwrap();
+fn watchers_see_each_change_once_and_in_order() -> anyhow::Result<()> {
+    let group = Setup::kv().local()?;
     let ports = group.kv_member_ports();
-    let kv = Kv::new(ports.clone(), DEADLINE).unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap();
+    let kv = Kv::new(ports.clone(), DEADLINE)?;
+    let runtime = tokio::runtime::Runtime::new()?;
     let is_over = Arc::new(AtomicBool::new(false));
     let watchers: Vec<Arc<WatchedEvents>> = ports.iter().map(|_| Arc::default()).collect();
     for (port, seen) in ports.iter().zip(&watchers) {
@@ -88,20 +79,17 @@ fn watchers_see_each_change_once_and_in_order() {
             // A member that is killed during the request does not respond. The request is retried at the next one, and
             // both attempts may take effect.
             let answer = (0..3).find_map(|more| {
-                let answer = runtime
-                    .block_on(kv.ask((number + more) % 3, &request))
-                    .answer()
-                    .ok();
-                answer.filter(|answer| answer.valid)
+                let reply = runtime.block_on(kv.ask((number + more) % 3, &request));
+                reply.answer().ok().filter(|answer| answer.valid)
             });
             stored.insert(answer.unwrap().revision.unwrap(), value);
         }
     };
     write(0);
     for round in 1..=2 {
-        group.kill_leader().unwrap();
+        group.kill_leader()?;
         write(round * CHANGES);
-        group.all_ready().unwrap();
+        group.all_ready()?;
     }
     let newest = *stored.keys().last().unwrap();
     for seen in &watchers {
@@ -109,8 +97,7 @@ fn watchers_see_each_change_once_and_in_order() {
             let last = seen.last.load(Ordering::SeqCst);
             anyhow::ensure!(last >= newest, "{last} of {newest}");
             Ok(())
-        })
-        .unwrap();
+        })?;
     }
     is_over.store(true, Ordering::SeqCst);
     let first = watchers[0].events.lock().unwrap().clone();
@@ -127,4 +114,5 @@ fn watchers_see_each_change_once_and_in_order() {
         assert_eq!(first.get(revision), Some(value), "revision {revision} was lost");
     }
     runtime.shutdown_timeout(Duration::from_secs(1));
+    Ok(())
 }
