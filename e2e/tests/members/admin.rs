@@ -1,5 +1,4 @@
 //! The admin port: health, metrics, the status page, and that changes require the token.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use e2e::clock::DEADLINE;
 use e2e::{Group, eventually};
@@ -7,23 +6,21 @@ use operator_api::MemberStatus;
 use reqwest::Method;
 
 #[test]
-fn health_and_readiness_are_reported() {
-    let group = Group::start().unwrap();
+fn health_and_readiness_are_reported() -> anyhow::Result<()> {
+    let group = Group::start()?;
     for index in 0..3 {
         for path in ["/healthz", "/readyz"] {
-            let reply = group.admin().get(group.admin_port(index), path, "*/*").unwrap();
+            let reply = group.admin().get(group.admin_port(index), path, "*/*")?;
             assert_eq!(reply.status, 200, "member {index}, {path}: {}", reply.body);
         }
     }
+    Ok(())
 }
 
 #[test]
-fn metrics_are_in_the_text_format_of_prometheus() {
-    let group = Group::start().unwrap();
-    let reply = group
-        .admin()
-        .get(group.admin_port(0), "/metrics", "text/plain")
-        .unwrap();
+fn metrics_are_in_the_text_format_of_prometheus() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    let reply = group.admin().get(group.admin_port(0), "/metrics", "text/plain")?;
     assert!(
         reply.content_type.starts_with("text/plain"),
         "{}",
@@ -43,26 +40,26 @@ fn metrics_are_in_the_text_format_of_prometheus() {
         samples += 1;
     }
     assert!(samples > 5, "{}", reply.body);
+    Ok(())
 }
 
 #[test]
-fn status_page_is_served_to_browsers_and_to_scripts() {
-    let group = Group::start().unwrap();
-    group.put("image.bin", b"content").unwrap();
+fn status_page_is_served_to_browsers_and_to_scripts() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    group.put("image.bin", b"content")?;
     for index in 0..3 {
         let port = group.admin_port(index);
-        let status = group.admin().status(port).unwrap();
+        let status = group.admin().status(port)?;
         let page = group
             .admin()
-            .get(port, "/", "text/html,application/xhtml+xml,*/*;q=0.8")
-            .unwrap();
+            .get(port, "/", "text/html,application/xhtml+xml,*/*;q=0.8")?;
         assert_eq!(page.status, 200);
         assert!(
             page.content_type.starts_with("text/html"),
             "{}",
             page.content_type
         );
-        let leader = group.leader().unwrap().name;
+        let leader = group.leader()?.name;
         for expected in [
             &status.name,
             &leader,
@@ -75,15 +72,16 @@ fn status_page_is_served_to_browsers_and_to_scripts() {
                 page.body
             );
         }
-        let json = group.admin().get(port, "/", "application/json").unwrap();
-        let same: MemberStatus = serde_json::from_str(&json.body).unwrap();
+        let json = group.admin().get(port, "/", "application/json")?;
+        let same: MemberStatus = serde_json::from_str(&json.body)?;
         assert_eq!((same.name, same.node_id), (status.name, status.node_id));
     }
+    Ok(())
 }
 
 /// Waits until the page of member `index` names the leader, shows all members as reachable, and contains the text that
 /// `more` builds from the leader's status.
-fn page_shows(group: &Group, index: u16, more: impl Fn(&MemberStatus) -> String) {
+fn page_shows(group: &Group, index: u16, more: impl Fn(&MemberStatus) -> String) -> anyhow::Result<()> {
     let look = || {
         let leader = group.leader()?;
         let page = group.admin().get(group.admin_port(index), "/", "text/html")?;
@@ -96,33 +94,34 @@ fn page_shows(group: &Group, index: u16, more: impl Fn(&MemberStatus) -> String)
         }
         Ok(())
     };
-    eventually("the status page shows the group", DEADLINE, look).unwrap();
+    eventually("the status page shows the group", DEADLINE, look)
 }
 
 #[test]
-fn status_page_of_every_member_shows_the_whole_group() {
-    let group = Group::start().unwrap();
-    group.put("image.bin", b"content").unwrap();
+fn status_page_of_every_member_shows_the_whole_group() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    group.put("image.bin", b"content")?;
     for index in 0..3 {
-        page_shows(&group, index, |_| "file stored <b>image.bin</b>".to_owned());
+        page_shows(&group, index, |_| "file stored <b>image.bin</b>".to_owned())?;
     }
-    let lost = group.kill_leader().unwrap();
-    group.all_ready().unwrap();
+    let lost = group.kill_leader()?;
+    group.all_ready()?;
     for index in 0..3 {
         // The killed member has restarted, which cleared its list of events.
-        if group.admin().status(group.admin_port(index)).unwrap().name != lost.name {
+        if group.admin().status(group.admin_port(index))?.name != lost.name {
             page_shows(&group, index, |leader| {
                 format!("{} leads, in term {}", leader.name, leader.term)
-            });
+            })?;
         }
     }
+    Ok(())
 }
 
 #[test]
-fn nothing_changes_without_the_token() {
-    let group = Group::start().unwrap();
-    group.put("image.bin", b"content").unwrap();
-    let before = group.leader().unwrap();
+fn nothing_changes_without_the_token() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    group.put("image.bin", b"content")?;
+    let before = group.leader()?;
     for index in 0..3 {
         for (method, path) in [
             (Method::DELETE, "/v1/files/image.bin"),
@@ -134,8 +133,7 @@ fn nothing_changes_without_the_token() {
             let port = group.admin_port(index);
             let reply = group
                 .admin()
-                .request(method.clone(), port, path, "application/json")
-                .unwrap();
+                .request(method.clone(), port, path, "application/json")?;
             assert!(
                 matches!(reply.status, 401 | 403),
                 "{method} {path}: {} {}",
@@ -144,6 +142,7 @@ fn nothing_changes_without_the_token() {
             );
         }
     }
-    assert_eq!(group.get("image.bin").unwrap(), b"content");
-    assert_eq!(group.leader().unwrap().node_id, before.node_id);
+    assert_eq!(group.get("image.bin")?, b"content");
+    assert_eq!(group.leader()?.node_id, before.node_id);
+    Ok(())
 }

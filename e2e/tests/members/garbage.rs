@@ -1,11 +1,7 @@
 //! Whatever garbage arrives at a group's ports, its members stay up, their memory stays bounded, and downloads keep
 //! working.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    reason = "helpers of tests, which may panic"
-)]
+#![allow(clippy::cast_possible_truncation, reason = "the numbers are small, or noise")]
 
 use std::fs;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -15,93 +11,58 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
-use e2e::group::pid;
+use e2e::process::resident_bytes;
 use e2e::scenario::serve;
 use e2e::wire::{ack, request};
-use e2e::{Client, Group, eventually};
+use e2e::{Client, Group, Site as _, eventually};
 
 /// Allowed memory growth of a member: enough for a thousand sessions, connections and their buffers.
-const GROWTH_KIB_MAX: u64 = 200 << 10;
+const GROWTH_BYTES_MAX: u64 = 200 << 20;
 
-fn pids(group: &Group) -> Vec<u32> {
-    let all = || {
-        let statuses = group.statuses().into_iter();
-        statuses
-            .map(|status| pid(&status.context("a member does not respond")?))
-            .collect()
-    };
-    eventually("all members respond", DEADLINE, all).unwrap()
-}
-
-fn resident_kib(pid: u32) -> anyhow::Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let number = line.and_then(|line| line.split_whitespace().next());
-    Ok(number.context("VmRSS in /proc")?.parse()?)
+fn pids(group: &Group) -> anyhow::Result<Vec<u32>> {
+    eventually("all members respond", DEADLINE, || group.pids())
 }
 
 /// Sends garbage, then checks that no member was restarted or
 /// uses much more memory, and that a download works.
-fn survives(name: &str, attack: impl FnOnce(&Group)) {
-    let group = Group::start().unwrap();
-    let content = serve(&group, "image.bin", 1, 2 * MIB).unwrap();
-    let before: Vec<_> = pids(&group)
-        .into_iter()
-        .map(|pid| (pid, resident_kib(pid).unwrap()))
-        .collect();
-    let leader = group.leader().unwrap();
-    attack(&group);
-    for client in Client::USUAL {
-        let local = group.scratch().join("download");
-        fs::remove_file(&local).ok();
-        client
-            .fetch(group.tftp_port(), "image.bin", &local, &content, DEADLINE)
-            .unwrap();
+fn survives(name: &str, attack: impl FnOnce(&Group) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let group = Group::start()?;
+    let content = serve(&group, "image.bin", 1, 2 * MIB)?;
+    let mut before = Vec::new();
+    for pid in pids(&group)? {
+        before.push((pid, resident_bytes(pid)?));
     }
-    for ((pid, before), now) in before.iter().zip(pids(&group)) {
-        assert_eq!(*pid, now, "a member was restarted");
-        let after = resident_kib(now).unwrap();
-        eprintln!("{name}: process {pid} had {before} KiB and has {after} KiB");
-        assert!(after < before + GROWTH_KIB_MAX, "{before} KiB became {after} KiB");
-    }
-    assert_eq!(
-        group.leader().unwrap().term,
-        leader.term,
-        "garbage caused an election"
-    );
-    group.put("afterwards.bin", b"still works").unwrap();
-}
-
-/// The value of this counter on the leader.
-fn counted(group: &Group, line: &str) -> anyhow::Result<u64> {
     let leader = group.leader()?;
-    let port = leader.admin_address.rsplit(':').next().unwrap_or_default();
-    let metrics = group.admin().get(port.parse()?, "/metrics", "text/plain")?;
-    let name = line.split_once('{').map_or(line, |(name, _)| name);
-    let label = line
-        .split_once('{')
-        .map_or("", |(_, label)| label.trim_end_matches('}'));
-    let found = metrics
-        .body
-        .lines()
-        .find(|line| line.starts_with(name) && line.contains(label));
-    let found = found.with_context(|| format!("no metric {line}"))?;
-    let value = found.rsplit(' ').next().unwrap_or_default();
-    value.parse().with_context(|| found.to_owned())
+    attack(&group)?;
+    for client in Client::USUAL {
+        group.fetch(client, "image.bin", &content)?;
+    }
+    for ((pid, before), now) in before.iter().zip(pids(&group)?) {
+        assert_eq!(*pid, now, "a member was restarted");
+        let after = resident_bytes(now)?;
+        eprintln!("{name}: process {pid} had {before} bytes and has {after}");
+        assert!(after < before + GROWTH_BYTES_MAX, "{before} bytes became {after}");
+    }
+    assert_eq!(group.leader()?.term, leader.term, "garbage caused an election");
+    group.put("afterwards.bin", b"still works")
 }
 
-fn socket_to(port: u16) -> UdpSocket {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    socket.connect((Ipv4Addr::LOCALHOST, port)).unwrap();
-    socket
+/// Waits until the leader has counted more than `count` requests with this result.
+fn await_requests(group: &Group, result: &str, count: u32) -> anyhow::Result<()> {
+    let metric = format!("quorate_tftp_requests_total{{result=\"{result}\"}}");
+    eventually(&metric, DEADLINE, || {
+        let counted = group.metric(group.await_leader()?, &metric)?;
+        ensure!(counted > f64::from(count), "{counted}");
+        Ok(())
+    })
 }
 
 #[test]
-fn random_datagrams_and_acks_of_strangers_are_ignored() {
+fn random_datagrams_and_acks_of_strangers_are_ignored() -> anyhow::Result<()> {
     survives("datagrams", |group| {
         let noise = random_bytes(7, MIB);
         for round in 0..300_usize {
-            let socket = socket_to(group.tftp_port());
+            let socket = group.raw_client()?;
             for packet in 0..20 {
                 let at = (round * 20 + packet) * 131 % (MIB - 2000);
                 socket.send(&noise[at..at + packet * 100]).ok();
@@ -112,16 +73,12 @@ fn random_datagrams_and_acks_of_strangers_are_ignored() {
                 socket.send(&datagram).ok();
             }
         }
-        eventually("garbage is counted", DEADLINE, || {
-            ensure!(counted(group, "quorate_tftp_requests_total{result=\"malformed\"}")? > 0);
-            Ok(())
-        })
-        .unwrap();
-    });
+        await_requests(group, "malformed", 0)
+    })
 }
 
 #[test]
-fn odd_requests_are_answered_or_ignored() {
+fn odd_requests_are_answered_or_ignored() -> anyhow::Result<()> {
     survives("requests", |group| {
         let long = "x".repeat(1024);
         let many: Vec<_> = (0..200).map(|_| ("blksize", "1428")).collect();
@@ -148,32 +105,25 @@ fn odd_requests_are_answered_or_ignored() {
             b"\0\x01no end".to_vec(),
         ];
         for _ in 0..100 {
-            let socket = socket_to(group.tftp_port());
+            let socket = group.raw_client()?;
             for request in &requests {
                 socket.send(request).ok();
             }
         }
         // The request comes from port 7, whose echo service would reflect the response. Binding that port needs root.
         let loops =
-            UdpSocket::bind((Ipv4Addr::LOCALHOST, 7)).context("binding port 7: run this test as root");
-        let loops = loops.unwrap();
-        loops.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+            UdpSocket::bind((Ipv4Addr::LOCALHOST, 7)).context("binding port 7: run this test as root")?;
+        loops.set_read_timeout(Some(Duration::from_millis(300)))?;
         let server = (Ipv4Addr::LOCALHOST, group.tftp_port());
-        loops
-            .send_to(&request(1, "image.bin", "octet", &[]), server)
-            .unwrap();
-        loops.send_to(b"\0\x01", server).unwrap();
+        loops.send_to(&request(1, "image.bin", "octet", &[]), server)?;
+        loops.send_to(b"\0\x01", server)?;
         assert!(loops.recv(&mut [0; 600]).is_err(), "port 7 was answered");
-        eventually("the request from port 7 is counted", DEADLINE, || {
-            ensure!(counted(group, "quorate_tftp_requests_total{result=\"ignored\"}")? > 0);
-            Ok(())
-        })
-        .unwrap();
-    });
+        await_requests(group, "ignored", 0)
+    })
 }
 
 #[test]
-fn flood_of_requests_leaves_room_for_other_clients() {
+fn flood_of_requests_leaves_room_for_other_clients() -> anyhow::Result<()> {
     survives("flood", |group| {
         // Send abandoned requests from many ports, from addresses other than the real clients', so that each address
         // exhausts only its own quota. The ports lie outside the ephemeral range, because a real client listens on all
@@ -188,16 +138,12 @@ fn flood_of_requests_leaves_room_for_other_clients() {
                 .send_to(&packet, (Ipv4Addr::LOCALHOST, group.tftp_port()))
                 .ok();
         }
-        eventually("the flood became sessions", DEADLINE, || {
-            ensure!(counted(group, "quorate_tftp_requests_total{result=\"opened\"}")? > 500);
-            Ok(())
-        })
-        .unwrap();
-    });
+        await_requests(group, "opened", 500)
+    })
 }
 
 #[test]
-fn garbage_on_the_peer_and_admin_ports_is_tolerated() {
+fn garbage_on_the_peer_and_admin_ports_is_tolerated() -> anyhow::Result<()> {
     survives("connections", |group| {
         let noise = random_bytes(8, 256 << 10);
         let mut held = Vec::new();
@@ -205,8 +151,8 @@ fn garbage_on_the_peer_and_admin_ports_is_tolerated() {
             let ports = [group.admin_port(member), group.peer_port(member)];
             for port in ports {
                 for number in 0..100_usize {
-                    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
-                    stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
+                    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+                    stream.set_write_timeout(Some(Duration::from_secs(1)))?;
                     // Send noise, half a request, an endless header, a preface followed by noise, or nothing. The
                     // member may close the connection.
                     match number % 5 {
@@ -227,17 +173,17 @@ fn garbage_on_the_peer_and_admin_ports_is_tolerated() {
             }
         }
         // All members still respond while these connections are open.
-        pids(group);
-    });
+        pids(group).map(drop)
+    })
 }
 
 #[test]
-fn idle_connections_to_a_peer_port_do_not_use_up_descriptors() {
+fn idle_connections_to_a_peer_port_do_not_use_up_descriptors() -> anyhow::Result<()> {
     survives("silence", |group| {
-        let pid = pid(group.statuses()[0].as_ref().unwrap()).unwrap();
+        let pid = pids(group)?[0];
         let held: Vec<_> = (0..600)
-            .map(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, group.peer_port(0))).unwrap())
-            .collect();
+            .map(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, group.peer_port(0))))
+            .collect::<Result<_, _>>()?;
         let descriptors = || fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
         eventually("the first are hung up on", DEADLINE, || {
             let open = descriptors();
@@ -249,8 +195,7 @@ fn idle_connections_to_a_peer_port_do_not_use_up_descriptors() {
             );
             Ok(())
         })
-        .unwrap();
-    });
+    })
 }
 
 /// Whether the peer has closed the connection. Any pending data is discarded.

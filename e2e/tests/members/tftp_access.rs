@@ -3,160 +3,138 @@
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use e2e::raw::RawClient;
-use e2e::{Group, GroupOptions};
+use e2e::curl::Curl;
+use e2e::{Group, Setup, Site as _, curl};
 use operator_api::admin::FILTERED_HEADER;
 use serde_json::json;
 
-/// The status and the body of a request without a token.
-fn curl(port: u16, path: &str, arguments: &[&str]) -> (u16, String) {
-    let mut curl = Command::new("curl");
-    curl.args(["-sS", "-w", "%{http_code}"]).args(arguments);
-    let output = curl.arg(format!("http://127.0.0.1:{port}{path}")).output();
-    let text = String::from_utf8_lossy(&output.expect("curl runs").stdout).into_owned();
-    let (body, status) = text.split_at(text.len() - 3);
-    (status.parse().expect("curl prints the status"), body.to_owned())
+/// Prepares a request to the admin port, without a token.
+fn admin(group: &Group, path: &str) -> Curl {
+    curl(format!("http://127.0.0.1:{}{path}", group.admin_port(0)))
 }
 
 fn one_member(options: serde_json::Value) -> anyhow::Result<Group> {
-    Group::start_with(GroupOptions {
-        replicas: 1,
-        tftp_options: Some(options),
-        ..GroupOptions::default()
-    })
+    Setup::tftp().members(1).options(options).local()
 }
 
 #[test]
-fn write_only_upload_is_read_with_the_token_alone() {
+fn write_only_upload_is_read_with_the_token_alone() -> anyhow::Result<()> {
     let group = one_member(json!({
         "uploads": [{"prefix": "backup/", "writeOnly": true}],
         "names": [
             {"pattern": "^menu$", "template": {"tables": ["backup/switch"]}},
             {"pattern": "^backup/.*", "to": ["$0", "open"]},
         ],
-    }))
-    .unwrap();
-    let (http, admin) = (group.tftp_port(), group.admin_port(0));
-    let upload = ["-X", "PUT", "-d", "\"password\""];
-    assert_eq!(curl(http, "/backup/switch", &upload).0, 201);
-    assert_eq!(curl(http, "/backup/switch", &[]).0, 403);
-    let mut client = RawClient::connect(http).unwrap();
-    let refused = client.download_as("backup/switch", "octet", &[], |_| Ok(()));
-    assert_eq!(refused.unwrap().refusal().unwrap().0, 2);
-    group.put("menu", b"{{ switch }}").unwrap();
+    }))?;
+    let switch = group.http("backup/switch");
+    assert_eq!(switch.clone().put("\"password\"").response()?.0, 201);
+    assert_eq!(switch.response()?.0, 403);
+    assert_eq!(group.download("backup/switch", &[])?.refusal()?.0, 2);
+    group.put("menu", b"{{ switch }}")?;
     assert_eq!(
-        curl(http, "/menu", &[]),
+        group.http("menu").response()?,
         (500, "a template cannot use a write-only file\n".to_owned())
     );
-    group.put("open", b"for all").unwrap();
-    assert_eq!(curl(http, "/backup/switch", &[]), (200, "for all".to_owned()));
-    for (port, path) in [(http, "/"), (admin, "/"), (admin, "/v1/files")] {
-        let (status, body) = curl(port, path, &[]);
-        assert!(status == 200 && !body.contains("backup/"), "{path}: {body}");
+    group.put("open", b"for all")?;
+    assert_eq!(switch.response()?, (200, "for all".to_owned()));
+    for request in [group.http(""), admin(&group, "/"), admin(&group, "/v1/files")] {
+        let (status, body) = request.response()?;
+        assert!(status == 200 && !body.contains("backup/"), "{request:?}: {body}");
     }
-    assert_eq!(curl(admin, "/v1/files/backup/switch", &[]).0, 401);
-    assert_eq!(group.get("backup/switch").unwrap(), b"\"password\"");
+    assert_eq!(admin(&group, "/v1/files/backup/switch").response()?.0, 401);
+    assert_eq!(group.get("backup/switch")?, b"\"password\"");
+    Ok(())
 }
 
 #[test]
-fn phone_gets_only_its_own_file_and_only_with_its_password() {
-    let users = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(users.path(), "aa:secret-a\nbb:secret-b\n").unwrap();
+fn phone_gets_only_its_own_file_and_only_with_its_password() -> anyhow::Result<()> {
+    let users = tempfile::NamedTempFile::new()?;
+    std::fs::write(users.path(), "aa:secret-a\nbb:secret-b\n")?;
     let group = one_member(json!({
         "usersFile": users.path(),
         "uploads": [{"prefix": "phones/"}],
         "names": [{"pattern": "^phones/(?<mac>[^.]+)", "users": ["$mac"]}],
-    }))
-    .unwrap();
+    }))?;
     for name in ["phones/aa.cfg", "phones/bb.cfg", "open"] {
-        group.put(name, b"content").unwrap();
+        group.put(name, b"content")?;
     }
-    let (http, admin) = (group.tftp_port(), group.admin_port(0));
-    let status = |path, user| curl(http, path, &["-u", user]).0;
+    let status = |name, user| anyhow::Ok(group.http(name).args(["-u", user]).response()?.0);
     // With `--anyauth`, curl sends its password only after a challenge, as most phones do.
     let challenged = ["--anyauth", "-u", "AA:secret-a"];
     assert_eq!(
-        curl(http, "/phones/aa.cfg", &challenged),
+        group.http("phones/aa.cfg").args(challenged).response()?,
         (200, "content".to_owned())
     );
-    assert_eq!(status("/phones/aa.cfg", "aa:secret-b"), 401);
-    assert_eq!(status("/phones/aa.cfg", "bb:secret-b"), 403);
-    assert_eq!(status("/open", "aa:secret-wrong"), 200);
-    let listing = curl(http, "/phones/", &challenged).1;
+    assert_eq!(status("phones/aa.cfg", "aa:secret-b")?, 401);
+    assert_eq!(status("phones/aa.cfg", "bb:secret-b")?, 403);
+    assert_eq!(status("open", "aa:secret-wrong")?, 200);
+    let listing = group.http("phones/").args(challenged).text()?;
     assert!(
         listing.contains("aa.cfg") && !listing.contains("bb.cfg"),
         "{listing}"
     );
 
-    let upload = ["-X", "PUT", "-d", "log"];
-    assert_eq!(curl(http, "/phones/aa.log", &upload).0, 401);
-    assert_eq!(
-        curl(http, "/phones/aa.log", &[&upload[..], &challenged].concat()).0,
-        201
-    );
-    let mut client = RawClient::connect(http).unwrap();
-    let refused = client.download_as("phones/aa.cfg", "octet", &[], |_| Ok(()));
-    assert_eq!(refused.unwrap().refusal().unwrap().0, 2);
-    assert_eq!(curl(admin, "/v1/files/phones/aa.cfg", &[]).0, 401);
+    let upload = group.http("phones/aa.log").put("log");
+    assert_eq!(upload.response()?.0, 401);
+    assert_eq!(upload.args(challenged).response()?.0, 201);
+    assert_eq!(group.download("phones/aa.cfg", &[])?.refusal()?.0, 2);
+    assert_eq!(admin(&group, "/v1/files/phones/aa.cfg").response()?.0, 401);
 
-    std::fs::write(users.path(), "aa:secret-new\n").unwrap();
+    std::fs::write(users.path(), "aa:secret-new\n")?;
     e2e::eventually("the password has changed", e2e::clock::DEADLINE, || {
-        anyhow::ensure!(status("/phones/aa.cfg", "aa:secret-new") == 200);
+        anyhow::ensure!(status("phones/aa.cfg", "aa:secret-new")? == 200);
         Ok(())
-    })
-    .unwrap();
-    assert_eq!(status("/phones/aa.cfg", "aa:secret-a"), 401);
-    let log = std::fs::read_to_string(group.member_dir("tftp-0").join("log")).unwrap();
+    })?;
+    assert_eq!(status("phones/aa.cfg", "aa:secret-a")?, 401);
+    let log = std::fs::read_to_string(group.member_dir("tftp-0").join("log"))?;
     assert!(log.contains("the password is wrong"), "{log}");
     for shown in [
         log,
-        curl(admin, "/v1/status", &[]).1,
-        group.succeed(&["config", "show"]).unwrap(),
+        admin(&group, "/v1/status").text()?,
+        group.cli("config show")?,
     ] {
         assert!(!shown.contains("secret-"), "{shown}");
     }
+    Ok(())
 }
 
 #[test]
-fn index_file_stands_for_its_directory_under_the_same_rules() {
+fn index_file_stands_for_its_directory_under_the_same_rules() -> anyhow::Result<()> {
     let group = one_member(json!({"names": [
         {"pattern": "^hidden/index", "refuse": true},
         {"pattern": "^menus/.*", "to": ["$0", "menus/default"]},
-    ]}))
-    .unwrap();
+    ]}))?;
     for name in [
         "index.html",
         "site/index.html",
         "hidden/index.html",
         "menus/default",
     ] {
-        group.put(name, name.as_bytes()).unwrap();
+        group.put(name, name.as_bytes())?;
     }
-    let get = |path| curl(group.tftp_port(), path, &[]);
-    assert_eq!(get("/"), (200, "index.html".to_owned()));
-    assert_eq!(get("/site/"), (200, "site/index.html".to_owned()));
-    assert_eq!((get("/site").0, get("/hidden/").0), (301, 404));
-    assert!(curl(group.tftp_port(), "/site/", &["-I"]).1.contains("text/html"));
-    assert!(get("/menus/").1.contains("href=\"./default\""));
+    let get = |name| group.http(name).response();
+    assert_eq!(get("")?, (200, "index.html".to_owned()));
+    assert_eq!(get("site/")?, (200, "site/index.html".to_owned()));
+    assert_eq!((get("site")?.0, get("hidden/")?.0), (301, 404));
+    assert!(group.http("site/").args(["-I"]).text()?.contains("text/html"));
+    assert!(get("menus/")?.1.contains("href=\"./default\""));
+    Ok(())
 }
 
 #[test]
-fn admin_port_applies_the_rules_to_the_callers_address() {
+fn admin_port_applies_the_rules_to_the_callers_address() -> anyhow::Result<()> {
     let rule = json!({"pattern": "^keys/", "from": ["127.0.0.1/32"], "refuse": true});
-    let group = one_member(json!({"names": [rule]})).unwrap();
+    let group = one_member(json!({"names": [rule]}))?;
     // More than one page of the list.
     let root = group.scratch().join("root");
-    std::fs::create_dir_all(root.join("keys")).unwrap();
+    std::fs::create_dir_all(root.join("keys"))?;
     for name in (0..260)
         .map(|number| format!("keys/{number}"))
         .chain(["open".to_owned()])
     {
-        std::fs::write(root.join(name), "bytes").unwrap();
+        std::fs::write(root.join(name), "bytes")?;
     }
-    group
-        .succeed(&["files", "import", root.to_str().unwrap()])
-        .unwrap();
-    let (admin, other) = (group.admin_port(0), ["--interface", "127.0.0.2"]);
+    group.import(&root)?;
     for (path, status) in [
         ("/v1/files/open", 200),
         ("/v1/files/absent", 404),
@@ -166,37 +144,33 @@ fn admin_port_applies_the_rules_to_the_callers_address() {
         ("/v1/names?name=keys/1&from=127.0.0.1", 200),
         ("/v1/names?name=keys/1&from=127.0.0.2", 401),
     ] {
-        let (seen, body) = curl(admin, path, &[]);
+        let (seen, body) = admin(&group, path).response()?;
         assert!(seen == status && !body.contains("keys"), "{path}: {seen} {body}");
     }
-    assert_eq!(curl(admin, "/v1/files/keys/1", &other), (200, "bytes".to_owned()));
-    let listed = |arguments| {
-        let list = curl(admin, "/v1/files", arguments).1;
-        serde_json::from_str::<Vec<serde_json::Value>>(&list)
-            .unwrap()
-            .len()
-    };
-    assert_eq!((listed(&[]), listed(&other)), (1, 261));
-    let mut export = Command::new(e2e::program::agent().unwrap());
-    export.args(["files", "--admin", &format!("127.0.0.1:{admin}"), "export"]);
-    let said = export.arg(group.scratch().join("out")).output().unwrap().stderr;
-    assert!(String::from_utf8(said).unwrap().contains("nothing is exported"));
+    let other = |path| admin(&group, path).args(["--interface", "127.0.0.2"]);
+    assert_eq!(other("/v1/files/keys/1").response()?, (200, "bytes".to_owned()));
+    for (list, length) in [(admin(&group, "/v1/files"), 1), (other("/v1/files"), 261)] {
+        assert_eq!(list.json()?.as_array().map(Vec::len), Some(length));
+    }
+    let mut export = Command::new(e2e::program::agent()?);
+    export.args(["files", "--admin", &group.admin_address(1)?.to_string(), "export"]);
+    let said = export.arg(group.scratch().join("out")).output()?.stderr;
+    assert!(String::from_utf8(said)?.contains("nothing is exported"));
+    Ok(())
 }
 
 #[test]
-fn reads_without_a_token_stay_complete_while_the_configuration_changes() {
+fn reads_without_a_token_stay_complete_while_the_configuration_changes() -> anyhow::Result<()> {
     // More than one page of the list.
     const FILES: usize = 600;
-    let group = one_member(json!({})).unwrap();
-    let (root, options) = (group.scratch().join("root"), group.scratch().join("next.json"));
-    std::fs::create_dir(&root).unwrap();
+    let group = one_member(json!({}))?;
+    let root = group.scratch().join("root");
+    std::fs::create_dir(&root)?;
     for number in 0..FILES {
-        std::fs::write(root.join(number.to_string()), "bytes").unwrap();
+        std::fs::write(root.join(number.to_string()), "bytes")?;
     }
-    group
-        .succeed(&["files", "import", root.to_str().unwrap()])
-        .unwrap();
-    let address = format!("127.0.0.1:{}", group.admin_port(0));
+    group.import(&root)?;
+    let address = group.admin_address(1)?;
     let is_over = AtomicBool::new(false);
     let read = async || {
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
@@ -211,18 +185,16 @@ fn reads_without_a_token_stay_complete_while_the_configuration_changes() {
             assert_eq!(get("/v1/files/7").await, "bytes");
         }
     };
-    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let runtime = tokio::runtime::Runtime::new()?;
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| runtime.block_on(read()));
         }
         let applied = (0..20).try_for_each(|round| {
             let next = json!({"service": {"kind": "tftp", "uploads": [{"prefix": format!("{round}/")}]}});
-            std::fs::write(&options, next.to_string())?;
-            let apply = ["config", "apply", "--yes", &options.display().to_string()];
-            group.succeed(&apply).map(drop)
+            group.cli_with_file("config apply --yes", &next).map(drop)
         });
         is_over.store(true, Ordering::Relaxed);
-        applied.unwrap();
-    });
+        applied
+    })
 }

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::raw::RawClient;
 use e2e::wire::{Packet, ack, decode, request};
 use e2e::{Client, Group, GroupOptions};
 
@@ -167,7 +165,7 @@ fn fill(root: &Path) -> anyhow::Result<()> {
 
 /// Requests a file and aborts after the first block, as a Raspberry Pi does for a file that it has already requested.
 fn ask_in_vain(group: &Group, name: &str, device: &Device) -> anyhow::Result<()> {
-    let mut client = RawClient::connect(group.tftp_port())?;
+    let mut client = group.raw_client()?;
     let mut next = request(1, name, "octet", device.options);
     while let Packet::Oack { .. } = decode(client.ask(&next)?)? {
         next = ack(0).to_vec();
@@ -177,7 +175,7 @@ fn ask_in_vain(group: &Group, name: &str, device: &Device) -> anyhow::Result<()>
 
 /// Checks what a device gets for a name.
 fn check(group: &Group, device: &Device, name: &str, file: Option<&str>) -> anyhow::Result<()> {
-    let mut client = RawClient::connect(group.tftp_port())?;
+    let mut client = group.raw_client()?;
     let Some(file) = file else {
         // RFC 1350 §5: "File not found". Boot loaders try the next name only on this code.
         let (code, message) = client.download(name, device.options)?.refusal()?;
@@ -188,8 +186,7 @@ fn check(group: &Group, device: &Device, name: &str, file: Option<&str>) -> anyh
     client.ask(&request(1, name, "octet", device.options))?;
     client.send(b"\0\x05\0\x08User aborted the transfer\0")?;
     ask_in_vain(group, name, device)?;
-    let answer = RawClient::connect(group.tftp_port())?.download(name, device.options)?;
-    let download = answer.file()?;
+    let download = group.download(name, device.options)?.file()?;
     ensure!(download.bytes == file.as_bytes(), "it gets {download:?}");
     // Clients abort if they are granted an option that they did not request.
     let size = file.len().to_string();
@@ -204,8 +201,7 @@ fn check(group: &Group, device: &Device, name: &str, file: Option<&str>) -> anyh
 
 /// Telephones can also use HTTP, for the same names.
 fn check_http(group: &Group, name: &str, file: Option<&str>) -> anyhow::Result<()> {
-    let url = format!("http://127.0.0.1:{}/{name}", group.tftp_port());
-    let output = Command::new("curl").args(["-sSf", &url]).output()?;
+    let output = group.http(name).args(["-f"]).command().output()?;
     let expected = file.unwrap_or_default().as_bytes();
     ensure!(
         output.status.success() == file.is_some() && output.stdout == expected,
@@ -215,42 +211,34 @@ fn check_http(group: &Group, name: &str, file: Option<&str>) -> anyhow::Result<(
 }
 
 #[test]
-fn devices_find_their_files_in_a_plain_directory() {
-    let root = tempfile::tempdir().unwrap();
-    fill(root.path()).unwrap();
+fn devices_find_their_files_in_a_plain_directory() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    fill(root.path())?;
     let group = Group::start_with(GroupOptions {
         tftp_root: Some(root.path().to_owned()),
         tftp_uploads: Some(POLYCOM),
         ..GroupOptions::default()
-    })
-    .unwrap();
-    eventually("the directory is imported", DEADLINE, || {
-        let said = group.supervisor()?.output();
-        ensure!(said.contains("files imported"), "{said}");
-        Ok(())
-    })
-    .unwrap();
+    })?;
+    group.await_output("files imported")?;
     for device in DEVICES {
         for (name, file) in device.asks {
-            check(&group, device, name, *file)
-                .with_context(|| name.to_string())
-                .unwrap();
+            check(&group, device, name, *file).with_context(|| name.to_string())?;
             if device.options.is_empty() {
                 // A member may know a file some milliseconds later than the leader.
-                eventually(name, DEADLINE, || check_http(&group, name, *file)).unwrap();
+                eventually(name, DEADLINE, || check_http(&group, name, *file))?;
             }
         }
     }
 
     let (log, name) = (group.scratch().join("log"), format!("{POLYCOM}aabbcc-boot.log"));
     for content in ["started\n", "started\nstarted again\n"] {
-        std::fs::write(&log, content).unwrap();
+        std::fs::write(&log, content)?;
         // An upload that coincides with a leader change has to be retried.
         eventually("the log is there", DEADLINE, || {
             Client::TftpHpa.upload(group.tftp_port(), &log, &name, DEADLINE)?;
             ensure!(group.get(&name)? == content.as_bytes());
             Ok(())
-        })
-        .unwrap();
+        })?;
     }
+    Ok(())
 }

@@ -1,11 +1,11 @@
 //! The templates in `tftp_jinja/`, and generated ones, give the same bytes as in Python's Jinja2.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
 use std::process::Command;
 
+use e2e::process::run;
 use e2e::program::source_root;
-use e2e::{Group, GroupOptions};
+use e2e::{Group, Setup};
 use serde_json::json;
 
 /// Renders the template `argv[1]` of the working directory, with the options that the manual names.
@@ -24,25 +24,14 @@ sys.stdout.buffer.write(text.encode())
 const SEED: &str = "1";
 const GENERATED: usize = 1500;
 
-fn group() -> Group {
+fn group() -> anyhow::Result<Group> {
     let rules = json!({"names": [{"pattern": "[.](txt|xml)$", "template": {"tables": ["site.json"]}}]});
-    Group::start_with(GroupOptions {
-        replicas: 1,
-        tftp_options: Some(rules),
-        ..GroupOptions::default()
-    })
-    .unwrap()
-}
-
-fn printed(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    Setup::tftp().members(1).options(rules).local()
 }
 
 #[test]
-fn generated_expressions_give_the_text_of_jinja2_or_a_clear_error() {
-    let (group, directory) = (group(), tempfile::tempdir().unwrap());
+fn generated_expressions_give_the_text_of_jinja2_or_a_clear_error() -> anyhow::Result<()> {
+    let (group, directory) = (group()?, tempfile::tempdir()?);
     let mut python = Command::new("/usr/bin/python3");
     python.args([
         "-c",
@@ -50,20 +39,13 @@ fn generated_expressions_give_the_text_of_jinja2_or_a_clear_error() {
         SEED,
         &GENERATED.to_string(),
     ]);
-    let cases: Vec<(String, String, Option<String>)> =
-        serde_json::from_str(&printed(python.current_dir(&directory))).unwrap();
-    let import = ["files", "import", directory.path().to_str().unwrap()];
-    group.succeed(&import).unwrap();
+    python.current_dir(&directory);
+    let cases: Vec<(String, String, Option<String>)> = serde_json::from_str(&run(python, None)?)?;
+    group.import(directory.path())?;
     let mut curl = Command::new("curl");
     curl.args(["-sS", "-w", "\x1f%{http_code}\x1e"]);
-    let port = group.tftp_port();
-    let responses = printed(
-        curl.args(
-            cases
-                .iter()
-                .map(|(name, ..)| format!("http://127.0.0.1:{port}/{name}")),
-        ),
-    );
+    curl.args(cases.iter().map(|(name, ..)| group.url("http", name)));
+    let responses = run(curl, None)?;
     let responses = Vec::from_iter(responses.split_terminator('\x1e'));
     assert_eq!(responses.len(), GENERATED);
     let (mut wrong, mut refused) = (Vec::new(), Vec::new());
@@ -81,15 +63,16 @@ fn generated_expressions_give_the_text_of_jinja2_or_a_clear_error() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     // An engine that refuses everything must not pass.
     assert!(refused.len() <= GENERATED / 50, "{}", refused.join("\n"));
+    Ok(())
 }
 
 #[test]
-fn templates_give_the_bytes_of_jinja2() {
-    let group = group();
+fn templates_give_the_bytes_of_jinja2() -> anyhow::Result<()> {
+    let group = group()?;
     let directory = source_root().join("e2e/tests/members/tftp_jinja");
-    for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
+    for entry in fs::read_dir(&directory)?.map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
-        group.put(&name, &fs::read(entry.path()).unwrap()).unwrap();
+        group.put(&name, &fs::read(entry.path())?)?;
     }
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for name in [
@@ -99,15 +82,14 @@ fn templates_give_the_bytes_of_jinja2() {
         "extends.txt",
         "escaping.xml",
     ] {
-        let url = format!("http://127.0.0.1:{}/{name}?uuid=a%20b", group.tftp_port());
-        ours.push(printed(Command::new("curl").args([
-            "-sS",
-            "-A",
-            "iPXE/1.21",
-            &url,
-        ])));
+        let request = group
+            .http(&format!("{name}?uuid=a%20b"))
+            .args(["-A", "iPXE/1.21"]);
+        ours.push(String::from_utf8(request.bytes()?)?);
         let mut python = Command::new("/usr/bin/python3");
-        theirs.push(printed(python.args(["-c", JINJA2, name]).current_dir(&directory)));
+        python.args(["-c", JINJA2, name]).current_dir(&directory);
+        theirs.push(run(python, None)?);
     }
     assert_eq!(ours, theirs);
+    Ok(())
 }

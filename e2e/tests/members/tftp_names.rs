@@ -3,9 +3,9 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use e2e::raw::{RawClient, RawOutcome};
+use anyhow::Context as _;
 use e2e::scenario::serve;
-use e2e::{Group, GroupOptions};
+use e2e::{Group, GroupOptions, Setup, Site as _, curl};
 
 /// Path traversal spellings of `/etc/passwd` that have worked against other servers.
 const SPELLINGS: &[&str] = &[
@@ -42,22 +42,16 @@ const SPELLINGS: &[&str] = &[
     "|cat /etc/passwd",
 ];
 
-fn ask(group: &Group, name: &str, mode: &str) -> anyhow::Result<RawOutcome> {
-    RawClient::connect(group.tftp_port())?.download_as(name, mode, &[], |_| Ok(()))
-}
-
 #[test]
-fn etc_passwd_is_not_served_by_any_spelling() {
-    let group = Group::start().unwrap();
-    serve(&group, "served.bin", 1, 1000).unwrap();
+fn etc_passwd_is_not_served_by_any_spelling() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    serve(&group, "served.bin", 1, 1000)?;
     for mode in ["octet", "netascii"] {
         for name in SPELLINGS {
-            let (code, message) = ask(&group, name, mode)
-                .unwrap()
+            let outcome = group.raw_client()?.download_as(name, mode, &[], |_| Ok(()))?;
+            let (code, message) = outcome
                 .refusal()
-                .unwrap_or_else(|error| {
-                    panic!("{name:?} in {mode} mode was served: {error:#}");
-                });
+                .with_context(|| format!("{name:?} in {mode} mode"))?;
             // RFC 1350 section 5: 1 is "File not found", 2 "Access violation". U-Boot retries forever on other codes.
             assert!(matches!(code, 1 | 2), "{name:?}: code {code}, {message}");
             assert!(!message.contains("root:"), "{name:?}: {message}");
@@ -67,95 +61,83 @@ fn etc_passwd_is_not_served_by_any_spelling() {
             );
         }
     }
+    Ok(())
 }
 
 #[test]
-fn agents_own_files_are_not_served() {
-    let group = Group::start().unwrap();
-    serve(&group, "served.bin", 2, 1000).unwrap();
+fn agents_own_files_are_not_served() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    serve(&group, "served.bin", 2, 1000)?;
     let dir = group.dir();
     let mut names = vec![
         dir.join("group.json"),
         dir.join("token"),
-        std::env::current_exe().unwrap(),
+        std::env::current_exe()?,
     ];
-    names.extend(
-        std::fs::read_dir(&dir)
-            .unwrap()
-            .map(|entry| entry.unwrap().path()),
-    );
-    for name in names {
-        ask(&group, name.to_str().unwrap(), "octet")
-            .unwrap()
-            .refusal()
-            .unwrap();
-        ask(&group, name.file_name().unwrap().to_str().unwrap(), "octet")
-            .unwrap()
-            .refusal()
-            .unwrap();
+    for entry in std::fs::read_dir(&dir)? {
+        names.push(entry?.path());
     }
+    for path in names {
+        for name in [path.as_os_str(), path.file_name().unwrap()] {
+            group.download(name.to_str().unwrap(), &[])?.refusal()?;
+        }
+    }
+    Ok(())
 }
 
 #[test]
-fn directory_is_served_as_people_fill_it() {
-    let root = tempfile::tempdir().unwrap();
+fn directory_is_served_as_people_fill_it() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
     let place = |name: &str| root.path().join(name);
     // As in Debian's netboot tree, where the boot loader is behind a link.
-    std::fs::create_dir_all(place("installer/amd64")).unwrap();
-    std::fs::write(place("installer/amd64/pxelinux.0"), "loader").unwrap();
-    std::os::unix::fs::symlink("installer/amd64/pxelinux.0", place("pxelinux.0")).unwrap();
-    std::os::unix::fs::symlink("/etc/passwd", place("passwd")).unwrap();
-    std::os::unix::fs::symlink("/etc", place("etc")).unwrap();
+    std::fs::create_dir_all(place("installer/amd64"))?;
+    std::fs::write(place("installer/amd64/pxelinux.0"), "loader")?;
+    std::os::unix::fs::symlink("installer/amd64/pxelinux.0", place("pxelinux.0"))?;
+    std::os::unix::fs::symlink("/etc/passwd", place("passwd"))?;
+    std::os::unix::fs::symlink("/etc", place("etc"))?;
     // Files with names that no client can request must not prevent the import of the others.
-    std::fs::write(place("tab\tx"), "odd").unwrap();
-    std::fs::write(root.path().join(OsStr::from_bytes(b"netboot.kpxe\xff")), "odd").unwrap();
+    std::fs::write(place("tab\tx"), "odd")?;
+    std::fs::write(root.path().join(OsStr::from_bytes(b"netboot.kpxe\xff")), "odd")?;
     let options = GroupOptions {
         tftp_root: Some(root.path().to_owned()),
         ..GroupOptions::default()
     };
-    let group = Group::start_with(options).unwrap();
-    e2e::eventually("the directory is imported", e2e::clock::DEADLINE, || {
-        anyhow::ensure!(ask(&group, "pxelinux.0", "octet")?.file()?.bytes == b"loader");
-        Ok(())
-    })
-    .unwrap();
+    let group = Group::start_with(options)?;
+    group.await_value("pxelinux.0", "loader")?;
     for name in ["passwd", "etc/passwd", "tabx"] {
-        ask(&group, name, "octet").unwrap().refusal().unwrap();
+        group.download(name, &[])?.refusal()?;
     }
+    Ok(())
 }
 
 #[test]
-fn trees_are_imported_listed_exported_and_removed_by_prefix() {
-    let group = Group::start_with(GroupOptions {
-        replicas: 1,
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    let (root, out) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+fn trees_are_imported_listed_exported_and_removed_by_prefix() -> anyhow::Result<()> {
+    let group = Setup::tftp().members(1).local()?;
+    let (root, out) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let latin1 = OsStr::from_bytes(b"caf\xe9");
-    std::fs::write(root.path().join(latin1), "coffee").unwrap();
-    let files = |arguments: &[&str]| group.succeed(&[&["files"], arguments].concat());
-    files(&["import", root.path().to_str().unwrap(), "--prefix", "a/b"]).unwrap();
+    std::fs::write(root.path().join(latin1), "coffee")?;
+    group.cli(&format!("files import {} --prefix a/b", root.path().display()))?;
     for name in ["a", "x", "y"] {
-        group.put(name, b"other").unwrap();
+        group.put(name, b"other")?;
     }
     for protocol in ["tftp", "http"] {
-        let url = format!("{protocol}://127.0.0.1:{}/a/c/../b/caf%E9", group.tftp_port());
-        let mut curl = std::process::Command::new("curl");
-        let output = curl.args(["-sS", "--path-as-is", &url]).output().unwrap();
-        assert_eq!(output.stdout, b"coffee", "{url}");
+        let url = group.url(protocol, "a/c/../b/caf%E9");
+        assert_eq!(curl(&url).args(["--path-as-is"]).text()?, "coffee", "{url}");
     }
-    let listed = files(&["ls", "--prefix", "a/"]).unwrap();
+    let listed = group.cli("files ls --prefix a/")?;
     assert_eq!(listed.lines().count(), 2, "{listed}");
     assert!(listed.contains(r"a/b/caf\xe9"), "{listed}");
 
-    let error = files(&["export", out.path().to_str().unwrap()]).unwrap_err();
-    assert!(format!("{error:#}").contains("`files get`: a"), "{error:#}");
+    group.cli_refuses(
+        &format!("files export {}", out.path().display()),
+        "`files get`: a",
+    )?;
     assert!(out.path().join("a/b").join(latin1).is_file() && out.path().join("y").is_file());
 
-    files(&["rm", "--prefix", "a/"]).unwrap();
-    files(&["rm", "x", "absent", "y"]).unwrap_err();
-    let listed = files(&["ls"]).unwrap();
+    group.cli("files rm --prefix a/")?;
+    group.cli("files rm x absent y").unwrap_err();
+    let listed = group.cli("files ls")?;
     let names = listed.lines().filter_map(|line| line.split(' ').next());
     assert_eq!(Vec::from_iter(names), ["NAME", "a"]);
+    Ok(())
 }

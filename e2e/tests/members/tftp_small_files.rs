@@ -4,18 +4,15 @@ use std::fs;
 
 use anyhow::{Context, ensure};
 use e2e::clock::DEADLINE;
-use e2e::raw::RawClient;
 use e2e::wire::{Packet, ack, decode, request};
-use e2e::{Group, GroupOptions};
+use e2e::{Group, Setup};
 use serde_json::json;
 
 const NAMES: [&str; 2] = ["stored", "template"];
 
 fn start() -> anyhow::Result<Group> {
-    Group::start_with(GroupOptions {
-        tftp_options: Some(json!({"names": [{"pattern": "^template$", "template": {}}]})),
-        ..GroupOptions::default()
-    })
+    let rule = json!({"pattern": "^template$", "template": {}});
+    Setup::tftp().options(json!({"names": [rule]})).local()
 }
 
 #[test]
@@ -26,9 +23,9 @@ fn hundred_small_downloads_write_no_log_entry() -> anyhow::Result<()> {
     let before = group.all_ready()?.commit_index;
     for name in NAMES.repeat(25) {
         for (mode, expected) in [("octet", "2\n."), ("netascii", "2\r\n.")] {
-            let download =
-                RawClient::connect(group.tftp_port())?
-                    .download_as(name, mode, &[("tsize", "0")], |_| Ok(()))?;
+            let download = group
+                .raw_client()?
+                .download_as(name, mode, &[("tsize", "0")], |_| Ok(()))?;
             ensure!(download.file()?.bytes == expected.as_bytes(), "{name}, {mode}");
         }
     }
@@ -43,7 +40,7 @@ fn small_download_keeps_its_version_when_the_leader_dies_after_each_packet() -> 
     let (group, content) = (start()?, b"0123456789abcdefghij");
     let mut clients = Vec::new();
     for name in NAMES {
-        let mut client = RawClient::connect(group.tftp_port())?;
+        let mut client = group.raw_client()?;
         // Firmware abandons a download, and requests another from the same port.
         group.put("abandoned", &[b'?'; 30])?;
         client.ask(&request(1, "abandoned", "octet", &[("blksize", "9")]))?;
@@ -81,7 +78,7 @@ fn import_of_many_files_takes_few_entries_and_survives_the_leaders_disk() -> any
         fs::write(tree.path().join(name(number)), "x".repeat(number / 2 * 200))?;
     }
     let before = group.all_ready()?.commit_index;
-    let said = group.succeed(&["files", "import", &tree.path().to_string_lossy()])?;
+    let said = group.import(tree.path())?;
     ensure!(
         said.starts_with("300 files") && group.all_ready()?.commit_index < before + 10,
         "{said}"

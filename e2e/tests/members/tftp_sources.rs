@@ -6,7 +6,8 @@ use std::path::Path;
 
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
-use e2e::{Group, GroupOptions, eventually};
+use e2e::site::ensure_alarm;
+use e2e::{Group, Setup, eventually};
 use serde_json::json;
 
 /// The group's files as `NAME=SIZE`, read at one moment.
@@ -37,67 +38,45 @@ fn release(root: &Path, size: usize) -> std::io::Result<()> {
 }
 
 #[test]
-fn release_replaces_the_previous_one_at_once_or_not_at_all() {
-    let root = tempfile::tempdir().unwrap();
-    release(root.path(), 1).unwrap();
+fn release_replaces_the_previous_one_at_once_or_not_at_all() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    release(root.path(), 1)?;
     let source = json!({"type": "directory", "name": "boot", "directory": root.path().join("boot")});
-    let group = Group::start_with(GroupOptions {
-        tftp_options: Some(json!({"sources": [source], "contentBytesMax": 1000})),
-        ..GroupOptions::default()
-    })
-    .unwrap();
+    let group = Setup::tftp()
+        .options(json!({"sources": [source], "contentBytesMax": 1000}))
+        .local()?;
     let (first, second) = ("menu=1 vmlinuz-1=100", "menu=2 vmlinuz-2=200");
     eventually("the directory is imported", DEADLINE, || {
         ensure!(files(&group)? == first);
         Ok(())
-    })
-    .unwrap();
-    release(root.path(), 2).unwrap();
-    await_change(&group, first, second).unwrap();
+    })?;
+    release(root.path(), 2)?;
+    await_change(&group, first, second)?;
 
-    release(root.path(), 20).unwrap();
-    eventually("an alarm names the kernel that does not fit", DEADLINE, || {
-        let alarm = e2e::group::detail(&group.leader()?)?
-            .alarm
-            .clone()
-            .unwrap_or_default();
-        ensure!(alarm.contains("vmlinuz-20"), "{alarm}");
-        Ok(())
-    })
-    .unwrap();
-    assert_eq!(files(&group).unwrap(), second);
-    release(root.path(), 3).unwrap();
-    await_change(&group, second, "menu=3 vmlinuz-3=300").unwrap();
+    release(root.path(), 20)?;
+    // The kernel does not fit.
+    group.await_leader_alarm(Some("vmlinuz-20"))?;
+    assert_eq!(files(&group)?, second);
+    release(root.path(), 3)?;
+    await_change(&group, second, "menu=3 vmlinuz-3=300")
 }
 
 #[test]
-fn many_small_files_of_a_source_are_imported_up_to_the_limit() {
-    let root = tempfile::tempdir().unwrap();
+fn many_small_files_of_a_source_are_imported_up_to_the_limit() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
     for number in 0..1100 {
-        fs::write(root.path().join(format!("{number:04}")), number.to_string()).unwrap();
+        fs::write(root.path().join(format!("{number:04}")), number.to_string())?;
     }
     let source = json!({"type": "directory", "name": "phones", "directory": root.path()});
-    let group = Group::start_with(GroupOptions {
-        tftp_options: Some(json!({"sources": [source], "filesMax": 1000})),
-        ..GroupOptions::default()
-    })
-    .unwrap();
+    let group = Setup::tftp()
+        .options(json!({"sources": [source], "filesMax": 1000}))
+        .local()?;
     let expected =
         Vec::from_iter((0..1000).map(|number| format!("{number:04}={}", number.to_string().len()))).join(" ");
-    eventually(
-        "the files that fit are imported, and an alarm counts the others",
-        DEADLINE,
-        || {
-            let alarm = e2e::group::detail(&group.leader()?)?
-                .alarm
-                .clone()
-                .unwrap_or_default();
-            ensure!(
-                files(&group)? == expected && alarm.contains("100 of its files"),
-                "{alarm}"
-            );
-            Ok(())
-        },
-    )
-    .unwrap();
+    let what = "the files that fit are imported, and an alarm counts the others";
+    eventually(what, DEADLINE, || {
+        ensure_alarm(&group.leader()?, Some("100 of its files"))?;
+        ensure!(files(&group)? == expected);
+        Ok(())
+    })
 }

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::raw::RawClient;
 use e2e::wire::{self, Packet};
-use e2e::{Client, Group, GroupOptions, eventually};
+use e2e::{Client, Group, GroupOptions, Setup, Site as _, eventually};
+use serde_json::json;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -44,8 +45,8 @@ fn upload(group: &Group, client: Client, local: &Path, remote: &str, content: &[
 }
 
 #[test]
-fn stock_clients_upload_and_replace_files() {
-    let group = group().unwrap();
+fn stock_clients_upload_and_replace_files() -> anyhow::Result<()> {
+    let group = group()?;
     let large = [
         Client::Curl { block_size: 8192 },
         Client::AtftpOptions {
@@ -59,22 +60,23 @@ fn stock_clients_upload_and_replace_files() {
         // One with a short last block, one of whole blocks, one that is empty.
         for len in [3 * MIB + 77, 512 * 512, 0] {
             let content = random_bytes(len as u64, len);
-            upload(&group, client, &local, &remote, &content).unwrap();
+            upload(&group, client, &local, &remote, &content)?;
         }
     }
+    Ok(())
 }
 
 #[test]
-fn text_is_converted_on_its_way() {
-    let group = group().unwrap();
+fn text_is_converted_on_its_way() -> anyhow::Result<()> {
+    let group = group()?;
     let local = group.scratch().join("notes");
     let text = b"one\ntwo\rthree\r\n\n";
-    upload(&group, Client::TftpHpaNetascii, &local, "backup/notes", text).unwrap();
+    upload(&group, Client::TftpHpaNetascii, &local, "backup/notes", text)
 }
 
 /// The code of the ERROR that rejects a write request.
 fn refusal(group: &Group, name: &str, options: &[(&str, &str)]) -> anyhow::Result<u16> {
-    let mut client = RawClient::connect(group.tftp_port())?;
+    let mut client = group.raw_client()?;
     let answer = client.ask(&wire::request(2, name, "octet", options))?;
     match wire::decode(answer)? {
         Packet::Error { code, .. } => Ok(code),
@@ -83,27 +85,25 @@ fn refusal(group: &Group, name: &str, options: &[(&str, &str)]) -> anyhow::Resul
 }
 
 #[test]
-fn what_no_rule_allows_is_refused() {
-    let group = group().unwrap();
+fn what_no_rule_allows_is_refused() -> anyhow::Result<()> {
+    let group = group()?;
     for name in ["boot.img", "backups", "../backup/x", "/etc/passwd", ""] {
-        assert_eq!(refusal(&group, name, &[]).unwrap(), 2, "{name:?}");
+        assert_eq!(refusal(&group, name, &[])?, 2, "{name:?}");
     }
     // Larger than any file may be: RFC 1350 code 3, before a byte is sent.
-    assert_eq!(
-        refusal(&group, "backup/huge", &[("tsize", "99999999999999")]).unwrap(),
-        3
-    );
-    assert!(group.ls().unwrap().is_empty());
+    assert_eq!(refusal(&group, "backup/huge", &[("tsize", "99999999999999")])?, 3);
+    assert!(group.ls()?.is_empty());
     // Only one group may run on a machine at a time.
     drop(group);
-    let without = Group::start().unwrap();
-    assert_eq!(refusal(&without, "backup/a", &[]).unwrap(), 2);
+    let without = Group::start()?;
+    assert_eq!(refusal(&without, "backup/a", &[])?, 2);
+    Ok(())
 }
 
 #[test]
-fn upload_continues_when_its_leader_dies() {
-    let group = group().unwrap();
-    let mut client = RawClient::connect(group.tftp_port()).unwrap();
+fn upload_continues_when_its_leader_dies() -> anyhow::Result<()> {
+    let group = group()?;
+    let mut client = group.raw_client()?;
     let data = |block: u16, len: usize| {
         let mut datagram = vec![0, 3];
         datagram.extend(block.to_be_bytes());
@@ -122,48 +122,34 @@ fn upload_continues_when_its_leader_dies() {
         }
     };
     let request = wire::request(2, "backup/whole", "octet", &[]);
-    client.send(&request).unwrap();
+    client.send(&request)?;
     acknowledged(&mut client, 0);
-    client.send(&data(1, 512)).unwrap();
+    client.send(&data(1, 512))?;
     acknowledged(&mut client, 1);
-    group.kill_leader().unwrap();
-    client.forget().unwrap();
+    group.kill_leader()?;
+    client.forget()?;
     // The new leader acknowledges the client's position without being asked.
     acknowledged(&mut client, 1);
-    client.send(&data(2, 512)).unwrap();
+    client.send(&data(2, 512))?;
     acknowledged(&mut client, 2);
-    group.all_ready().unwrap();
-    group.kill_leader().unwrap();
-    client.forget().unwrap();
+    group.all_ready()?;
+    group.kill_leader()?;
+    client.forget()?;
     acknowledged(&mut client, 2);
-    client.send(&data(3, 5)).unwrap();
+    client.send(&data(3, 5))?;
     acknowledged(&mut client, 3);
     // An acknowledged upload survives the loss of any member.
-    group.kill_leader().unwrap();
-    assert_eq!(group.get("backup/whole").unwrap(), vec![b'x'; 1029]);
+    group.kill_leader()?;
+    assert_eq!(group.get("backup/whole")?, vec![b'x'; 1029]);
+    Ok(())
 }
 
-/// Bytes of uploads that the leader has taken.
-fn uploaded(group: &Group) -> anyhow::Result<u64> {
-    let leader = group.leader()?.admin_address;
-    let port = leader.rsplit(':').next().context("its port")?;
-    uploaded_at(group, port.parse()?)
-}
-
-/// Bytes of uploads that the member with this admin port has received.
-pub(crate) fn uploaded_at(group: &Group, port: u16) -> anyhow::Result<u64> {
-    let metrics = group.admin().get(port, "/metrics", "text/plain")?.body;
-    let mut lines = metrics.lines();
-    let line = lines.find(|line| line.starts_with("quorate_tftp_uploaded_bytes_total"));
-    let count = line
-        .and_then(|line| line.rsplit(' ').next())
-        .context("no such counter")?;
-    Ok(count.parse()?)
-}
+/// The metric that counts the bytes of uploads that a member has received.
+pub(crate) const UPLOADED: &str = "quorate_tftp_uploaded_bytes_total";
 
 #[test]
-fn stock_clients_upload_through_a_fail_over() {
-    let group = group().unwrap();
+fn stock_clients_upload_through_a_fail_over() -> anyhow::Result<()> {
+    let group = group()?;
     let uploads = Client::USUAL.into_iter().enumerate().map(|(number, client)| {
         let local = group.scratch().join(format!("upload-{number}"));
         let content = random_bytes(number as u64, 2 * MIB + number);
@@ -172,24 +158,24 @@ fn stock_clients_upload_through_a_fail_over() {
         let process = client.start_upload(group.tftp_port(), &local, &remote)?;
         Ok((client, process, remote, content))
     });
-    let mut uploads: Vec<_> = uploads.collect::<anyhow::Result<_>>().unwrap();
+    let mut uploads: Vec<_> = uploads.collect::<anyhow::Result<_>>()?;
     eventually("the uploads are under way", DEADLINE, || {
-        let bytes = uploaded(&group)?;
-        ensure!(bytes >= 2 * MIB as u64, "{bytes} bytes have come");
+        let bytes = group.metric(group.await_leader()?, UPLOADED)?;
+        ensure!(bytes >= (2 * MIB) as f64, "{bytes} bytes have come");
         Ok(())
-    })
-    .unwrap();
+    })?;
     assert!(
-        group.ls().unwrap().len() < uploads.len(),
+        group.ls()?.len() < uploads.len(),
         "no upload is under way any more"
     );
-    group.kill_leader().unwrap();
+    group.kill_leader()?;
     for (client, process, remote, content) in &mut uploads {
-        process.wait(WITHIN).unwrap();
+        process.wait(WITHIN)?;
         let stored = group.get(remote);
         let is_whole = stored.as_ref().is_ok_and(|stored| stored == content);
         assert!(is_whole, "{}: {}", client.name(), process.output());
     }
+    Ok(())
 }
 
 /// Waits until the group's files are these.
@@ -206,101 +192,92 @@ fn has(group: &Group, expected: &[(&str, &str)]) -> anyhow::Result<()> {
 }
 
 #[test]
-fn directory_is_followed_while_the_group_runs() {
-    let root = tempfile::tempdir().unwrap();
-    std::fs::write(root.path().join("goes"), "January").unwrap();
+fn directory_is_followed_while_the_group_runs() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    std::fs::write(root.path().join("goes"), "January")?;
     let group = Group::start_with(GroupOptions {
         tftp_root: Some(root.path().to_owned()),
         ..GroupOptions::default()
-    })
-    .unwrap();
-    has(&group, &[("goes", "January")]).unwrap();
-    group.put("by-hand", b"stays").unwrap();
-    std::fs::create_dir(root.path().join("new")).unwrap();
-    std::fs::write(root.path().join("new/file"), "first").unwrap();
-    std::fs::remove_file(root.path().join("goes")).unwrap();
-    has(&group, &[("by-hand", "stays"), ("new/file", "first")]).unwrap();
+    })?;
+    has(&group, &[("goes", "January")])?;
+    group.put("by-hand", b"stays")?;
+    std::fs::create_dir(root.path().join("new"))?;
+    std::fs::write(root.path().join("new/file"), "first")?;
+    std::fs::remove_file(root.path().join("goes"))?;
+    has(&group, &[("by-hand", "stays"), ("new/file", "first")])?;
     // A file that an administrator put takes precedence. Once it is removed, the directory's file takes its place.
-    std::fs::write(root.path().join("by-hand"), "directory").unwrap();
-    std::fs::write(root.path().join("last"), "taken").unwrap();
+    std::fs::write(root.path().join("by-hand"), "directory")?;
+    std::fs::write(root.path().join("last"), "taken")?;
     has(
         &group,
         &[("by-hand", "stays"), ("last", "taken"), ("new/file", "first")],
-    )
-    .unwrap();
-    std::fs::remove_file(root.path().join("last")).unwrap();
-    has(&group, &[("by-hand", "stays"), ("new/file", "first")]).unwrap();
-    group.succeed(&["files", "rm", "by-hand"]).unwrap();
-    has(&group, &[("by-hand", "directory"), ("new/file", "first")]).unwrap();
+    )?;
+    std::fs::remove_file(root.path().join("last"))?;
+    has(&group, &[("by-hand", "stays"), ("new/file", "first")])?;
+    group.cli("files rm by-hand")?;
+    has(&group, &[("by-hand", "directory"), ("new/file", "first")])?;
     // A new leader watches the directory too.
-    group.kill_leader().unwrap();
-    group.all_ready().unwrap();
-    std::fs::write(root.path().join("new/file"), "second").unwrap();
-    has(&group, &[("by-hand", "directory"), ("new/file", "second")]).unwrap();
+    group.kill_leader()?;
+    group.all_ready()?;
+    std::fs::write(root.path().join("new/file"), "second")?;
+    has(&group, &[("by-hand", "directory"), ("new/file", "second")])?;
     let (copy, archive) = (group.scratch().join("copy"), group.scratch().join("copy.tar"));
     for target in [&copy, &archive] {
-        let target = target.to_str().unwrap();
-        let told = group
-            .succeed(&["files", "export", target, "--prefix", "new/"])
-            .unwrap();
+        let told = group.cli(&format!("files export {} --prefix new/", target.display()))?;
         assert_eq!(told, "1 files, 6 bytes\n");
     }
-    assert_eq!(std::fs::read(copy.join("new/file")).unwrap(), b"second");
-    let listed = Command::new("tar").arg("-tf").arg(&archive).output().unwrap();
-    assert_eq!(String::from_utf8(listed.stdout).unwrap(), "new/file\n");
+    assert_eq!(std::fs::read(copy.join("new/file"))?, b"second");
+    let listed = Command::new("tar").arg("-tf").arg(&archive).output()?;
+    assert_eq!(String::from_utf8(listed.stdout)?, "new/file\n");
+    Ok(())
 }
 
 #[test]
-fn imported_file_belongs_to_no_source_any_more() {
-    let root = tempfile::tempdir().unwrap();
+fn imported_file_belongs_to_no_source_any_more() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
     for name in ["goes", "stays"] {
-        std::fs::write(root.path().join(name), "January").unwrap();
+        std::fs::write(root.path().join(name), "January")?;
     }
-    let source = serde_json::json!({"type": "directory", "name": "boot", "directory": root.path()});
-    let group = Group::start_with(GroupOptions {
-        replicas: 1,
-        tftp_options: Some(serde_json::json!({ "sources": [source] })),
-        ..GroupOptions::default()
-    })
-    .unwrap();
-    has(&group, &[("goes", "January"), ("stays", "January")]).unwrap();
-    let copy = tempfile::tempdir().unwrap();
-    std::fs::write(copy.path().join("stays"), "January").unwrap();
-    let copy = copy.path().to_str().unwrap();
-    group.succeed(&["files", "import", copy]).unwrap();
+    let source = json!({"type": "directory", "name": "boot", "directory": root.path()});
+    let group = Setup::tftp()
+        .members(1)
+        .options(json!({ "sources": [source] }))
+        .local()?;
+    has(&group, &[("goes", "January"), ("stays", "January")])?;
+    let copy = tempfile::tempdir()?;
+    std::fs::write(copy.path().join("stays"), "January")?;
+    group.import(copy.path())?;
     for name in ["stays", "goes"] {
-        std::fs::remove_file(root.path().join(name)).unwrap();
+        std::fs::remove_file(root.path().join(name))?;
     }
-    has(&group, &[("stays", "January")]).unwrap();
+    has(&group, &[("stays", "January")])
 }
 
 #[test]
-fn restart_changes_only_what_the_directory_brought() {
-    let root = tempfile::tempdir().unwrap();
-    std::fs::create_dir(root.path().join("backup")).unwrap();
+fn restart_changes_only_what_the_directory_brought() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    std::fs::create_dir(root.path().join("backup"))?;
     for name in ["backup/switch.cfg", "changes", "goes"] {
-        std::fs::write(root.path().join(name), "January").unwrap();
+        std::fs::write(root.path().join(name), "January")?;
     }
     let mut group = Group::start_with(GroupOptions {
         tftp_uploads: Some("backup/"),
         tftp_root: Some(root.path().to_owned()),
         ..GroupOptions::default()
-    })
-    .unwrap();
+    })?;
     let january = ["backup/switch.cfg", "changes", "goes"].map(|name| (name, "January"));
-    has(&group, &january).unwrap();
+    has(&group, &january)?;
     let local = group.scratch().join("switch.cfg");
     let curl = Client::Curl { block_size: 512 };
-    upload(&group, curl, &local, "backup/switch.cfg", b"December").unwrap();
-    std::fs::write(root.path().join("changes"), "December").unwrap();
-    std::fs::remove_file(root.path().join("goes")).unwrap();
-    group.stop().unwrap();
-    group.launch().unwrap();
+    upload(&group, curl, &local, "backup/switch.cfg", b"December")?;
+    std::fs::write(root.path().join("changes"), "December")?;
+    std::fs::remove_file(root.path().join("goes"))?;
+    group.stop()?;
+    group.launch()?;
     has(
         &group,
         &[("backup/switch.cfg", "December"), ("changes", "December")],
     )
-    .unwrap();
 }
 
 #[test]
@@ -324,11 +301,7 @@ fn restart_with_another_directory_only_adds_files_until_it_is_accepted() -> anyh
     std::fs::rename(&root, place.path().join("former"))?;
     fill(["a", "c"], "new")?;
     group.launch()?;
-    eventually("the alarm", DEADLINE, || {
-        let status = group.succeed(&["status"])?;
-        ensure!(status.contains("files accept 'local --tftp-root'"), "{status}");
-        Ok(())
-    })?;
+    group.await_cli("status", 0, "files accept 'local --tftp-root'")?;
     has(&group, &[("a", "old"), ("b", "old"), ("c", "new")])?;
     group.succeed(&["files", "accept", "local --tftp-root"])?;
     has(&group, &[("a", "new"), ("c", "new")])
