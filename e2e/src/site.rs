@@ -67,10 +67,14 @@ pub trait Site {
         Admin::new()?.status_at(&self.admin_address(member)?.to_string())
     }
 
-    /// The sum of a member's samples whose line starts with `name`, which may include labels.
+    /// The sum of a member's samples whose line starts with `name`, which may end in a label: `name{result="ok"}`.
     fn metric(&self, member: usize, name: &str) -> anyhow::Result<f64> {
         let text = curl(format!("http://{}/metrics", self.admin_address(member)?)).text()?;
-        let samples = text.lines().filter(|line| line.starts_with(name));
+        // The labels `service` and `member` precede a metric's own.
+        let (prefix, label) = name.trim_end_matches('}').split_once('{').unwrap_or((name, ""));
+        let samples = text
+            .lines()
+            .filter(|line| line.starts_with(prefix) && line.contains(label));
         let values = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
         values
             .reduce(|sum, value| sum + value)
