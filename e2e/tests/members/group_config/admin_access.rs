@@ -3,25 +3,19 @@
 use super::*;
 
 #[test]
-fn scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked() {
-    let name = "admin_access::scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked";
-    on_three(name, &rule("old"), |machines| {
-        let mut strict = file(&rule("old"));
-        strict["adminTokensNeedTls"] = true.into();
+fn scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked() -> anyhow::Result<()> {
+    on_three(rule("old"), |machines| {
         for number in ALL {
-            machines.configure(number, &strict)?;
+            machines.edit(number, |file| file["adminTokensNeedTls"] = true.into())?;
             machines.start_configured(number)?;
         }
-        machines.leader(&ALL, 3)?;
-        let files = machines.run(1, &["tokens", "create", "deploy", "--scope", "files"])?;
-        let backup = machines.run(1, &["tokens", "create", "nightly", "--scope", "backup"])?;
-        apply(machines, &rule("new"))?;
+        machines.await_whole()?;
+        let files = machines.cli("tokens create deploy --scope files")?;
+        let backup = machines.cli("tokens create nightly --scope backup")?;
+        apply(machines, rule("new"))?;
         let with = |token: &str, line: &str| {
-            command(
-                machines,
-                &format!("{line} --admin 10.0.0.2:9401 --token-file @"),
-                token,
-            )
+            let line = format!("{line} --admin 10.0.0.2:9401 --token-file @");
+            command(machines, &line, token)
         };
         for (token, line, is_permitted) in [
             (&files, "files put @ menu", true),
@@ -32,32 +26,19 @@ fn scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked() {
             (&files, "tokens create other --scope read", false),
         ] {
             let (code, said) = with(token, line)?;
-            ensure!(
-                if is_permitted {
-                    code == 0
-                } else {
-                    said.contains("does not permit")
-                },
-                "{line}: {said}"
-            );
+            match is_permitted {
+                true => ensure!(code == 0, "{line}: {said}"),
+                false => ensure!(said.contains("does not permit"), "{line}: {said}"),
+            }
         }
 
         curl_needs_tls_and_its_own_origin(machines, &files)?;
 
-        machines.run(1, &["tokens", "revoke", "deploy"])?;
-        machines.run(1, &["config", "rollback"])?;
-        ensure!(
-            with(&files, "files put @ menu")?.0 != 0
-                && !machines.run(1, &["tokens", "ls"])?.contains("deploy")
-        );
-        let logs = ALL
-            .map(|number| {
-                machines
-                    .agent(number)
-                    .map(|agent| agent.output())
-                    .unwrap_or_default()
-            })
-            .concat();
+        machines.cli("tokens revoke deploy")?;
+        machines.cli("config rollback")?;
+        ensure!(with(&files, "files put @ menu")?.0 != 0 && !machines.cli("tokens ls")?.contains("deploy"));
+        let logs = ALL.iter().map(|&number| Ok(machines.agent(number)?.output()));
+        let logs: String = logs.collect::<anyhow::Result<_>>()?;
         ensure!(
             logs.contains("POST /v1/tokens/revoke")
                 && logs.contains("failed login")
@@ -65,58 +46,33 @@ fn scoped_token_permits_only_its_scope_over_tls_until_it_is_revoked() {
                 && !logs.contains(files.trim())
         );
         Ok(())
-    });
+    })
 }
 
 fn curl_needs_tls_and_its_own_origin(machines: &Machines, token: &str) -> anyhow::Result<()> {
-    let (header, ca) = (
-        format!("Authorization: Bearer {}", token.trim()),
-        machines.disk(1).join("tftp/keys/authority.pem"),
-    );
-    let status = |scheme: &str, other: &str| {
-        let url = format!("{scheme}://member.quorate:9401/v1/files/missing");
-        curl(&[
-            "-X",
-            "DELETE",
-            "-o",
-            "/dev/null",
-            "-H",
-            &header,
-            "-H",
-            other,
-            "--cacert",
-            &ca.to_string_lossy(),
-            "--connect-to",
-            "::10.0.0.100:",
-            &url,
-        ])
+    let ca = machines.data(1).join("keys/authority.pem");
+    let delete = |scheme: &str| {
+        curl(format!("{scheme}://member.quorate:9401/v1/files/missing"))
+            .token(token)
+            .args(["-X", "DELETE", "--connect-to", "::10.0.0.100:", "--cacert"])
+            .args([&ca])
     };
-    ensure!(
-        [
-            status("http", "X:")?,
-            status("https", "Origin: https://other.example")?
-        ] == ["403"; 2]
-    );
+    responds(delete("http"), 403)?;
+    responds(delete("https").args(["-H", "Origin: https://other.example"]), 403)?;
     eventually("curl reaches the leader over TLS", DEADLINE, || {
-        ensure!(status("https", "X:")? == "404");
-        Ok(())
+        responds(delete("https"), 404)
     })
 }
 
 #[test]
-fn command_that_requires_tls_refuses_a_plain_server() {
-    let name = "admin_access::command_that_requires_tls_refuses_a_plain_server";
-    on_three(
-        name,
-        &json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}),
-        |machines| {
-            fs::write(machines.disk(1).join("token"), "token".repeat(8))?;
-            let words =
-                "tokens ls --service tftp --wait 1 --admin 10.0.0.2:80 --token-file /var/lib/quorate/token";
-            let mut listing = machines.command(1, &Vec::from_iter(words.split(' ')))?;
-            let said = String::from_utf8(listing.env("QUORATE_REQUIRE_TLS", "1").output()?.stderr)?;
-            ensure!(said.contains("does not speak TLS"), "{said}");
-            Ok(())
-        },
-    );
+fn command_that_requires_tls_refuses_a_plain_server() -> anyhow::Result<()> {
+    on_three(with_http(), |machines| {
+        machines.write_file(1, "token", "token".repeat(8))?;
+        let words =
+            "tokens ls --service tftp --wait 1 --admin 10.0.0.2:80 --token-file /var/lib/quorate/token";
+        let mut listing = machines.command(1, &Vec::from_iter(words.split(' ')))?;
+        let said = String::from_utf8(listing.env("QUORATE_REQUIRE_TLS", "1").output()?.stderr)?;
+        ensure!(said.contains("does not speak TLS"), "{said}");
+        Ok(())
+    })
 }

@@ -1,20 +1,17 @@
 //! Commands that run while the members still replay their logs.
 
-use e2e::Group;
+use e2e::{Group, Site};
 use serde_json::json;
 
 #[test]
 fn rollback_right_after_a_restart_of_all_members_undoes_the_last_change() -> anyhow::Result<()> {
     let group = Group::start()?;
-    let file = group.scratch().join("next.json");
+
     for sessions in [111, 222] {
         let next = json!({"service": {"kind": "tftp", "sessionsMax": sessions}});
-        std::fs::write(&file, next.to_string())?;
-        group.succeed(&["config", "apply", "--yes", &file.display().to_string()])?;
+        group.cli_with_file("config apply --yes", &next)?;
     }
     group.kill_all_members()?;
-    group.succeed(&["config", "rollback", "--yes"])?;
-    let shown = group.succeed(&["config", "show"])?;
-    assert!(shown.contains("\"sessionsMax\": 111"), "{shown}");
-    Ok(())
+    group.cli("config rollback --yes")?;
+    group.cli_says("config show", 0, "\"sessionsMax\": 111").map(drop)
 }

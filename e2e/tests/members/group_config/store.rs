@@ -3,28 +3,22 @@
 use super::*;
 
 /// Calls etcd's JSON gateway on the first machine.
-fn gateway(token: &str, path: &str, body: &Value) -> anyhow::Result<String> {
-    curl(&[
-        "-H",
-        &format!("Authorization: {token}"),
-        "-d",
-        &body.to_string(),
-        &format!("http://10.0.0.1:2391/v3/{path}"),
-    ])
+fn gateway(token: &str, path: &str, body: Value) -> Curl {
+    let request = curl(format!("http://10.0.0.1:2391/v3/{path}")).post(&body.to_string());
+    request.args(["-H", &format!("Authorization: {token}")])
 }
 
 fn log_in(name: &str) -> anyhow::Result<String> {
-    let response = gateway("", "auth/authenticate", &json!({"name": name, "password": "pw"}))?;
-    let token = response
-        .split_once(r#""token":""#)
-        .and_then(|(_, rest)| rest.split('"').next());
-    token.map(str::to_owned).context(response)
+    let response = gateway("", "auth/authenticate", json!({"name": name, "password": "pw"})).json()?;
+    Ok(response["token"]
+        .as_str()
+        .context(response.to_string())?
+        .to_owned())
 }
 
 #[test]
-fn user_renews_no_foreign_lease_and_writes_nothing_after_its_deletion() {
-    let name = "store::user_renews_no_foreign_lease_and_writes_nothing_after_its_deletion";
-    on_three(name, &json!({"kind": "kv"}), |machines| {
+fn user_renews_no_foreign_lease_and_writes_nothing_after_its_deletion() -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
         // The keys are `a` and `b`, in base64.
         for (path, body) in [
             ("lease/grant", json!({"ID": 7, "TTL": 600})),
@@ -40,134 +34,92 @@ fn user_renews_no_foreign_lease_and_writes_nothing_after_its_deletion() {
             ("auth/user/grant", json!({"user": "app", "role": "app"})),
             ("auth/enable", json!({})),
         ] {
-            let response = gateway("", path, &body)?;
-            ensure!(response.ends_with("200"), "{path}: {response}");
+            responds(gateway("", path, body), 200)?;
         }
         let (root, app) = (log_in("root")?, log_in("app")?);
-        ensure!(gateway(&app, "lease/keepalive", &json!({"ID": 7}))?.contains("permission denied"));
-        ensure!(
-            gateway(&root, "auth/user/changepw", &json!({"name": "root"}))?.contains("password is empty")
-        );
+        let renewal = gateway(&app, "lease/keepalive", json!({"ID": 7}));
+        ensure!(renewal.text()?.contains("permission denied"));
+        let change = gateway(&root, "auth/user/changepw", json!({"name": "root"}));
+        ensure!(change.text()?.contains("password is empty"));
 
-        let header = format!("Authorization: Bearer {app}");
-        let at_third = |arguments: &[&str]| {
-            curl(
-                &[
-                    arguments,
-                    &["-H", &header, "http://10.0.0.3:2391/v1/kv/a?consistent=false"],
-                ]
-                .concat(),
-            )
-        };
-        lead(machines, 1)?;
+        let at_third = || curl("http://10.0.0.3:2391/v1/kv/a?consistent=false").token(&app);
+        let read = gateway(&root, "kv/range", json!({"key": "YQ=="}));
+        machines.make_leader(1)?;
         eventually("the third member knows the user", DEADLINE, || {
-            at_third(&["-X", "PUT", "-d", "before"])?;
-            ensure!(gateway(&root, "kv/range", &json!({"key": "YQ=="}))?.contains("YmVmb3Jl"));
+            at_third().put("before").text()?;
+            ensure!(read.text()?.contains("YmVmb3Jl"));
             Ok(())
         })?;
         // Its own packets still reach the leader, so both the direct attempt and the queued write arrive.
         machines.block(3, "ip saddr 10.0.0.1-10.0.0.2")?;
-        ensure!(gateway(&root, "auth/user/delete", &json!({"name": "app"}))?.ends_with("200"));
-        at_third(&["-X", "PUT", "-d", "after"])?;
+        responds(gateway(&root, "auth/user/delete", json!({"name": "app"})), 200)?;
+        at_third().put("after").text()?;
         machines.unblock(3)?;
-        eventually("the queued write is dropped", DEADLINE, || {
-            ensure!(
-                machines
-                    .agent(3)?
-                    .output()
-                    .contains("dropped a queued offline write")
-            );
-            Ok(())
-        })?;
-        ensure!(gateway(&root, "kv/range", &json!({"key": "YQ=="}))?.contains("YmVmb3Jl"));
-        ensure!(
-            machines
-                .agent(1)?
-                .output()
-                .contains(r#"who="root" from="10.0.0.254""#)
-        );
+        machines.await_log(3, "dropped a queued offline write")?;
+        ensure!(read.text()?.contains("YmVmb3Jl"));
+        let log = machines.agent(1)?.output();
+        ensure!(log.contains(r#"who="root" from="10.0.0.254""#));
         Ok(())
-    });
+    })
 }
 
 #[test]
-fn foreign_page_is_refused_and_a_write_over_the_quota_raises_the_alarm() {
-    let name = "store::foreign_page_is_refused_and_a_write_over_the_quota_raises_the_alarm";
-    on_three(
-        name,
-        &json!({"kind": "kv", "storageBytesMax": "1Mi"}),
-        |machines| {
-            let at = |path: &str, arguments: &[&str]| {
-                curl(&[arguments, &[&format!("http://10.0.0.1:2391/{path}")]].concat())
-            };
-            for path in ["v1/txn", "v3/kv/deleterange"] {
-                ensure!(at(path, &["-H", "Origin: http://other.example", "-d", "{}"])?.ends_with("403"));
-            }
-            let value = machines.disk(1).join("value");
-            fs::write(&value, vec![b'x'; 600_000])?;
-            let put = |key: &str| {
-                at(
-                    &format!("v1/kv/{key}?blocking=true"),
-                    &["-o", "/dev/null", "-T", &value.to_string_lossy()],
-                )
-            };
-            ensure!([put("a")?, put("b")?] == ["200", "507"]);
-            ensure!(at("health", &[])?.contains("ALARM NOSPACE"));
-            await_status(machines, 4, "for lack of space")?;
-            at("v1/kv/a?blocking=true", &["-X", "DELETE"])?;
-            await_status(machines, 0, "kv is healthy")
-        },
-    );
+fn foreign_page_is_refused_and_a_write_over_the_quota_raises_the_alarm() -> anyhow::Result<()> {
+    let small = Setup::kv().options(json!({"storageBytesMax": "1Mi"}));
+    on_three(small, |machines| {
+        let at = |path: &str| curl(format!("http://10.0.0.1:2391/{path}"));
+        for path in ["v1/txn", "v3/kv/deleterange"] {
+            let foreign = at(path).args(["-H", "Origin: http://other.example"]);
+            responds(foreign.post("{}"), 403)?;
+        }
+        let value = machines.scratch().join("value");
+        fs::write(&value, vec![b'x'; 600_000])?;
+        responds(at("v1/kv/a?blocking=true").args(["-T"]).args([&value]), 200)?;
+        responds(at("v1/kv/b?blocking=true").args(["-T"]).args([&value]), 507)?;
+        ensure!(at("health").text()?.contains("ALARM NOSPACE"));
+        await_status(machines, 4, "for lack of space")?;
+        at("v1/kv/a?blocking=true").args(["-X", "DELETE"]).text()?;
+        await_status(machines, 0, "kv is healthy")
+    })
 }
 
 #[test]
-fn read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens() {
-    let name = "store::read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens";
-    on_three(name, &json!({"kind": "kv"}), |machines| {
-        lead(machines, 1)?;
+fn read_that_waits_at_a_lagging_member_is_judged_by_the_new_tokens() -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
+        machines.make_leader(1)?;
         await_status(machines, 0, "kv is healthy")?;
         machines.block(3, "ip saddr 10.0.0.1-10.0.0.2")?;
         let mut reader = TcpStream::connect("10.0.0.3:2391")?;
         reader.set_read_timeout(Some(DEADLINE))?;
         reader.write_all(b"GET /v1/kv/key?timeoutMs=60000 HTTP/1.1\r\nHost: store\r\n\r\n")?;
-        fs::write(machines.disk(1).join("tokens"), r#"{"tokens": []}"#)?;
-        command(
-            machines,
-            "config apply @",
-            json!({"service": {"tokensFile": "/var/lib/quorate/tokens"}}),
-        )?;
+        let tokens = machines.write_file(1, "tokens", r#"{"tokens": []}"#)?;
+        apply_input(machines, json!({"service": {"tokensFile": tokens}}))?;
         machines.unblock(3)?;
         let status = BufReader::new(reader).lines().next().context("no response")??;
         ensure!(status.contains("401"), "{status}");
         Ok(())
-    });
+    })
 }
 
 #[test]
-fn expiry_revokes_lasting_tokens_and_ends_new_ones() {
-    let name = "store::expiry_revokes_lasting_tokens_and_ends_new_ones";
-    on_three(name, &json!({"kind": "kv"}), |machines| {
-        gateway("", "auth/user/add", &json!({"name": "root", "password": "pw"}))?;
-        gateway("", "auth/user/grant", &json!({"user": "root", "role": "root"}))?;
-        gateway("", "auth/enable", &json!({}))?;
-        start_cache(machines, &json!({"kind": "kv"}))?;
+fn expiry_revokes_lasting_tokens_and_ends_new_ones() -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
+        gateway("", "auth/user/add", json!({"name": "root", "password": "pw"})).text()?;
+        gateway("", "auth/user/grant", json!({"user": "root", "role": "root"})).text()?;
+        gateway("", "auth/enable", json!({})).text()?;
+        start_cache(machines, Setup::kv())?;
         let await_response = |token: &str, part: &str| {
             eventually(&format!("a member and the cache say `{part}`"), DEADLINE, || {
                 for host in [2, CACHE] {
                     let url = format!("http://10.0.0.{host}:2391/v1/kv/key?consistent=false");
-                    let response = curl(&["-H", &format!("Authorization: Bearer {token}"), &url])?;
+                    let (status, body) = curl(&url).token(token).response()?;
+                    let response = format!("{body}{status}");
                     ensure!(response.contains(part), "{url}: {response}");
                 }
                 Ok(())
             })
         };
-        let limit = |seconds: u32| {
-            command(
-                machines,
-                "config apply @",
-                json!({"service": {"userTokenSeconds": seconds}}),
-            )
-        };
+        let limit = |seconds: u32| apply_input(machines, json!({"service": {"userTokenSeconds": seconds}}));
         let lasting = log_in("root")?;
         await_response(&lasting, "}200")?;
         limit(3600)?;
@@ -176,5 +128,5 @@ fn expiry_revokes_lasting_tokens_and_ends_new_ones() {
         limit(1)?;
         await_response(&log_in("root")?, "has expired")?;
         await_response(&long, "}200")
-    });
+    })
 }
