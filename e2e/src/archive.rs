@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clock::{DEADLINE, eventually};
-use crate::process::Process;
+use crate::process::{Process, outcome};
 use crate::program::{agent, stock};
-use crate::{Admin, Group, GroupOptions};
+use crate::{Admin, Group, GroupOptions, Site};
 
 /// An archive that is removed on drop.
 pub struct TestArchive {
@@ -119,20 +119,18 @@ impl TestArchive {
 
     /// Turns on the continuous backup of a group, and waits for its base backup.
     pub fn attach(&self, group: &Group) -> anyhow::Result<ContinuousStatus> {
-        let config = json!({"continuousBackup": self.continuous_backup(), "service": {"kind": group.leader()?.service}});
-        fs::write(self.path("config.json"), config.to_string())?;
-        group.succeed(&["config", "apply", &self.path("config.json")])?;
+        let config =
+            json!({"continuousBackup": self.continuous_backup(), "service": {"kind": group.service()}});
+        group.cli_with_file("config apply", &config)?;
         await_archived(group)
     }
 
     /// Runs the agent with these words and the archive's options. Returns its standard output and error.
     pub fn run(&self, line: &str) -> anyhow::Result<String> {
-        let output = Command::new(agent()?)
-            .args(line.split(' '))
-            .args(self.flags())
-            .output()?;
-        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(output.status.success(), "{line}: {text}");
+        let mut command = Command::new(agent()?);
+        command.args(line.split(' ')).args(self.flags());
+        let (code, text) = outcome(command)?;
+        ensure!(code == 0, "{line}: {text}");
         Ok(text)
     }
 

@@ -1,6 +1,5 @@
 //! Backups in an archive: every backup that reports success can be restored, including a TFTP group's files, and
 //! retention removes only old backups of the same lineage.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,318 +7,257 @@ use std::path::{Path, PathBuf};
 use e2e::data::random_bytes;
 use e2e::disk::Disk;
 use e2e::machines::{Machines, address};
-use e2e::namespace::isolated;
-use e2e::{Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use e2e::{Group, GroupOptions, Setup, Site};
 use serde_json::Value;
 
 /// The names of the files in a folder of the archive.
-fn names(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir).unwrap();
-    let files = entries
-        .map(|entry| entry.unwrap())
-        .filter(|entry| entry.path().is_file());
-    let mut names: Vec<_> = files
-        .map(|entry| entry.file_name().into_string().unwrap())
-        .collect();
+fn names(dir: &Path) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        names.extend(
+            entry
+                .path()
+                .is_file()
+                .then(|| entry.file_name().display().to_string()),
+        );
+    }
     names.sort();
-    names
+    Ok(names)
 }
 
-/// Takes a backup of the files, and returns the command's output.
-fn back_up(group: &Group, archive: &Path, more: &[&str]) -> String {
-    let archive = archive.to_str().unwrap();
-    let line = [&["backup", "--service", "tftp", "--archive", archive], more].concat();
-    group.succeed(&line).unwrap()
+/// Takes a backup of the files, with further flags.
+fn back_up(group: &Group, archive: &Path, flags: &str) -> anyhow::Result<String> {
+    group.cli(format!("backup --service tftp --archive {} {flags}", archive.display()).trim_end())
 }
 
 /// A TFTP group of one member, optionally restored from a backup.
-fn single(restore: Option<PathBuf>) -> Group {
-    let options = GroupOptions {
+fn single(restore: Option<PathBuf>) -> anyhow::Result<Group> {
+    Group::start_with(GroupOptions {
         replicas: 1,
         restore,
         ..GroupOptions::default()
-    };
-    Group::start_with(options).unwrap()
+    })
 }
 
-/// Runs a command that must fail with a message that contains `words`.
-#[track_caller]
-fn refused(group: &Group, line: &[&str], words: &str) {
-    let error = group.succeed(line).unwrap_err().to_string();
-    assert!(error.contains(words), "{error}");
-}
-
-/// Writes a key file with one key for each letter.
-fn key_file(dir: &Path, letters: &str) -> String {
+/// Writes a key file with one key for each letter, and returns the flag that names it.
+fn key_file(dir: &Path, letters: &str) -> anyhow::Result<String> {
     let keys = letters
         .chars()
         .map(|letter| letter.to_string().repeat(32) + "\r\n");
     let file = dir.join(format!("{letters}.key"));
-    fs::write(&file, keys.collect::<String>()).unwrap();
-    format!("--archive-key={}", file.display())
+    fs::write(&file, keys.collect::<String>())?;
+    Ok(format!("--archive-key={}", file.display()))
 }
 
 /// The number of files in each content directory, sorted.
-fn content_folders(archive: &Path) -> Vec<usize> {
-    let entries = fs::read_dir(archive).unwrap().map(|entry| entry.unwrap());
-    let folders = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("content"));
-    let mut counts: Vec<_> = folders.map(|folder| names(&folder.path()).len()).collect();
+fn content_folders(archive: &Path) -> anyhow::Result<Vec<usize>> {
+    let mut counts = Vec::new();
+    for entry in fs::read_dir(archive)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("content") {
+            counts.push(names(&entry.path())?.len());
+        }
+    }
     counts.sort_unstable();
-    counts
+    Ok(counts)
 }
 
 #[test]
-fn files_come_back_as_they_were_and_old_backups_go() {
-    let old = Group::start().unwrap();
-    let place = tempfile::tempdir().unwrap();
-    let archive = place.path().join("boot");
+fn files_come_back_as_they_were_and_old_backups_go() -> anyhow::Result<()> {
+    let old = Group::start()?;
+    let archive = old.scratch().join("boot");
+    let (place, content) = (archive.display(), archive.join("content"));
     let (first, second) = (random_bytes(1, 700_000), random_bytes(2, 300_000));
-    old.put("kernel", &first).unwrap();
-    old.put("copy/of/kernel", &first).unwrap();
-    back_up(&old, &archive, &["--name", "before"]);
-    assert_eq!(
-        names(&archive.join("content")).len(),
-        1,
-        "content that two files have is there once"
-    );
-    old.put("kernel", &second).unwrap();
-    old.put("new", &random_bytes(3, 1000)).unwrap();
-    back_up(&old, &archive, &[]);
-    assert_eq!(names(&archive.join("content")).len(), 3);
-    let listed = old
-        .succeed(&["backup", "--archive", archive.to_str().unwrap(), "--list"])
-        .unwrap();
+    old.put("kernel", &first)?;
+    old.put("copy/of/kernel", &first)?;
+    back_up(&old, &archive, "--name before")?;
+    let stored = names(&content)?.len();
+    assert_eq!(stored, 1, "content that two files have is there once");
+    old.put("kernel", &second)?;
+    old.put("new", &random_bytes(3, 1000))?;
+    back_up(&old, &archive, "")?;
+    assert_eq!(names(&content)?.len(), 3);
+    let listed = old.cli(&format!("backup --archive {place} --list"))?;
     let listed: Vec<_> = listed.lines().collect();
     assert!(listed[0].ends_with("_before") && listed.len() == 2, "{listed:?}");
 
     let new = Group::start_with(GroupOptions {
         restore: Some(archive.join(format!("{}.backup", listed[0]))),
         ..GroupOptions::default()
-    })
-    .unwrap();
-    assert_eq!(new.get("kernel").unwrap(), first);
-    let files: Vec<_> = new.ls().unwrap().into_iter().map(|file| file.path).collect();
+    })?;
+    assert_eq!(new.get("kernel")?, first);
+    let files: Vec<_> = new.ls()?.into_iter().map(|file| file.path).collect();
     assert_eq!(files, ["copy/of/kernel", "kernel"]);
     drop(new);
 
     // Only one unnamed backup is kept, and the content of the removed ones is deleted too.
-    let archive_text = archive.to_str().unwrap();
-    old.succeed(&["backup", "--archive", archive_text, "--remove", "before"])
-        .unwrap();
-    old.succeed(&["files", "rm", "new"]).unwrap();
-    back_up(&old, &archive, &["--keep-last", "1"]);
-    assert_eq!(names(&archive).len(), 1);
-    assert_eq!(names(&archive.join("content")).len(), 2);
+    old.cli(&format!("backup --archive {place} --remove before"))?;
+    old.cli("files rm new")?;
+    back_up(&old, &archive, "--keep-last 1")?;
+    assert_eq!(names(&archive)?.len(), 1);
+    assert_eq!(names(&content)?.len(), 2);
+    Ok(())
 }
 
 #[test]
-fn encrypted_archive_is_tried_with_its_key_only() {
-    let old = Group::start().unwrap();
-    let place = tempfile::tempdir().unwrap();
-    let (archive, key) = (place.path().join("boot"), place.path().join("key"));
-    fs::write(&key, "0123456789abcdef0123456789abcdef\n").unwrap();
+fn encrypted_archive_is_tried_with_its_key_only() -> anyhow::Result<()> {
+    let old = Group::start()?;
+    let (archive, key) = (old.scratch().join("boot"), old.scratch().join("key"));
+    fs::write(&key, "0123456789abcdef0123456789abcdef\n")?;
+    let key = format!("--archive-key {}", key.display());
     let secret = "a secret that many could read ".repeat(100);
-    old.put("secret", secret.as_bytes()).unwrap();
-    back_up(&old, &archive, &["--archive-key", key.to_str().unwrap()]);
-    let archive = archive.to_str().unwrap();
-    let line = ["restore", "--archive", archive, "--trial"];
-    let tried = old.succeed(&[&line[..], &["--archive-key", key.to_str().unwrap()]].concat());
-    assert!(
-        tried
-            .unwrap()
-            .contains("a temporary group was restored from it, served")
-    );
-    let refused = old.command(&line).unwrap();
-    let words = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success() && words.contains("it is encrypted"),
-        "{words}"
-    );
-    let text = std::process::Command::new("grep")
-        .args(["-r", "that many could", archive])
-        .output()
-        .unwrap();
-    assert!(text.stdout.is_empty());
+    old.put("secret", secret.as_bytes())?;
+    back_up(&old, &archive, &key)?;
+    let trial = format!("restore --archive {} --trial", archive.display());
+    let tried = old.cli(&format!("{trial} {key}"))?;
+    assert!(tried.contains("a temporary group was restored from it, served"));
+    old.cli_refuses(&trial, "it is encrypted")?;
+    let mut grep = std::process::Command::new("grep");
+    let found = grep.args(["-r", "that many could"]).arg(&archive).output()?;
+    assert!(found.stdout.is_empty());
+    Ok(())
 }
 
 #[test]
-fn damaged_content_is_found_and_the_next_backup_repairs_it() {
-    let group = single(None);
+fn damaged_content_is_found_and_the_next_backup_repairs_it() -> anyhow::Result<()> {
+    let group = single(None)?;
     let archive = group.scratch().join("boot");
     // In an archive without a key, a file that starts with the encryption marker is ordinary content.
-    group
-        .put("kernel", &[b"QRSEAL01", &random_bytes(1, 1000)[..]].concat())
-        .unwrap();
-    back_up(&group, &archive, &[]);
-    let check = ["restore", "--archive", archive.to_str().unwrap(), "--check"];
-    group.succeed(&check).unwrap();
-    let content = archive.join("content").join(&names(&archive.join("content"))[0]);
-    let mut bytes = fs::read(&content).unwrap();
+    group.put("kernel", &[b"QRSEAL01", &random_bytes(1, 1000)[..]].concat())?;
+    back_up(&group, &archive, "")?;
+    let check = format!("restore --archive {} --check", archive.display());
+    group.cli(&check)?;
+    let content = archive.join("content").join(&names(&archive.join("content"))?[0]);
+    let mut bytes = fs::read(&content)?;
     bytes[500] ^= 1;
-    fs::write(&content, bytes).unwrap();
-    back_up(&group, &archive, &["--trust-content"]);
-    refused(&group, &check, "its file kernel");
-    let file = archive.join(&names(&archive)[0]);
-    refused(
-        &group,
-        &["restore", file.to_str().unwrap(), "--check"],
-        "file kernel",
-    );
-    back_up(&group, &archive, &[]);
-    group.succeed(&check).unwrap();
+    fs::write(&content, bytes)?;
+    back_up(&group, &archive, "--trust-content")?;
+    group.cli_refuses(&check, "its file kernel")?;
+    let file = archive.join(&names(&archive)?[0]);
+    group.cli_refuses(&format!("restore {} --check", file.display()), "file kernel")?;
+    back_up(&group, &archive, "")?;
+    group.cli(&check).map(drop)
 }
 
 #[test]
-fn empty_group_neither_takes_the_archive_of_a_lost_one_nor_hides_its_backups() {
-    let (lost, empty) = (single(None), single(None));
+fn empty_group_neither_takes_the_archive_of_a_lost_one_nor_hides_its_backups() -> anyhow::Result<()> {
+    let (lost, empty) = (single(None)?, single(None)?);
     let archive = empty.scratch().join("boot");
-    let place = archive.to_str().unwrap();
-    lost.put("kernel", b"precious").unwrap();
-    back_up(&lost, &archive, &[]);
+    let place = archive.display().to_string();
+    lost.put("kernel", b"precious")?;
+    back_up(&lost, &archive, "")?;
     drop(lost);
-    let precious = names(&archive).remove(0);
+    let precious = names(&archive)?.remove(0);
     // Earlier versions wrote no catalog.
-    fs::remove_dir_all(archive.join("meta")).unwrap();
-    let line = ["backup", "--service=tftp", "--archive", place, "--keep-last=1"];
-    refused(&empty, &line, "holds backups of another group");
-    assert_eq!(fs::read_dir(&archive).unwrap().count(), 2);
+    fs::remove_dir_all(archive.join("meta"))?;
+    let line = format!("backup --service=tftp --archive {place} --keep-last=1");
+    empty.cli_refuses(&line, "holds backups of another group")?;
+    assert_eq!(fs::read_dir(&archive)?.count(), 2);
 
-    back_up(&empty, &archive, &["--adopt-archive", "--keep-last=1"]);
-    empty.succeed(&line).unwrap();
-    assert_eq!((names(&archive).len(), &names(&archive)[0]), (2, &precious));
-    refused(
-        &empty,
-        &["restore", "--archive", place],
+    back_up(&empty, &archive, "--adopt-archive --keep-last=1")?;
+    empty.cli(&line)?;
+    assert_eq!((names(&archive)?.len(), &names(&archive)?[0]), (2, &precious));
+    empty.cli_refuses(
+        &format!("restore --archive {place}"),
         "name the backup to restore",
-    );
+    )?;
 
-    let successor = single(Some(archive.join(&precious)));
-    assert_eq!(successor.get("kernel").unwrap(), b"precious");
-    back_up(&successor, &archive, &[]);
-    let listed = empty.command(&["backup", "--archive", place, "--list"]).unwrap();
-    let headings = String::from_utf8(listed.stderr).unwrap();
-    assert!(
-        headings.lines().nth(2).unwrap().contains("a successor of"),
-        "{headings}"
-    );
+    let successor = single(Some(archive.join(&precious)))?;
+    assert_eq!(successor.get("kernel")?, b"precious");
+    back_up(&successor, &archive, "")?;
+    let headings = String::from_utf8(empty.command(&["backup", "--archive", &place, "--list"])?.stderr)?;
+    let third = headings.lines().nth(2).unwrap_or_default();
+    assert!(third.contains("a successor of"), "{headings}");
     let report = empty.scratch().join("report");
-    back_up(
-        &successor,
-        &archive,
-        &["--keep-last=1", "--report", report.to_str().unwrap()],
-    );
-    let report: Value = serde_json::from_slice(&fs::read(report).unwrap()).unwrap();
-    assert_eq!(
-        (&report["removedCount"], &report["oldestKept"]),
-        (&2.into(), &report["name"])
-    );
-    assert_eq!(names(&archive).len(), 2);
+    let flags = format!("--keep-last=1 --report {}", report.display());
+    back_up(&successor, &archive, &flags)?;
+    let report: Value = serde_json::from_slice(&fs::read(report)?)?;
+    assert_eq!(report["removedCount"], 2);
+    assert_eq!(report["oldestKept"], report["name"]);
+    assert_eq!(names(&archive)?.len(), 2);
+    Ok(())
 }
 
 #[test]
-fn keys_are_rotated_and_content_goes_with_the_last_backup_of_its_key() {
-    let group = single(None);
+fn keys_are_rotated_and_content_goes_with_the_last_backup_of_its_key() -> anyhow::Result<()> {
+    let group = single(None)?;
     let archive = group.scratch().join("boot");
-    let place = archive.to_str().unwrap();
-    let [old, new, both] = ["o", "n", "no"].map(|letters| key_file(group.scratch(), letters));
-    let check = |key| ["restore", "--archive", place, "--check", key];
-    group.put("switch.cfg", b"secret").unwrap();
-    back_up(&group, &archive, &[]);
-    refused(&group, &check(&old), "is not encrypted");
-    back_up(&group, &archive, &[&old, "--name=before"]);
+    let place = archive.display();
+    let key = |letters| key_file(group.scratch(), letters);
+    let (old, new, both) = (key("o")?, key("n")?, key("no")?);
+    let check = |key: &str| format!("restore --archive {place} --check {key}");
+    group.put("switch.cfg", b"secret")?;
+    back_up(&group, &archive, "")?;
+    group.cli_refuses(&check(&old), "is not encrypted")?;
+    back_up(&group, &archive, &format!("{old} --name=before"))?;
     for key in [&both, &new] {
-        back_up(&group, &archive, &[key, "--keep-last=1"]);
-        assert_eq!(content_folders(&archive), [0, 1, 1]);
-        group.succeed(&check(&new)).unwrap();
+        back_up(&group, &archive, &format!("{key} --keep-last=1"))?;
+        assert_eq!(content_folders(&archive)?, [0, 1, 1]);
+        group.cli(&check(&new))?;
     }
-    group
-        .succeed(&[&check(&both)[..], &["--backup=before"]].concat())
-        .unwrap();
+    group.cli(&format!("{} --backup=before", check(&both)))?;
 
     let renamed = archive.join("20990101T000000.000Z.backup");
-    fs::copy(archive.join(&names(&archive)[0]), &renamed).unwrap();
-    refused(&group, &check(&both), "under another name");
-    fs::remove_file(renamed).unwrap();
-    group
-        .succeed(&["backup", "--archive", place, &new, "--remove=before"])
-        .unwrap();
-    assert_eq!(content_folders(&archive), [0, 0, 1]);
+    fs::copy(archive.join(&names(&archive)?[0]), &renamed)?;
+    group.cli_refuses(&check(&both), "under another name")?;
+    fs::remove_file(renamed)?;
+    group.cli(&format!("backup --archive {place} {new} --remove=before"))?;
+    assert_eq!(content_folders(&archive)?, [0, 0, 1]);
+    Ok(())
 }
 
 #[test]
-fn one_file_backup_fails_unless_it_can_be_restored() {
-    let store = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        replicas: 1,
-        ..GroupOptions::default()
-    })
-    .unwrap();
+fn one_file_backup_fails_unless_it_can_be_restored() -> anyhow::Result<()> {
+    let store = Setup::kv().members(1).local()?;
     let dir = store.scratch().join("disk");
-    let disk = Disk::small(&dir).unwrap();
-    let (file, pipe) = (dir.join("kv.backup"), dir.join("socket"));
-    let file = file.to_str().unwrap();
-    store.succeed(&["backup", file]).unwrap();
-    let _listener = std::os::unix::net::UnixListener::bind(&pipe).unwrap();
-    refused(
-        &store,
-        &["backup", pipe.to_str().unwrap()],
-        "name an ordinary file",
-    );
-    disk.fill().unwrap();
-    refused(&store, &["backup", file], "No space left");
-    store.succeed(&["restore", file, "--check"]).unwrap();
-    disk.free().unwrap();
+    let disk = Disk::small(&dir)?;
+    let [file, socket] = ["kv.backup", "socket"].map(|name| dir.join(name).display().to_string());
+    store.cli(&format!("backup {file}"))?;
+    let _listener = std::os::unix::net::UnixListener::bind(&socket)?;
+    store.cli_refuses(&format!("backup {socket}"), "name an ordinary file")?;
+    disk.fill()?;
+    store.cli_refuses(&format!("backup {file}"), "No space left")?;
+    store.cli(&format!("restore {file} --check"))?;
+    disk.free()?;
 
     // `--service` defaults to kv, whichever service runs at `--admin`.
-    let files = single(None);
-    let admin = format!("--admin=127.0.0.1:{}", files.admin_port(0));
+    let files = single(None)?;
+    let admin = format!("--admin={}", files.admin_address(1)?);
     let token = format!("--token-file={}", files.dir().join("token").display());
-    let mut agent = std::process::Command::new(e2e::program::agent().unwrap());
-    let ended = agent.args(["backup", &admin, &token, file]).output().unwrap();
-    let words = String::from_utf8_lossy(&ended.stderr);
-    assert!(
-        !ended.status.success() && words.contains("use an --archive"),
-        "{words}"
-    );
+    let mut backup = std::process::Command::new(e2e::program::agent()?);
+    backup.args(["backup", &admin, &token, &file]);
+    let (code, said) = e2e::process::outcome(backup)?;
+    assert!(code != 0 && said.contains("use an --archive"), "{said}");
+    Ok(())
 }
 
 #[test]
-fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster() {
-    let name =
-        "archive::same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster";
-    isolated(name, || {
-        let place = tempfile::tempdir()?;
-        let mut machines = Machines::connect(3, place.path())?;
+fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster() -> anyhow::Result<()>
+{
+    Setup::tftp().on_idle_machines(|machines| {
         let secret = format!("--secret-file={}", machines.secret_file()?.display());
         let seeds = format!("--seeds={}", [1, 2, 3].map(address).join(","));
-        let (key, archive) = (key_file(place.path(), "k"), place.path().join("boot"));
+        let (key, archive) = (
+            key_file(machines.scratch(), "k")?,
+            machines.scratch().join("boot"),
+        );
         fs::create_dir(&archive)?;
-        let archive = archive.to_str().unwrap();
-        let line = [
-            "run",
-            "tftp",
-            &seeds,
-            &secret,
-            "--restore-archive",
-            archive,
-            &key,
-            "--restore-optional",
-        ];
+        let archive = archive.display();
+        let line = format!("run tftp {seeds} {secret} --restore-archive {archive} {key} --restore-optional");
         let start = |machines: &mut Machines| {
-            (1..=3).try_for_each(|number| machines.start(number, &line))?;
-            machines.leader(&[1, 2, 3], 3)
+            (1..=3).try_for_each(|number| machines.start(number, &Vec::from_iter(line.split(' '))))?;
+            machines.await_whole()
         };
-        let backup = ["backup", "--service=tftp", "--archive", archive, &key];
-        let leader = start(&mut machines)?;
+        let backup = format!("backup --service=tftp --archive {archive} {key}");
+        let leader = start(machines)?;
         machines.put(leader, "kernel", b"precious")?;
-        machines.run(leader, &backup)?;
+        machines.at(leader).cli(&backup)?;
 
         machines.reset()?;
-        let leader = start(&mut machines)?;
+        let leader = start(machines)?;
         machines.serves(leader, "kernel", b"precious")?;
-        assert_eq!(fs::read_dir(machines.disk(1).join("tftp/restored"))?.count(), 0);
-        machines.run(leader, &backup).map(drop)
+        assert_eq!(fs::read_dir(machines.data(1).join("restored"))?.count(), 0);
+        machines.at(leader).cli(&backup).map(drop)
     })
-    .unwrap();
 }

@@ -10,18 +10,12 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use e2e::archive::{TestArchive, await_archived};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::{Group, GroupOptions};
+use e2e::{Group, Setup, Site};
 use operator_api::ServiceKind;
+use serde_json::json;
 
 fn archived(service: ServiceKind) -> anyhow::Result<(TestArchive, Group)> {
-    let (archive, group) = (
-        TestArchive::directory()?,
-        Group::start_with(GroupOptions {
-            service,
-            replicas: 1,
-            ..GroupOptions::default()
-        })?,
-    );
+    let (archive, group) = (TestArchive::directory()?, Setup::of(service).members(1).local()?);
     archive.attach(&group)?;
     Ok((archive, group))
 }
@@ -29,36 +23,24 @@ fn archived(service: ServiceKind) -> anyhow::Result<(TestArchive, Group)> {
 /// Runs commands that are separated by semicolons, and returns their output.
 fn run(group: &Group, lines: &str) -> anyhow::Result<String> {
     let lines = lines.replace("kv ", "kv --blocking ");
-    lines
-        .split("; ")
-        .map(|line| group.succeed(&Vec::from_iter(line.split(' '))))
-        .collect()
+    lines.split("; ").map(|line| group.cli(line)).collect()
 }
 
 /// The moment before the first listed change that has these words.
 fn before(archive: &TestArchive, words: &str) -> anyhow::Result<String> {
     let changes = archive.run("changes")?;
     let line = changes.lines().find(|line| line.contains(words));
-    Ok(line
-        .and_then(|line| line.split("  ").nth(1))
-        .with_context(|| changes.clone())?
-        .to_owned())
-}
-
-fn register(group: &Group, nick: &str, password: &str) -> anyhow::Result<()> {
-    e2e::kubernetes::run(
-        group.agent_command(&["adc", "account", "put", nick, "registered"])?,
-        Some(password),
-    )
-    .map(drop)
+    let moment = line.and_then(|line| line.split("  ").nth(1));
+    Ok(moment.with_context(|| changes.clone())?.to_owned())
 }
 
 fn await_finding(group: &Group, reason: &str) -> anyhow::Result<()> {
-    eventually(reason, DEADLINE, || {
-        let status = run(group, "status --json")?;
-        ensure!(status.contains(reason), "{status}");
-        Ok(())
-    })
+    group.await_cli("status --json", 0, reason).map(drop)
+}
+
+/// The value of `key` in a store that is restored to this moment.
+fn restored_value(archive: &TestArchive, to: &str) -> anyhow::Result<String> {
+    run(&archive.restore(ServiceKind::Kv, to)?, "kv get key")
 }
 
 #[test]
@@ -93,10 +75,8 @@ fn deleted_keys_are_found_and_copied_back_while_later_writes_stay() -> anyhow::R
 #[test]
 fn files_that_no_full_backup_has_survive_retention_and_are_copied_back() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Tftp)?;
-    let (dir, kernel) = (
-        group.dir().display().to_string(),
-        e2e::data::random_bytes(1, 700_000),
-    );
+    let dir = group.dir().display().to_string();
+    let kernel = e2e::data::random_bytes(1, 700_000);
     group.put("boot/kernel", &kernel)?;
     group.put("boot/menu", b"old")?;
     run(&group, "files rm boot/kernel")?;
@@ -116,14 +96,14 @@ fn files_that_no_full_backup_has_survive_retention_and_are_copied_back() -> anyh
 #[test]
 fn restore_of_a_hub_names_the_accounts_passwords_and_bans_that_differ() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Adc)?;
-    ["ann", "bob", "cat"]
-        .iter()
-        .try_for_each(|nick| register(&group, nick, "hush"))?;
+    for nick in ["ann", "bob", "cat"] {
+        group.client()?.write(nick, "hush")?;
+    }
     run(
         &group,
         "adc bot add Sky; adc ban eve spam; adc account rm ann; adc bot rm Sky",
     )?;
-    register(&group, "bob", "changed")?;
+    group.client()?.write("bob", "changed")?;
     await_archived(&group)?;
     let said = archive.run(&format!("restore --check --to {}", before(&archive, "eve")?))?;
     for part in [
@@ -149,7 +129,7 @@ fn restored_group_starts_a_timeline_and_the_old_one_stays_restorable() -> anyhow
     run(&new, "kv set key 3")?;
     await_archived(&new)?;
     for (to, value) in [("latest", "3"), ("revision:2", "2")] {
-        assert_eq!(run(&archive.restore(ServiceKind::Kv, to)?, "kv get key")?, value);
+        assert_eq!(restored_value(&archive, to)?, value);
     }
     Ok(())
 }
@@ -163,10 +143,7 @@ fn lost_archive_is_reported_and_gets_a_new_base_backup() -> anyhow::Result<()> {
     fs::create_dir(archive.files())?;
     await_finding(&group, "BackupGap")?;
     await_archived(&group)?;
-    assert_eq!(
-        run(&archive.restore(ServiceKind::Kv, "latest")?, "kv get key")?,
-        "1"
-    );
+    assert_eq!(restored_value(&archive, "latest")?, "1");
     Ok(())
 }
 
@@ -190,10 +167,8 @@ fn outage_of_the_archive_leaves_a_gap_only_when_the_log_outgrows_its_limit() -> 
     for (megabytes, periods) in [(60, 1), (320, 2)] {
         archive.set_mounted(false)?;
         for _ in 0..megabytes {
-            e2e::kubernetes::run(
-                group.agent_command(&["kv", "set", "key", "--blocking"])?,
-                Some(&"x".repeat(1_000_000)),
-            )?;
+            let set = group.admin_command(&["kv", "set", "key", "--blocking"])?;
+            e2e::process::run(set, Some(&"x".repeat(1_000_000)))?;
         }
         archive.set_mounted(true)?;
         assert_eq!(await_archived(&group)?.gap_unix_ms.is_some(), periods > 1);
@@ -208,22 +183,14 @@ fn outage_of_the_archive_leaves_a_gap_only_when_the_log_outgrows_its_limit() -> 
 #[test]
 fn encrypted_archive_gets_no_plaintext_when_its_key_is_omitted() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Kv)?;
-    let file = group.scratch().join("plain.json");
-    let config = serde_json::json!({"continuousBackup": {"archive": {"place": archive.files()}}, "service": {"kind": "kv"}});
-    fs::write(&file, config.to_string())?;
-    run(
-        &group,
-        &format!("config apply {}; kv set key plaintext", file.display()),
-    )?;
+    let config =
+        json!({"continuousBackup": {"archive": {"place": archive.files()}}, "service": {"kind": "kv"}});
+    group.cli_with_file("config apply", &config)?;
+    run(&group, "kv set key plaintext")?;
     await_finding(&group, "the archive is encrypted")?;
-    assert_eq!(
-        Command::new("grep")
-            .args(["-r", "plaintext"])
-            .arg(archive.files())
-            .status()?
-            .code(),
-        Some(1)
-    );
+    let mut grep = Command::new("grep");
+    grep.args(["-r", "plaintext"]).arg(archive.files());
+    assert_eq!(grep.status()?.code(), Some(1));
     Ok(())
 }
 

@@ -1,18 +1,9 @@
 //! Going back in time on a boot server with access rules, templates and profiles.
 
 use e2e::machines::{CONFIG_FILE, Machines};
-use e2e::namespace::isolated;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::*;
-
-fn apply_names(archive: &TestArchive, group: &Group, names: &Value) -> anyhow::Result<()> {
-    let file = group.scratch().join("names.json");
-    let config =
-        json!({"continuousBackup": archive.continuous_backup(), "service": {"kind": "tftp", "names": names}});
-    fs::write(&file, config.to_string())?;
-    run(group, &format!("config apply --yes {}", file.display())).map(drop)
-}
 
 fn refusing(patterns: &[&str]) -> Value {
     patterns
@@ -23,12 +14,16 @@ fn refusing(patterns: &[&str]) -> Value {
 
 #[test]
 fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<()> {
-    let name = "continuous_backup::boot_server::file_does_not_return_without_the_rule_that_protected_it";
-    isolated(name, || {
+    Setup::tftp().members(1).on_idle_machines(|machines| {
         const RULE: &str = "the access rule for `^key` (refusing all clients)";
-        let (place, archive) = (tempfile::tempdir()?, TestArchive::directory()?);
-        let mut machines = Machines::connect(1, place.path())?;
-        let file = |patterns: &[&str]| json!({"seeds": ["10.0.0.1"], "service": {"kind": "tftp", "names": refusing(patterns)}, "continuousBackup": archive.continuous_backup()});
+        let archive = TestArchive::directory()?;
+        let setup = Setup::tftp().members(1).archive(&archive);
+        let file = |patterns: &[&str]| {
+            setup
+                .clone()
+                .options(json!({"names": refusing(patterns)}))
+                .file(1)
+        };
         machines.configure(1, &file(&["^key"]))?;
         machines.start_configured(1)?;
         eventually("the first base backup", DEADLINE, || {
@@ -36,7 +31,7 @@ fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<(
         })?;
         machines.put(1, "key", b"secret")?;
         machines.put(1, "public", b"public")?;
-        machines.run(1, &["files", "rm", "key"])?;
+        machines.cli("files rm key")?;
         let mut weakened = file(&["^key", "^later"]);
         weakened["service"]["names"][0]["from"] = json!(["192.0.2.0/24"]);
         for next in [file(&["^interim"]), weakened] {
@@ -44,17 +39,14 @@ fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<(
             machines.run(1, &["config", "apply", "--yes", CONFIG_FILE])?;
         }
         e2e::archive::await_archived_by(&e2e::Admin::new()?, || machines.status(1))?;
-        let moment = format!(
-            "{} --to {}",
-            archive.flags().join(" "),
-            before(&archive, "deleted the file key")?
-        );
+        let to = before(&archive, "deleted the file key")?;
+        let moment = format!("{} --to {to}", archive.flags().join(" "));
 
-        let copy = format!("files restore --prefix key --yes {moment}");
-        let (code, said) = machines.outcome(1, &Vec::from_iter(copy.split(' ')))?;
-        ensure!(code == 1 && said.contains(RULE), "{said}");
-        let check = format!("restore --check {moment}");
-        for said in [said, machines.outcome(1, &Vec::from_iter(check.split(' ')))?.1] {
+        let said = machines.cli_says(&format!("files restore --prefix key --yes {moment}"), 1, RULE)?;
+        for said in [
+            said,
+            machines.cli_outcome(&format!("restore --check {moment}"))?.1,
+        ] {
             ensure!(
                 said.contains("added and removed the access rule for `^interim`"),
                 "{said}"
@@ -63,26 +55,19 @@ fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<(
 
         let restore = |machines: &mut Machines, option: &str| {
             machines.kill(1);
-            fs::remove_dir_all(machines.disk(1).join("tftp"))?;
-            fs::write(place.path().join("m1.log"), "")?;
-            machines.start(
+            fs::remove_dir_all(machines.data(1))?;
+            machines.start_with(
                 1,
-                &Vec::from_iter(format!("run --config {CONFIG_FILE} {moment} {option}").split_whitespace()),
+                &Vec::from_iter(format!("{moment} {option}").split_whitespace()),
             )
         };
         for option in ["", "--restore-without-config"] {
-            restore(&mut machines, option)?;
-            eventually("the restore stops", DEADLINE, || {
-                let log = machines.agent(1)?.output();
-                ensure!(log.contains(&format!("would lack {RULE}")), "{log}");
-                Ok(())
-            })?;
+            restore(machines, option)?;
+            machines.await_log(1, &format!("would lack {RULE}"))?;
         }
         machines.configure(1, &file(&["^key", "^later"]))?;
-        restore(&mut machines, "--restore-without-config")?;
-        eventually("the files are restored", DEADLINE, || {
-            machines.serves(1, "public", b"public")
-        })?;
+        restore(machines, "--restore-without-config")?;
+        machines.await_served(1, "public", b"public")?;
         ensure!(machines.serves(1, "key", b"secret").is_err());
         Ok(())
     })
@@ -103,7 +88,9 @@ fn template_and_table_that_changed_together_are_copied_back_together() -> anyhow
         await_archived(&group)
     };
     let rule = json!({"pattern": "^(?<mac>[0-9a-f]{12})$", "to": ["phones/phone.cfg"], "template": {"tables": ["phones/phones.csv"]}});
-    apply_names(&archive, &group, &json!([rule]))?;
+    let service = json!({"kind": "tftp", "names": [rule]});
+    let config = json!({"continuousBackup": archive.continuous_backup(), "service": service});
+    group.cli_with_file("config apply --yes", &config)?;
     let index = import("password")?.archived_index;
     import("pin")?;
     let copy = format!(
@@ -123,13 +110,8 @@ fn restore_names_a_device_that_would_boot_its_former_profile() -> anyhow::Result
     let (archive, group) = archived(ServiceKind::Tftp)?;
     let script = group.scratch().join("script");
     fs::write(&script, "#!ipxe\n")?;
-    run(
-        &group,
-        &format!(
-            "boot --script {} --profile installer --device 525400000002",
-            script.display()
-        ),
-    )?;
+    let boot = format!("boot --script {}", script.display());
+    group.cli(&format!("{boot} --profile installer --device 525400000002"))?;
     let index = await_archived(&group)?.archived_index;
     run(&group, "profiles assign local 525400000002")?;
     await_archived(&group)?;

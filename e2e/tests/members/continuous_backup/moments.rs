@@ -10,13 +10,13 @@ use anyhow::{Context, ensure};
 use e2e::adc_user::AdcIdentity;
 use e2e::archive::{TestArchive, await_archived};
 use e2e::clock::{DEADLINE, eventually};
-use e2e::{AdcUser, Group, GroupOptions};
+use e2e::{AdcUser, Group, Setup, Site};
 use jiff::Timestamp;
 use operator_api::ServiceKind;
 use rand::prelude::*;
 use serde_json::Value;
 
-use super::{register, run};
+use super::run;
 
 const SEED: u64 = 60;
 const MOMENTS: usize = 50;
@@ -34,10 +34,10 @@ struct Write {
     acknowledged_ms: i64,
 }
 
-fn write(group: &Group, service: ServiceKind, name: &str, value: Option<&str>) -> anyhow::Result<()> {
-    let line = match (service, value) {
+fn write(group: &Group, name: &str, value: Option<&str>) -> anyhow::Result<()> {
+    let line = match (group.service(), value) {
         (ServiceKind::Tftp, Some(value)) => return group.put(name, value.as_bytes()),
-        (ServiceKind::Adc, Some(value)) => return register(group, name, value),
+        (ServiceKind::Adc, Some(value)) => return group.client()?.write(name, value),
         (ServiceKind::Kv, Some(value)) => {
             let lease = run(group, "kv lease grant 1")?;
             format!(
@@ -49,16 +49,17 @@ fn write(group: &Group, service: ServiceKind, name: &str, value: Option<&str>) -
         (ServiceKind::Adc, None) => format!("adc account rm {name}"),
         (ServiceKind::Kv, None) => format!("kv delete {name}"),
     };
-    run(group, &line).map(drop).or_else(|error| {
-        match value.is_none() && !list(group, service)?.contains_key(name) {
+    run(group, &line).map(drop).or_else(
+        |error| match value.is_none() && !list(group)?.contains_key(name) {
             true => Ok(()),
             false => Err(error),
-        }
-    })
+        },
+    )
 }
 
 /// The keys, files or accounts by name.
-fn list(group: &Group, service: ServiceKind) -> anyhow::Result<BTreeMap<String, Value>> {
+fn list(group: &Group) -> anyhow::Result<BTreeMap<String, Value>> {
+    let service = group.service();
     let (line, rows, name) = match service {
         ServiceKind::Tftp => ("files ls --json", "", "path"),
         ServiceKind::Adc => ("adc account ls --json", "", "nick"),
@@ -78,13 +79,7 @@ fn list(group: &Group, service: ServiceKind) -> anyhow::Result<BTreeMap<String, 
         .collect()
 }
 
-fn client(
-    group: &Group,
-    service: ServiceKind,
-    number: usize,
-    writes: &Mutex<Vec<Write>>,
-    stop: &AtomicBool,
-) -> anyhow::Result<()> {
+fn client(group: &Group, number: usize, writes: &Mutex<Vec<Write>>, stop: &AtomicBool) -> anyhow::Result<()> {
     let mut random = StdRng::seed_from_u64(SEED + number as u64);
     while !stop.load(Relaxed) {
         let name = format!("name{}", number * NAMES + random.random_range(0..NAMES));
@@ -95,7 +90,7 @@ fn client(
             Timestamp::now().as_millisecond(),
         );
         eventually("the write succeeds", DEADLINE, || {
-            write(group, service, &name, value.as_deref())
+            write(group, &name, value.as_deref())
         })?;
         let acknowledged_ms = Timestamp::now().as_millisecond();
         writes.lock().expect("no client panics").push(Write {
@@ -144,7 +139,7 @@ fn faults(group: &Group, archive: &mut TestArchive, written: impl Fn() -> usize)
 /// Each name must have its last acknowledged value, or that of a write that was in flight at `at_ms`.
 fn check(archive: &TestArchive, service: ServiceKind, writes: &[Write], at_ms: i64) -> anyhow::Result<()> {
     let group = archive.restore(service, &Timestamp::from_millisecond(at_ms)?.to_string())?;
-    let listed = list(&group, service)?;
+    let listed = list(&group)?;
     for name in (0..CLIENTS * NAMES).map(|number| format!("name{number}")) {
         let sent = writes
             .iter()
@@ -177,22 +172,13 @@ fn check(archive: &TestArchive, service: ServiceKind, writes: &[Write], at_ms: i
 }
 
 fn restores_equal_what_clients_saw(service: ServiceKind) -> anyhow::Result<()> {
-    let (mut archive, group) = (
-        TestArchive::bucket()?,
-        Group::start_with(GroupOptions {
-            service,
-            ..GroupOptions::default()
-        })?,
-    );
-    let (first, writes, stop) = (
-        archive.attach(&group)?,
-        Mutex::new(Vec::new()),
-        AtomicBool::new(false),
-    );
+    let (mut archive, group) = (TestArchive::bucket()?, Setup::of(service).local()?);
+    let first = archive.attach(&group)?;
+    let (writes, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let (group, writes, stop) = (&group, &writes, &stop);
         let clients = Vec::from_iter(
-            (0..CLIENTS).map(|number| scope.spawn(move || client(group, service, number, writes, stop))),
+            (0..CLIENTS).map(|number| scope.spawn(move || client(group, number, writes, stop))),
         );
         let outcome = faults(group, &mut archive, || {
             writes.lock().expect("no client panics").len()
