@@ -5,18 +5,13 @@ use std::process::Command;
 use anyhow::ensure;
 use e2e::clock::DEADLINE;
 use e2e::machines::{CONFIG_FILE, Machines};
-use e2e::namespace::isolated;
-use e2e::{Group, GroupOptions, eventually};
-use operator_api::ServiceKind;
+use e2e::{Group, Setup, Site, eventually};
 use rustix::process::Signal;
 use serde_json::json;
 
 #[test]
 fn closed_pipe_changes_no_exit_code() -> anyhow::Result<()> {
-    let mut group = Group::start_with(GroupOptions {
-        replicas: 1,
-        ..GroupOptions::default()
-    })?;
+    let mut group = Setup::tftp().members(1).local()?;
     group.put("a", b"text\n")?;
     let check = |group: &Group, line: &str, expected| {
         let (_, closed) = std::io::pipe()?;
@@ -39,10 +34,7 @@ fn closed_pipe_changes_no_exit_code() -> anyhow::Result<()> {
 
 #[test]
 fn commands_find_the_only_hub_locally_and_through_variables() -> anyhow::Result<()> {
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Adc,
-        ..GroupOptions::default()
-    })?;
+    let group = Setup::adc().local()?;
     let remote = [
         ("QUORATE_ADMIN", format!("127.0.0.1:{}", group.admin_port(0))),
         (
@@ -78,120 +70,86 @@ fn commands_find_the_only_hub_locally_and_through_variables() -> anyhow::Result<
                     .arg(group.dir())
                     .envs(remote.each_ref().map(|(name, _)| (name, "/absent")));
             }
-            let output = command.output()?;
-            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-            ensure!(
-                output.status.code() == Some(code) && text.contains(expected),
-                "{line}: {text}"
-            );
+            let (found, text) = e2e::process::outcome(command)?;
+            ensure!(found == code && text.contains(expected), "{line}: {text}");
         }
     }
     Ok(())
 }
 
-fn says(machines: &Machines, number: usize, line: &str, expected: (i32, &str)) -> anyhow::Result<()> {
-    let (code, text) = machines.outcome(number, &Vec::from_iter(line.split(' ')))?;
-    ensure!(
-        code == expected.0 && text.contains(expected.1),
-        "{line}: exit code {code}: {text}"
-    );
-    Ok(())
+#[test]
+fn machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key() -> anyhow::Result<()> {
+    Setup::adc().members(1).on_idle_machines(|machines| {
+        let secret = machines.secret_file()?;
+        let yaml = format!(
+            "seeds: [10.0.0.1]\nsecretFile: {}\nservice:\n  kind: adc\n  name: First\n",
+            secret.display()
+        );
+        machines.write_file(1, "member.json", format!("{yaml}  name: Last # again\n"))?;
+        machines.start_configured(1)?;
+        let apply = format!("config apply {CONFIG_FILE}");
+        let repeated = "line 6: the key `name` is repeated";
+        machines.await_cli("status --check", 4, repeated)?;
+        machines.cli_says("config show", 0, "Last")?;
+        machines.cli_says(&apply, 1, repeated)?;
+        machines.write_file(1, "member.json", yaml)?;
+        machines.reload(1)?;
+        eventually("the edit is committed, and the alarm ends", DEADLINE, || {
+            machines.cli_says("config show", 0, "First")?;
+            machines.cli_says("status --check", 0, "")
+        })?;
+        for (line, code, part) in [
+            (apply.as_str(), 0, "version 3"),
+            ("config history --json", 0, r#""version":1"#),
+            ("members ls", 0, "leader"),
+            ("adc ban 192.0.2.1", 0, "banned"),
+            ("adc bans --json", 0, r#""id":1"#),
+            ("backup /var/lib/quorate/backup --max-age 1w", 0, "bytes"),
+            ("recover", 1, "needs no recovery"),
+        ] {
+            machines.cli_says(line, code, part)?;
+        }
+        Ok(())
+    })
 }
 
 #[test]
-fn machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key() {
-    isolated(
-        "command_line::machine_with_only_a_hub_needs_no_flags_and_reports_a_repeated_key",
-        || {
-            let place = tempfile::tempdir()?;
-            let mut machines = Machines::connect(1, place.path())?;
-            let secret = machines.secret_file()?;
-            let yaml = format!(
-                "seeds: [10.0.0.1]\nsecretFile: {}\nservice:\n  kind: adc\n  name: First\n",
-                secret.display()
-            );
-            let file = machines.disk(1).join("member.json");
-            std::fs::write(&file, format!("{yaml}  name: Last # again\n"))?;
-            machines.start_configured(1)?;
-            let (apply, repeated) = (
-                format!("config apply {CONFIG_FILE}"),
-                "line 6: the key `name` is repeated",
-            );
-            eventually("the alarm", DEADLINE, || {
-                says(&machines, 1, "status --check", (4, repeated))
-            })?;
-            says(&machines, 1, "config show", (0, "Last"))?;
-            says(&machines, 1, &apply, (1, repeated))?;
-            std::fs::write(&file, yaml)?;
-            machines.agent(1)?.signal(Signal::HUP)?;
-            eventually("the edit is committed, and the alarm ends", DEADLINE, || {
-                says(&machines, 1, "config show", (0, "First"))?;
-                says(&machines, 1, "status --check", (0, ""))
-            })?;
-            for (line, expected) in [
-                (apply.as_str(), (0, "version 3")),
-                ("config history --json", (0, r#""version":1"#)),
-                ("members ls", (0, "leader")),
-                ("adc ban 192.0.2.1", (0, "banned")),
-                ("adc bans --json", (0, r#""id":1"#)),
-                ("backup /var/lib/quorate/backup --max-age 1w", (0, "bytes")),
-                ("recover", (1, "needs no recovery")),
-            ] {
-                says(&machines, 1, line, expected)?;
-            }
+fn commands_work_through_one_follower_and_list_without_a_quorum() -> anyhow::Result<()> {
+    Setup::tftp().spares(1).on_idle_machines(|machines| {
+        for number in 1..=3 {
+            machines.edit(number, |file| file["priority"] = number.into())?;
+            machines.start_configured(number)?;
+        }
+        eventually("machine 3 leads", DEADLINE, || {
+            ensure!(machines.await_whole()? == 3);
             Ok(())
-        },
-    )
-    .unwrap();
-}
-
-#[test]
-fn commands_work_through_one_follower_and_list_without_a_quorum() {
-    isolated(
-        "command_line::commands_work_through_one_follower_and_list_without_a_quorum",
-        || {
-            let place = tempfile::tempdir()?;
-            let mut machines = Machines::connect(4, place.path())?;
-            for number in 1..=3 {
-                let seeds = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
-                machines.configure(
-                    number,
-                    &json!({"seeds": seeds, "priority": number, "service": {"kind": "tftp"}}),
-                )?;
-                machines.start_configured(number)?;
-            }
-            eventually("machine 3 leads", DEADLINE, || {
-                ensure!(machines.leader(&[1, 2, 3], 3)? == 3);
-                Ok(())
-            })?;
-            for number in [2, 3] {
-                machines.block(number, "ip saddr 10.0.0.4")?;
-            }
-            std::fs::write(machines.disk(4).join("file"), "content")?;
-            machines.configure(4, &json!({}))?;
-            std::fs::write(machines.disk(4).join("new.yaml"), "service: {cacheBytesMax: 1Mi}")?;
-            let token = machines.disk(1).join("tftp/keys/token");
-            for (line, expected) in [
-                ("files put /var/lib/quorate/file a/100%?", "7 bytes"),
-                ("files get a/100%?", "content"),
-                ("files rm a/100%?", ""),
-                ("files put /var/lib/quorate/file kept", "7 bytes"),
-                ("profiles assign local default", "boots"),
-                (
-                    "backup --archive /var/lib/quorate/archive --backup named",
-                    "named",
-                ),
-                ("status", "leader"),
-                ("config diff /var/lib/quorate/member.json --json", "[]"),
-                ("config apply /var/lib/quorate/new.yaml", "restart 10.0.0.2"),
-            ] {
-                let line = format!("{line} --admin 10.0.0.1:9401 --token-file {}", token.display());
-                says(&machines, 4, &line, (0, expected))?;
-            }
-            last_machine_lists_its_copy(&mut machines)
-        },
-    )
-    .unwrap();
+        })?;
+        for number in [2, 3] {
+            machines.block(number, "ip saddr 10.0.0.4")?;
+        }
+        machines.write_file(4, "file", "content")?;
+        machines.configure(4, &json!({}))?;
+        machines.write_file(4, "new.yaml", "service: {cacheBytesMax: 1Mi}")?;
+        let token = machines.disk(1).join("tftp/keys/token");
+        for (line, expected) in [
+            ("files put /var/lib/quorate/file a/100%?", "7 bytes"),
+            ("files get a/100%?", "content"),
+            ("files rm a/100%?", ""),
+            ("files put /var/lib/quorate/file kept", "7 bytes"),
+            ("profiles assign local default", "boots"),
+            (
+                "backup --archive /var/lib/quorate/archive --backup named",
+                "named",
+            ),
+            ("status", "leader"),
+            ("config diff /var/lib/quorate/member.json --json", "[]"),
+            ("config apply /var/lib/quorate/new.yaml", "restart 10.0.0.2"),
+        ] {
+            let line = format!("{line} --admin 10.0.0.1:9401 --token-file {}", token.display());
+            machines.at(4).cli_says(&line, 0, expected)?;
+        }
+        last_machine_lists_its_copy(machines)
+    })
 }
 
 fn last_machine_lists_its_copy(machines: &mut Machines) -> anyhow::Result<()> {
@@ -201,8 +159,7 @@ fn last_machine_lists_its_copy(machines: &mut Machines) -> anyhow::Result<()> {
         ensure!(status.applied_index >= committed && status.detail.is_some_and(|detail| detail.ready));
         Ok(())
     })?;
-    machines.kill(2);
-    machines.kill(3);
+    machines.kill_all([2, 3]);
     for (line, part) in [
         ("files ls", "kept"),
         ("files history", "a/100%?"),
@@ -211,32 +168,22 @@ fn last_machine_lists_its_copy(machines: &mut Machines) -> anyhow::Result<()> {
         ("devices", "devices"),
     ] {
         for part in [part, r#""stale":true"#, "possibly stale"] {
-            says(machines, 1, &format!("{line} --json --wait 0"), (0, part))?;
+            machines.cli_says(&format!("{line} --json --wait 0"), 0, part)?;
         }
     }
-    says(machines, 1, "config history", (0, "possibly stale"))?;
-    says(
-        machines,
-        1,
-        "files export /var/lib/quorate/out --wait 0",
-        (1, "no leader"),
-    )
+    machines.cli_says("config history", 0, "possibly stale")?;
+    machines
+        .cli_says("files export /var/lib/quorate/out --wait 0", 1, "no leader")
+        .map(drop)
 }
 
 #[test]
 fn leader_without_a_quorum_warns_of_its_backup_and_kv_waits() -> anyhow::Result<()> {
-    let group = Group::start_with(GroupOptions {
-        service: ServiceKind::Kv,
-        ..GroupOptions::default()
-    })?;
+    let group = Setup::kv().local()?;
     let leader = group.all_ready()?;
-    for follower in group
-        .statuses()
-        .iter()
-        .flatten()
-        .filter(|status| status.name != leader.name)
-    {
-        e2e::process::signal(e2e::group::pid(follower)?, Signal::STOP)?;
+    let members = group.statuses().into_iter().flatten();
+    for follower in members.filter(|status| status.name != leader.name) {
+        e2e::process::signal(e2e::group::pid(&follower)?, Signal::STOP)?;
     }
     let file = group.scratch().join("backup").display().to_string();
     for (line, expected) in [

@@ -1,7 +1,6 @@
 //! A follower whose disk was rolled back to an earlier image is rebuilt as a new member.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::clock::DEADLINE;
@@ -14,17 +13,9 @@ use rustix::process::Signal;
 fn local_rebuilds_a_follower_whose_disk_was_rolled_back() -> anyhow::Result<()> {
     let mut group = Group::start()?;
     group.stop()?;
-    let (data, image) = (
-        group.member_dir("tftp-2").join("data"),
-        group.scratch().join("image"),
-    );
-    ensure!(
-        Command::new("cp")
-            .arg("-a")
-            .args([&data, &image])
-            .status()?
-            .success()
-    );
+    let data = group.member_dir("tftp-2").join("data");
+    let image = group.scratch().join("image");
+    e2e::namespace::run("cp", &["-a", &data.to_string_lossy(), &image.to_string_lossy()])?;
     group.launch()?;
     if group.leader()?.name == "tftp-2" {
         group.transfer()?;

@@ -8,10 +8,10 @@ use e2e::scenario::serve;
 use e2e::wire::request;
 
 #[test]
-fn connected_client_sees_no_refusal_when_the_leader_dies() {
-    let group = Group::start().unwrap();
-    let content = serve(&group, "image.bin", 1, MIB).unwrap();
-    let mut client = RawClient::connect(group.tftp_port()).unwrap();
+fn connected_client_sees_no_refusal_when_the_leader_dies() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    let content = serve(&group, "image.bin", 1, MIB)?;
+    let mut client = RawClient::connect(group.tftp_port())?;
     let kill_half_way = |block| {
         if block == 1_000 {
             group.kill_leader().map(drop)
@@ -20,32 +20,29 @@ fn connected_client_sees_no_refusal_when_the_leader_dies() {
         }
     };
     // Either a refused connection or an ERROR packet would fail this download.
-    let download = client
-        .download_as("image.bin", "octet", &[], kill_half_way)
-        .unwrap()
-        .file()
-        .unwrap();
-    ensure_same_bytes(&download.bytes, &content).unwrap();
+    let download = client.download_as("image.bin", "octet", &[], kill_half_way)?;
+    ensure_same_bytes(&download.file()?.bytes, &content)
 }
 
 #[test]
-fn new_client_in_the_gap_is_answered_by_the_next_leader_or_not_at_all() {
-    let group = Group::start().unwrap();
-    serve(&group, "image.bin", 2, 100).unwrap();
+fn new_client_in_the_gap_is_answered_by_the_next_leader_or_not_at_all() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    serve(&group, "image.bin", 2, 100)?;
     for _ in 0..3 {
-        group.all_ready().unwrap();
-        group.kill_leader().unwrap();
-        let mut client = RawClient::connect(group.tftp_port()).unwrap();
-        let answer = client.ask(&request(1, "image.bin", "octet", &[])).unwrap();
+        group.all_ready()?;
+        group.kill_leader()?;
+        let mut client = RawClient::connect(group.tftp_port())?;
+        let answer = client.ask(&request(1, "image.bin", "octet", &[]))?;
         assert_eq!(&answer[..4], [0, 3, 0, 1], "the first response is DATA 1");
     }
+    Ok(())
 }
 
 #[test]
-fn port_stays_silent_while_no_member_lives() {
-    let group = Group::start().unwrap();
-    let content = serve(&group, "image.bin", 3, MIB).unwrap();
-    let mut client = RawClient::connect(group.tftp_port()).unwrap();
+fn port_stays_silent_while_no_member_lives() -> anyhow::Result<()> {
+    let group = Group::start()?;
+    let content = serve(&group, "image.bin", 3, MIB)?;
+    let mut client = RawClient::connect(group.tftp_port())?;
     let kill_all = |block| {
         if block == 1_000 {
             group.kill_all_members()
@@ -53,10 +50,6 @@ fn port_stays_silent_while_no_member_lives() {
             Ok(())
         }
     };
-    let download = client
-        .download_as("image.bin", "octet", &[], kill_all)
-        .unwrap()
-        .file()
-        .unwrap();
-    ensure_same_bytes(&download.bytes, &content).unwrap();
+    let download = client.download_as("image.bin", "octet", &[], kill_all)?;
+    ensure_same_bytes(&download.file()?.bytes, &content)
 }
