@@ -39,6 +39,12 @@ use messages::{
 /// Bytes that a message may have in addition to two values of the maximum size.
 const MESSAGE_MARGIN_BYTES: usize = 64 << 10;
 
+/// The response to a call that reaches no API: a gRPC status without a body, which a client would read as a message.
+#[must_use]
+pub fn refuse(refusal: Refusal) -> Response<tonic::body::Body> {
+    refused(refusal).into_http()
+}
+
 /// Serves a gRPC call.
 pub async fn serve(
     api: Arc<NativeApi>,

@@ -66,12 +66,14 @@ pub(super) async fn serve(
     let service = service_fn(move |request| {
         let (client, is_grpc) = (client.clone(), is_grpc(&request));
         async move {
-            Ok::<_, Infallible>(match client.admit(request).await {
-                Ok(admitted) if is_grpc => client.serve_grpc(admitted).await.map(Either::Right),
-                Ok(admitted) => client.serve_http(admitted).boxed().await.map(Either::Left),
-                // gRPC clients understand its status code too.
-                Err(refusal) => refusal.map(Either::Left),
-            })
+            if !is_grpc {
+                return Ok::<_, Infallible>(client.serve_http(request).boxed().await.map(Either::Left));
+            }
+            let response = match client.admit(request).await {
+                Ok(admitted) => client.serve_grpc(admitted).await,
+                Err(refusal) => kv_native::grpc::refuse(refusal),
+            };
+            Ok(response.map(Either::Right))
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())

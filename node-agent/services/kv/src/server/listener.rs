@@ -81,20 +81,15 @@ impl ClientConnection {
     }
 
     /// Decides whether a request may reach a front end, and adds the identity from the client's certificate to it.
-    pub(super) async fn admit(&self, mut request: Request<Incoming>) -> Result<Admitted, HttpResponse> {
-        let is_head = request.method() == Method::HEAD;
-        let refuse = |status, why: &str| {
-            let response = kv_native::http::refused(&Refusal::new(status, why));
-            if is_head { without_body(response) } else { response }
-        };
+    pub(super) async fn admit(&self, mut request: Request<Incoming>) -> Result<Admitted, Refusal> {
         if self.is_full {
             let why = "this member has reached its connection limit (connectionsMax): use another member";
-            return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, why));
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         if request.headers().contains_key(ORIGIN)
             && kv_etcd_server::has_foreign_origin(&request, &self.handles.limits.etcd().cors_origins)
         {
-            return Err(refuse(
+            return Err(Refusal::new(
                 StatusCode::FORBIDDEN,
                 "the page's origin is not in corsOrigins",
             ));
@@ -102,11 +97,11 @@ impl ClientConnection {
         if !kv_etcd_server::is_probe_path(request.uri().path())
             && let Err(why) = self.handles.cluster.replica().await_rules().await
         {
-            return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()));
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string()));
         }
         // The handshake may be older than the rules, for example on a member that was still joining.
         if let Err(why) = self.check_hostname() {
-            return Err(refuse(StatusCode::FORBIDDEN, &why));
+            return Err(Refusal::new(StatusCode::FORBIDDEN, why));
         }
         self.handles
             .authenticator
@@ -152,13 +147,15 @@ impl ClientConnection {
         }
     }
 
-    /// Passes a request that is not gRPC to the native API or to etcd's JSON gateway.
-    pub(super) async fn serve_http(&self, Admitted(request): Admitted) -> HttpResponse {
+    /// Refuses a request that is not gRPC, or passes it to the native API or to etcd's JSON gateway.
+    pub(super) async fn serve_http(&self, request: Request<Incoming>) -> HttpResponse {
         let is_head = request.method() == Method::HEAD;
-        let response = if kv_etcd_server::is_json_path(request.uri().path()) {
-            kv_etcd_server::serve_json(&self.handles, &self.signals, request).await
-        } else {
-            kv_native::http::serve(&self.native, &self.signals, request).await
+        let response = match self.admit(request).await {
+            Err(refusal) => kv_native::http::refused(&refusal),
+            Ok(Admitted(request)) if kv_etcd_server::is_json_path(request.uri().path()) => {
+                kv_etcd_server::serve_json(&self.handles, &self.signals, request).await
+            }
+            Ok(Admitted(request)) => kv_native::http::serve(&self.native, &self.signals, request).await,
         };
         if is_head { without_body(response) } else { response }
     }
@@ -237,10 +234,7 @@ async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'stati
     let service = service_fn(move |request| {
         let client = client.clone();
         async move {
-            let mut reply = match client.admit(request).await {
-                Ok(admitted) => client.serve_http(admitted).await,
-                Err(refusal) => refusal,
-            };
+            let mut reply = client.serve_http(request).await;
             if let Some(session) = reply.extensions_mut().remove() {
                 *upgraded() = Some(session);
             } else if client.is_full || client.signals.until.is_requested() {

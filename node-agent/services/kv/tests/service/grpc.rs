@@ -369,3 +369,18 @@ async fn messages_are_published_sent_and_replied_to() {
     let (sent, ()) = tokio::join!(sender, receiver);
     assert_eq!((sent.valid, &sent.value[..]), (true, &b"reply"[..]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_over_the_connection_limit_gets_unavailable_with_the_reason() {
+    let group = Group::of_three().await;
+    let mut others = Vec::new();
+    let refused = loop {
+        let mut kv = client(&group, 0).await;
+        match kv.get(key("k")).await {
+            Ok(_) => others.push(kv),
+            Err(refused) => break refused,
+        }
+    };
+    assert_eq!(refused.code(), Code::Unavailable, "{refused:?}");
+    assert!(refused.message().contains("connectionsMax"), "{refused:?}");
+}
