@@ -52,6 +52,20 @@ pub fn ensure_same_bytes(found: &[u8], expected: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The sorted paths of the files below a directory that are not empty, relative to it.
+pub fn files_below(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let mut find = std::process::Command::new("find");
+    find.arg(directory)
+        .args(["-type", "f", "-size", "+0", "-printf", "%P\n"]);
+    let mut files = Vec::from_iter(
+        String::from_utf8(find.output()?.stdout)?
+            .lines()
+            .map(str::to_owned),
+    );
+    files.sort();
+    Ok(files)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,18 +92,4 @@ mod tests {
                 .contains("2 bytes instead of 3")
         );
     }
-}
-
-/// The sorted paths of the files below a directory that are not empty, relative to it.
-pub fn files_below(directory: &Path) -> anyhow::Result<Vec<String>> {
-    let mut find = std::process::Command::new("find");
-    find.arg(directory)
-        .args(["-type", "f", "-size", "+0", "-printf", "%P\n"]);
-    let mut files = Vec::from_iter(
-        String::from_utf8(find.output()?.stdout)?
-            .lines()
-            .map(str::to_owned),
-    );
-    files.sort();
-    Ok(files)
 }

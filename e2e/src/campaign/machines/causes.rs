@@ -70,21 +70,7 @@ impl Rack<'_> {
             ),
             // The machine keeps its own MTU, and no router tells it of the smaller one.
             SmallMtu => {
-                run(
-                    "ip",
-                    &[
-                        "netns",
-                        "exec",
-                        &format!("m{victim}"),
-                        "ethtool",
-                        "-K",
-                        "eth0",
-                        "tso",
-                        "off",
-                        "gso",
-                        "off",
-                    ],
-                )?;
+                ip(&format!("netns exec m{victim} ethtool -K eth0 tso off gso off"))?;
                 ip(&format!("link set port{victim} mtu 1400"))?;
             }
 

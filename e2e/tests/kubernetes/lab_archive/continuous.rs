@@ -48,17 +48,8 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
     // Writes its own time, and returns it if the store has acknowledged it.
     let write = || {
         let now_ms = Timestamp::now().as_millisecond();
-        let response = client.run(&[
-            "curl",
-            "-sS",
-            "--max-time",
-            "2",
-            "-X",
-            "PUT",
-            "-d",
-            &now_ms.to_string(),
-            &url,
-        ]);
+        let put = format!("curl -sS --max-time 2 -X PUT -d {now_ms} {url}");
+        let response = client.run(&Vec::from_iter(put.split(' ')));
         response
             .is_ok_and(|text| text.contains("\"valid\":true"))
             .then_some(now_ms)
