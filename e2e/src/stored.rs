@@ -18,20 +18,20 @@ use operator_api::config::ServiceKind;
 use serde_json::json;
 
 use crate::program::{source_root, stock};
-use crate::{Group, GroupOptions};
+use crate::{Group, GroupOptions, curl};
 
 pub use adc::{check_adc, store_adc};
 pub use etcd::{check_etcd, store_etcd, use_lease};
 pub use kv::{check_kv, check_restored_kv, queue_offline_write, store_kv, store_kv_owned};
 pub use machine::{Origin, check_machine, store_machine};
-pub use tftp::{check_tftp, store_tftp};
+pub use tftp::{check_tftp, leave_large_download, store_tftp};
 
 /// The first port of the archived groups. It is fixed, since a group stores its members' addresses, and lies below the
 /// range that other tests use.
 const FIRST_PORT: u16 = 19_400;
 
 /// The releases whose data is kept, by the commit that wrote it.
-pub const RELEASES: [&str; 5] = ["4bd572f", "4d3834e", "69880b9", "74e3b7c", "693aa96"];
+pub const RELEASES: [&str; 6] = ["4bd572f", "4d3834e", "69880b9", "74e3b7c", "693aa96", "cdc92fe8"];
 
 /// The key of the encrypted archives. It protects nothing.
 pub const ARCHIVE_KEY: &str = "the-key-of-the-archives-in-e2e-stored";
@@ -46,6 +46,17 @@ pub fn has_etcd_and_archives(release: &str) -> bool {
 #[must_use]
 pub fn releases_with_machines() -> &'static [&'static str] {
     &RELEASES[4..]
+}
+
+/// The origins of a service's data on the machine of a release.
+#[must_use]
+pub fn origins(release: &str, service: ServiceKind) -> Vec<Origin> {
+    let mut origins = vec![Origin::Log, Origin::Snapshot, Origin::Archive];
+    origins.extend((service != ServiceKind::Tftp).then_some(Origin::Backup));
+    if RELEASES[5..].contains(&release) {
+        origins.extend([Origin::Middle, Origin::Latest]);
+    }
+    origins
 }
 
 /// The folder with everything that is kept of a release.
@@ -103,20 +114,9 @@ fn tar(options: &[&str], action: &str, archive: &Path, dir: &Path) -> anyhow::Re
     Ok(())
 }
 
-/// Runs curl against a path on a loopback port, and returns the body regardless of the status.
-fn curl(port: u16, path: &str, options: &[&str]) -> anyhow::Result<String> {
-    curl_url(&format!("http://127.0.0.1:{port}{path}"), options)
-}
-
 /// Requests a URL with curl, and returns the body regardless of the status.
 pub fn curl_url(url: &str, options: &[&str]) -> anyhow::Result<String> {
-    let mut command = Command::new(stock("curl", "curl")?);
-    command.args(["-sS", "--max-time", "30"]).args(options);
-    let output = command.args(["--noproxy", "*", url]).output();
-    let output = output.with_context(|| format!("running curl on {url}"))?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "curl {url}: {error}");
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    curl(url).args(options).text()
 }
 
 #[doc(hidden)]

@@ -7,10 +7,10 @@ use anyhow::Context;
 use clap::Parser;
 use e2e::Group;
 use e2e::machines::Machines;
-use e2e::namespace::run_isolated;
+use e2e::namespace::{run, run_isolated};
 use e2e::stored::{
-    ARCHIVE_KEY, archive, pack, pack_machine, prepare, queue_offline_write, store_adc, store_kv,
-    store_kv_owned, store_machine, store_tftp,
+    ARCHIVE_KEY, archive, leave_large_download, pack, pack_machine, prepare, queue_offline_write, store_adc,
+    store_kv, store_kv_owned, store_machine, store_tftp,
 };
 use operator_api::config::ServiceKind;
 
@@ -30,6 +30,12 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn store_machines(commit: &str) -> anyhow::Result<()> {
+    // The agent would store the system's boot loaders, which have megabytes. The mounts end with this program.
+    for loaders in ["/usr/lib/ipxe", "/usr/lib/grub"] {
+        if Path::new(loaders).exists() {
+            run("mount", &["-t", "tmpfs", "none", loaders])?;
+        }
+    }
     let place = tempfile::tempdir()?;
     let mut machines = Machines::connect(1, place.path())?;
     for service in ServiceKind::ALL {
@@ -48,7 +54,9 @@ fn store_local_groups(commit: &str) -> anyhow::Result<()> {
     let stores: [(ServiceKind, Store); 3] = [
         (ServiceKind::Tftp, |group, backups| {
             store_tftp(group)?;
-            back_up(group, ServiceKind::Tftp, backups)
+            back_up(group, ServiceKind::Tftp, backups)?;
+            // After the backup, because an encrypted one does not compress.
+            leave_large_download(group)
         }),
         (ServiceKind::Kv, store_kv_and_queue_a_write),
         (ServiceKind::Adc, |group, backups| {

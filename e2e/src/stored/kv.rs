@@ -6,10 +6,9 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::curl;
-use crate::Group;
 use crate::clock::{DEADLINE, eventually};
 use crate::process::signal;
+use crate::{Group, curl};
 
 /// A token as `tokensFile` has it.
 const TOKEN: &str = "a-token-of-sixteen-or-more";
@@ -28,9 +27,10 @@ pub(super) fn post(port: u16, path: &str, body: &str) -> anyhow::Result<Value> {
 }
 
 fn ask(port: u16, path: &str, options: &[&str]) -> anyhow::Result<Value> {
-    let body = curl(port, path, options)?;
-    let answer: Value = serde_json::from_str(&body).with_context(|| format!("{path} answers {body}"))?;
-    ensure!(answer["error"].is_null(), "{path} answers {body}");
+    let answer = curl(format!("http://127.0.0.1:{port}{path}"))
+        .args(options)
+        .json()?;
+    ensure!(answer["error"].is_null(), "{path} answers {answer}");
     Ok(answer)
 }
 

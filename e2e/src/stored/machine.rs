@@ -3,6 +3,8 @@
 //! These have groups of their own, because `local` restores no configuration, and users lock out the other checks.
 //! Each group is one machine of [`Machines`], whose whole disk is kept.
 
+mod formats;
+
 use std::fs;
 use std::net::TcpStream;
 
@@ -11,13 +13,15 @@ use data_encoding::BASE64;
 use operator_api::ServiceKind;
 use serde_json::{Value, json};
 
+use self::formats::Stored;
 use super::{ARCHIVE_KEY, curl_url};
-use crate::AdcUser;
 use crate::adc::tls::{client_config, key_print};
 use crate::adc_user::AdcIdentity;
 use crate::clock::{DEADLINE, eventually};
 use crate::ipxe::Ticket;
 use crate::machines::Machines;
+use crate::namespace::run;
+use crate::{AdcUser, Site, curl};
 
 /// Where a group gets its data from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +34,16 @@ pub enum Origin {
     Archive,
     /// A backup file. TFTP groups have none.
     Backup,
+    /// The encrypted archive of a continuous backup, up to a moment before its last changes.
+    Middle,
+    /// All of that archive. Its base backup is from before the first write.
+    Latest,
+}
+
+/// Whether the group of this origin comes from a restore. That is the short way to a snapshot, but it would lose the
+/// trash and the sources' records of a TFTP group.
+fn is_restored(service: ServiceKind, origin: Origin) -> bool {
+    origin != Origin::Log && (service, origin) != (ServiceKind::Tftp, Origin::Snapshot)
 }
 
 /// Runs a group on the empty machine 1, and leaves every [`Origin`] of its data on that machine's disk.
@@ -37,25 +51,35 @@ pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::R
     let disk = machines.disk(1);
     fs::write(disk.join("key"), ARCHIVE_KEY)?;
     fs::write(disk.join("secret"), "the-secret-of-the-groups-in-e2e-stored")?;
+    fs::create_dir(disk.join("continuous"))?;
     start(machines, service, "")?;
+    Stored(machines, service).await_archived()?;
     match service {
         ServiceKind::Tftp => store_profiles(machines)?,
         ServiceKind::Kv => store_users()?,
         ServiceKind::Adc => fs::write(disk.join("keyprint"), presented_keyprint()?)?,
     }
     store_config(machines, service)?;
+    Stored(machines, service).store()?;
     let backup = format!("backup --service {service}");
-    run(
-        machines,
-        &format!("{backup} --archive {DISK}/archive --archive-key {DISK}/key"),
-    )?;
+    machines.cli(&format!(
+        "{backup} --archive {DISK}/archive --archive-key {DISK}/key"
+    ))?;
     if service != ServiceKind::Tftp {
-        run(machines, &format!("{backup} {DISK}/backup"))?;
+        machines.cli(&format!("{backup} {DISK}/backup"))?;
     }
     machines.kill(1);
-    fs::rename(disk.join(service.name()), disk.join("in-log"))?;
-    // A restored group starts from a snapshot.
-    start_from(machines, service, Origin::Archive)?;
+    // Under its own name, later groups would write to the archive too.
+    fs::rename(disk.join("continuous"), disk.join("segments"))?;
+    let (data, in_log) = (machines.data(1), disk.join("in-log"));
+    if is_restored(service, Origin::Snapshot) {
+        fs::rename(data, in_log)?;
+        start_from(machines, service, Origin::Archive)?;
+    } else {
+        run("cp", &["-a", &data.to_string_lossy(), &in_log.to_string_lossy()])?;
+        start(machines, service, "")?;
+        Stored(machines, service).compact()?;
+    }
     machines.kill(1);
     Ok(fs::rename(disk.join(service.name()), disk.join("in-snapshot"))?)
 }
@@ -63,28 +87,34 @@ pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::R
 /// Starts a group from the disk that [`store_machine`] left, and checks for everything, also after a restart.
 pub fn check_machine(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
     start_from(machines, service, origin)?;
+    let has_formats = machines.disk(1).join("segments").exists();
+    if has_formats {
+        Stored(machines, service).check(origin)?;
+    }
     check(machines, service)?;
     start(machines, service, "")?;
     check(machines, service).context("after a restart")?;
     if service == ServiceKind::Tftp {
-        check_one_time_boot(machines, origin)?;
+        check_one_time_boot(machines, is_restored(service, origin), has_formats)?;
     }
     Ok(())
 }
 
 /// The pending boot starts once. After this agent's restore, it first waits for the administrator.
-fn check_one_time_boot(machines: &Machines, origin: Origin) -> anyhow::Result<()> {
+fn check_one_time_boot(machines: &Machines, waits: bool, has_tickets: bool) -> anyhow::Result<()> {
     let (server, machine) = (format!("{HOST}:80"), "525400000002__");
     let dir = format!("--dir {DISK}/tftp");
     eventually("the assignment is migrated", DEADLINE, || {
-        run(machines, &format!("devices show 525400000002 {dir}"))
+        machines.cli(&format!("devices show 525400000002 {dir}"))
     })?;
-    if matches!(origin, Origin::Archive | Origin::Backup) {
+    if waits {
         ensure!(
             Ticket::select(&server, machine)?.is_none(),
             "a restore has armed the boot"
         );
-        run(machines, &format!("devices resume --all {dir}"))?;
+        machines.cli(&format!("devices resume --all {dir}"))?;
+    }
+    if waits || has_tickets {
         ensure!(
             Ticket::select(&server, machine)?
                 .context("the boot still waits")?
@@ -101,11 +131,14 @@ fn check_one_time_boot(machines: &Machines, origin: Origin) -> anyhow::Result<()
 fn start_from(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
     let disk = machines.disk(1);
     let open = |name| fs::rename(disk.join(name), disk.join(service.name())).map(|()| String::new());
+    let replay = |to: &str| format!("--archive {DISK}/segments --archive-key {DISK}/key --to {to}");
     let options = match origin {
         Origin::Log => open("in-log")?,
         Origin::Snapshot => open("in-snapshot")?,
         Origin::Archive => format!("--restore-archive {DISK}/archive --archive-key {DISK}/key"),
         Origin::Backup => format!("--restore {DISK}/backup"),
+        Origin::Middle => replay(&format!("index:{}", fs::read_to_string(disk.join("middle"))?)),
+        Origin::Latest => replay("latest"),
     };
     start(machines, service, &options)
 }
@@ -115,16 +148,17 @@ fn start(machines: &mut Machines, service: ServiceKind, options: &str) -> anyhow
         ServiceKind::Tftp => json!({"kind": service, "http": {"listen": "0.0.0.0:80"}}),
         _ => json!({"kind": service}),
     };
-    let own = json!({"seeds": [HOST], "secretFile": format!("{DISK}/secret"), "service": own});
+    let mut own = json!({"seeds": [HOST], "secretFile": format!("{DISK}/secret"), "service": own});
+    if machines.disk(1).join("continuous").exists() {
+        let archive = json!({"place": format!("{DISK}/continuous"), "keyFile": format!("{DISK}/key")});
+        own["continuousBackup"] = json!({"archive": archive, "lossSecondsMax": 1});
+    }
     fs::write(machines.disk(1).join("member.json"), own.to_string())?;
-    let line = format!("run --config {DISK}/member.json {options}");
-    machines.start(1, &Vec::from_iter(line.split_whitespace()))?;
-    let leader = machines.leader(&[1], 1);
-    leader.map(drop).context(machines.agent(1)?.output())
-}
-
-fn run(machines: &Machines, line: &str) -> anyhow::Result<String> {
-    machines.run(1, &Vec::from_iter(line.split(' ')))
+    machines.start_with(1, &Vec::from_iter(options.split_whitespace()))?;
+    machines
+        .await_whole()
+        .map(drop)
+        .context(machines.agent(1)?.output())
 }
 
 /// The option of a service that names a file with secrets, and that file's content.
@@ -143,6 +177,7 @@ fn store_config(machines: &Machines, service: ServiceKind) -> anyhow::Result<()>
         ServiceKind::Tftp => json!({
             "http": {"listen": "0.0.0.0:80"},
             "names": [{"pattern": "^private$", "to": ["quorate-boot/loaders/bios.kpxe"], "users": ["phone"]}],
+            "sources": [{"type": "directory", "name": "dropped", "directory": format!("{DISK}/source")}],
         }),
         ServiceKind::Kv => json!({"valueBytesMax": 100}),
         ServiceKind::Adc => json!({"name": "Configured"}),
@@ -153,10 +188,7 @@ fn store_config(machines: &Machines, service: ServiceKind) -> anyhow::Result<()>
     fs::create_dir_all(&input)?;
     fs::write(input.join("secrets"), content)?;
     fs::write(input.join("group.json"), json!({"service": options}).to_string())?;
-    run(
-        machines,
-        &format!("config apply {DISK}/input/group.json -m kept-message"),
-    )?;
+    machines.cli(&format!("config apply {DISK}/input/group.json -m kept-message"))?;
     // From now on, only the group has the secrets.
     Ok(fs::remove_dir_all(input)?)
 }
@@ -169,10 +201,10 @@ fn check(machines: &Machines, service: ServiceKind) -> anyhow::Result<()> {
     })?;
     // Without it, a command would also find the data directories of the other origins.
     let dir = format!("--dir {DISK}/{service}");
-    let history = run(machines, &format!("config history {dir}"))?;
+    let history = machines.cli(&format!("config history {dir}"))?;
     ensure!(history.contains("kept-message"), "{history}");
     let option = secret_file(service).0;
-    let shown = run(machines, &format!("config show {dir} --file service.{option}"))?;
+    let shown = machines.cli(&format!("config show {dir} --file service.{option}"))?;
     ensure!(shown.contains(PASSWORD), "{shown}");
     Ok(())
 }
@@ -183,16 +215,20 @@ fn store_profiles(machines: &Machines) -> anyhow::Result<()> {
     for name in ["kernel", "initrd", "undionly.kpxe"] {
         fs::write(input.join(name), name)?;
     }
+    fs::create_dir(machines.disk(1).join("source"))?;
+    fs::write(machines.disk(1).join("source/sourced"), "sourced")?;
     fs::write(input.join("script"), "#!ipxe\necho rescue\n")?;
     let input = format!("{DISK}/input");
     for profile in [
         format!("linux {input}/kernel {input}/initrd --cmdline quiet --device 52:54:00:00:00:01"),
         format!("rescue --script {input}/script --device default"),
     ] {
-        run(machines, &format!("boot --loaders {input} --profile {profile}"))?;
+        machines.cli(&format!("boot --loaders {input} --profile {profile}"))?;
     }
-    run(machines, "profiles assign linux 52:54:00:00:00:02 --once")?;
-    run(machines, &format!("profiles assign local serial:A {UUID}")).map(drop)
+    machines.cli("profiles assign linux 52:54:00:00:00:02 --once")?;
+    machines
+        .cli(&format!("profiles assign local serial:A {UUID}"))
+        .map(drop)
 }
 
 fn boot_file(name: &str) -> anyhow::Result<String> {
@@ -229,14 +265,8 @@ fn check_profiles() -> anyhow::Result<()> {
 
 /// Calls etcd's JSON gateway. An empty token sends none, and a refusal is an error.
 fn etcd(token: &str, method: &str, request: &Value) -> anyhow::Result<Value> {
-    let options = [
-        "-H",
-        &format!("Authorization:{token}"),
-        "-d",
-        &request.to_string(),
-    ];
-    let response = curl_url(&format!("http://{HOST}:2390/v3/{method}"), &options)?;
-    let response: Value = serde_json::from_str(&response).context(response.clone())?;
+    let call = curl(format!("http://{HOST}:2390/v3/{method}")).post(&request.to_string());
+    let response = call.args(["-H", &format!("Authorization:{token}")]).json()?;
     ensure!(response["code"].is_null(), "{method}: {response}");
     Ok(response)
 }

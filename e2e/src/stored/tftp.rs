@@ -30,13 +30,19 @@ pub fn store_tftp(group: &Group) -> anyhow::Result<()> {
         group.get(UPLOADED.0)?.len() == FILE_BYTES,
         "the upload is not stored"
     );
+    begin_download(group, PUT.0)
+}
+
+/// Leaves an unfinished download of a removed file in the log. From log format 10 on, a small one is only in memory.
+pub fn leave_large_download(group: &Group) -> anyhow::Result<()> {
+    group.put("large", &vec![0; 300_000])?;
+    begin_download(group, "large")?;
+    group.succeed(&["files", "rm", "large"]).map(drop)
+}
+
+fn begin_download(group: &Group, name: &str) -> anyhow::Result<()> {
     let mut client = RawClient::connect(group.tftp_port())?;
-    client.ask(&request(
-        1,
-        PUT.0,
-        "octet",
-        &[("blksize", "1000"), ("tsize", "0")],
-    ))?;
+    client.ask(&request(1, name, "octet", &[("blksize", "1000"), ("tsize", "0")]))?;
     client.ask(&ack(0))?;
     client.ask(&ack(1))?;
     Ok(())

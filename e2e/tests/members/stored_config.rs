@@ -6,16 +6,16 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use e2e::clock::{DEADLINE, eventually};
 use e2e::machines::Machines;
-use e2e::namespace::isolated;
+use e2e::namespace::isolate;
 use e2e::process::Process;
 use e2e::stored::{folder, releases_with_machines};
-use e2e::{Admin, Group, GroupOptions};
+use e2e::{Admin, Setup, Site as _};
 use operator_api::ServiceKind;
 use serde_json::Value;
 
 /// Runs a test on three machines, whose disks have one release's files for each service in turn.
-fn with_files(test: &str, run: fn(&mut Machines, ServiceKind) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    isolated(&format!("stored_config::{test}"), || {
+fn with_files(run: fn(&mut Machines, ServiceKind) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    isolate(|| {
         let place = tempfile::tempdir()?;
         let mut machines = Machines::connect(3, place.path())?;
         let identity = rcgen::generate_simple_self_signed(["peer.quorate".to_owned()])?;
@@ -67,14 +67,13 @@ fn read(file: &Path) -> anyhow::Result<Value> {
 
 #[test]
 fn files_with_seeds_start_a_group_with_the_same_options() -> anyhow::Result<()> {
-    let name = "files_with_seeds_start_a_group_with_the_same_options";
-    with_files(name, |machines, service| {
+    with_files(|machines, service| {
         let _member = start(machines, 1, "seeds.json")?;
         machines.leader(&[1], 1)?;
         // `group.json` is what the release's own `config show` printed at this point.
         for file in ["/var/lib/quorate/seeds.json", "/var/lib/quorate/group.json"] {
-            machines.run(1, &["config", "apply", file])?;
-            let shown: Value = serde_json::from_str(&machines.run(1, &["config", "show"])?)?;
+            machines.cli(&format!("config apply {file}"))?;
+            let shown: Value = serde_json::from_str(&machines.cli("config show")?)?;
             ensure!(
                 shown == read(&machines.disk(1).join("group.json"))?,
                 "{file}: {shown:#}"
@@ -91,8 +90,7 @@ fn files_with_seeds_start_a_group_with_the_same_options() -> anyhow::Result<()> 
 
 #[test]
 fn complete_files_start_members_caches_and_pods() -> anyhow::Result<()> {
-    let name = "complete_files_start_members_caches_and_pods";
-    with_files(name, |machines, service| {
+    with_files(|machines, service| {
         let _member = start(machines, 1, "member.json")?;
         let admin = machines.status(1)?.admin_address;
         let group = r#"{"groupId": "00112233-4455-4677-8899-aabbccddeeff"}"#;
@@ -110,18 +108,9 @@ fn complete_files_start_members_caches_and_pods() -> anyhow::Result<()> {
 
 #[test]
 fn option_files_start_local_groups() -> anyhow::Result<()> {
-    with_files("option_files_start_local_groups", |machines, service| {
+    with_files(|machines, service| {
         let options = read(&machines.disk(1).join("local.json"))?;
-        let of = |kind| (service == kind).then(|| options.clone());
-        let options = GroupOptions {
-            service,
-            replicas: 1,
-            tftp_options: of(ServiceKind::Tftp),
-            kv_options: of(ServiceKind::Kv),
-            adc_options: of(ServiceKind::Adc),
-            ..GroupOptions::default()
-        };
-        Group::start_with(options).map(drop)
+        Setup::of(service).members(1).options(options).local().map(drop)
     })
 }
 

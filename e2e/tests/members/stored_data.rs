@@ -1,13 +1,11 @@
 //! Every release can read all the data that an earlier release stored.
 
 use anyhow::Context as _;
-use e2e::machines::Machines;
-use e2e::namespace::isolated;
 use e2e::stored::{
-    ARCHIVE_KEY, Origin, RELEASES, archive, check_adc, check_etcd, check_kv, check_machine,
-    check_restored_kv, check_tftp, has_etcd_and_archives, prepare, releases_with_machines, unpack,
+    ARCHIVE_KEY, RELEASES, archive, check_adc, check_etcd, check_kv, check_machine, check_restored_kv,
+    check_tftp, has_etcd_and_archives, origins, prepare, releases_with_machines, unpack,
 };
-use e2e::{Group, GroupOptions};
+use e2e::{Group, GroupOptions, Setup};
 use operator_api::config::ServiceKind;
 
 /// Checks for everything that a release stored. A restored store lacks only the queued offline writes.
@@ -111,22 +109,16 @@ fn encrypted_archives_of_every_release_are_restored() -> anyhow::Result<()> {
 }
 
 /// Checks a group on a machine, from each of a release's data directories and backups.
-fn opens_on_a_machine(test: &str, service: ServiceKind) -> anyhow::Result<()> {
-    isolated(&format!("stored_data::{test}"), || {
-        let place = tempfile::tempdir()?;
-        let mut machines = Machines::connect(1, place.path())?.running(service);
-        let backup = (service != ServiceKind::Tftp).then_some(Origin::Backup);
+fn opens_on_a_machine(service: ServiceKind) -> anyhow::Result<()> {
+    Setup::of(service).members(1).on_idle_machines(|machines| {
         for release in releases_with_machines() {
-            for origin in [Origin::Log, Origin::Snapshot, Origin::Archive]
-                .into_iter()
-                .chain(backup)
-            {
+            for origin in origins(release, service) {
                 machines.reset()?;
                 unpack(
                     &archive(release, &format!("{service}-machine")),
                     &machines.disk(1),
                 )?;
-                check_machine(&mut machines, service, origin)
+                check_machine(machines, service, origin)
                     .with_context(|| format!("{origin:?} of {release}"))?;
             }
         }
@@ -136,15 +128,15 @@ fn opens_on_a_machine(test: &str, service: ServiceKind) -> anyhow::Result<()> {
 
 #[test]
 fn boot_profiles_and_configuration_are_kept() -> anyhow::Result<()> {
-    opens_on_a_machine("boot_profiles_and_configuration_are_kept", ServiceKind::Tftp)
+    opens_on_a_machine(ServiceKind::Tftp)
 }
 
 #[test]
 fn etcd_users_and_configuration_are_kept() -> anyhow::Result<()> {
-    opens_on_a_machine("etcd_users_and_configuration_are_kept", ServiceKind::Kv)
+    opens_on_a_machine(ServiceKind::Kv)
 }
 
 #[test]
 fn hub_certificate_and_configuration_are_kept() -> anyhow::Result<()> {
-    opens_on_a_machine("hub_certificate_and_configuration_are_kept", ServiceKind::Adc)
+    opens_on_a_machine(ServiceKind::Adc)
 }
