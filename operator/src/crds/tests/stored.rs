@@ -148,6 +148,9 @@ fn resources_of_every_release_are_accepted_with_all_fields() {
             "TftpCluster" => validated::<TftpResource>(&resource),
             "KvCluster" => validated::<KvResource>(&resource),
             "AdcHub" => validated::<AdcResource>(&resource),
+            "KvUser" => json!(KvUser::deserialize(resource).unwrap()),
+            "BootProfile" => json!(BootProfile::deserialize(resource).unwrap()),
+            "BootDevice" => json!(BootDevice::deserialize(resource).unwrap()),
             _ => json!(QuorateBackup::deserialize(resource).unwrap()),
         };
         assert_kept(&name, &given, &kept);
@@ -179,13 +182,8 @@ fn operator_parses_every_enum_value_that_a_crd_allows() {
     for mut crd in crds_as_written() {
         let kind = crd["spec"]["names"]["kind"].clone();
         let schema = schema(&mut crd).unwrap();
-        // No release has this kind.
-        let grants = [json!({"prefix": "", "access": "Read"})];
-        let user =
-            json!({"kind": "KvUser", "metadata": {}, "spec": {"cluster": {"name": "a"}, "grants": grants}});
         let given = documents("resources.yaml")
             .into_iter()
-            .chain([user])
             .filter(|given| given["kind"] == kind);
         let varied = Vec::from_iter(given.flat_map(|given| enum_variations(schema, &given)));
         let has_enums = schema["properties"]["spec"].to_string().contains("\"enum\"");
