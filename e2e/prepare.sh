@@ -3,6 +3,9 @@
 source packaging/lib/build.sh
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-auto}
 
+# The released commits, oldest first. The API check and the upgrade tests compare with each of them.
+releases=(693aa96 cdc92fe8)
+
 # unpack_commit COMMIT: sets `commit_sources` to a folder with the sources of an earlier commit.
 unpack_commit() {
     commit_sources=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/oldest/$1

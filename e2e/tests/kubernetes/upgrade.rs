@@ -43,6 +43,7 @@ fn groups_serve_through_an_upgrade_of_the_product_and_back() {
     println!("{summary}");
 }
 
+/// `e2e/run long kubernetes` also runs this once for each later release, which it names in the first one's place.
 #[test]
 fn groups_lose_no_write_in_an_upgrade_from_the_first_release() {
     let summary = serve_through(
