@@ -123,7 +123,7 @@ const ARROWS: &str = "
         member-config operator-api outbound replication telemetry tftp;
     linearizability:;
     etcd-clients: etcd-api linearizability;
-    simulation: etcd-clients kv linearizability replication wal;
+    simulation: etcd-clients kv linearizability outbound replication wal;
     e2e: etcd-clients linearizability operator-api;
     bench: e2e etcd-api operator-api;
 ";
@@ -355,19 +355,46 @@ fn no_binary_holds_the_path_of_its_clone() {
     assert!(found.is_empty(), "{found:#?}");
 }
 
-#[test]
-fn crates_use_only_the_crates_they_may() {
+/// Runs cargo in the root of the sources, and returns what it prints.
+fn cargo(arguments: &str) -> anyhow::Result<String> {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo
-        .args(["metadata", "--no-deps", "--format-version", "1"])
-        .current_dir(source_root());
-    let output = cargo.output().unwrap();
-    assert!(
+    cargo.args(arguments.split(' ')).current_dir(source_root());
+    let output = cargo.output()?;
+    ensure!(
         output.status.success(),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Cargo compiles a crate again, with everything that uses it, if one of its features differs.
+#[test]
+fn cargo_run_shares_its_dependencies_with_the_tests() {
+    let crates = |options: String| {
+        let tree = cargo(&format!(
+            "tree --locked --color never --prefix none --format {{p}}:{{f}} {options}"
+        ))
+        .unwrap();
+        // Our own crates have a path.
+        let foreign = tree.lines().filter(|line| !line.contains(" (/"));
+        BTreeSet::from_iter(foreign.map(|line| line.trim_end_matches(" (*)").to_owned()))
+    };
+    // Proc macros have their own builds of their dependencies, which could hide a difference in the others.
+    for edges in ["normal,no-proc-macro", "normal,build"] {
+        let tested = crates(format!("--workspace --edges {edges},dev"));
+        let differing = &crates(format!("--edges {edges}")) - &tested;
+        assert!(
+            differing.is_empty(),
+            "the tests enable more features of these crates; name them in e2e/simulation/Cargo.toml: {differing:#?}"
+        );
+    }
+}
+
+#[test]
+fn crates_use_only_the_crates_they_may() {
+    let metadata = cargo("metadata --no-deps --format-version 1").unwrap();
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
     let arrows = arrows();
     let packages = metadata["packages"].as_array().unwrap();
     for package in packages {
