@@ -3,8 +3,17 @@
 # Which tests run in the gate, in `e2e/run full` and in `e2e/run long`. The sets are filtersets of cargo-nextest, and
 # `full` runs every test that is in neither of the other two.
 
-# Always the whole workspace: `-p` would select other features of the dependencies, and compile them again.
-all_tests=(--locked --workspace --features e2e/end-to-end)
+# Cargo's options for every debug build of these scripts. A build with other options would compile crates again.
+unit_tests=(
+    # Always the whole workspace: `-p` would select other features of the dependencies.
+    --locked --workspace
+    # Incremental caches slow the first build, and take gigabytes.
+    --config=profile.dev.incremental=false
+    # Each Raft heartbeat passes through these crates. This halves the CPU time of the groups that the gate starts, but
+    # compiles too long for `cargo run`.
+    --config=profile.dev.package.{bytes,h2,http,replication,tokio}.opt-level=1
+)
+all_tests=("${unit_tests[@]}" --features e2e/end-to-end)
 
 # The same seeds in each run, so that a failure comes from a change. `e2e/run simulation` draws others.
 fixed_seeds=(--seed 1000 --seeds 50)

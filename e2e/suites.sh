@@ -33,12 +33,26 @@ build() {
     build_programs release node-agent operator quorate-kubectl
 }
 
+# Adds little to what `cargo test --workspace` has built, whereas a release build generates all code again.
+debug_build() {
+    section "debug build"
+    cargo build "${all_tests[@]}" --bin={quorate-agent,quorate-operator,kubectl-quorate} --test={members,tools,virtual_ip,kubernetes}
+}
+
+# Tests and images use the release build unless this is called.
+use_debug_build() {
+    local place=$CARGO_TARGET_DIR/debug
+    built_profile=debug
+    export QUORATE_AGENT=$place/quorate-agent QUORATE_OPERATOR=$place/quorate-operator QUORATE_KUBECTL=$place/kubectl-quorate
+    echo "the tests run the debug binaries in $place"
+}
+
 formatting() {
     section "format"
     cargo fmt --all -- --check
 }
 
-lints() {
+other_lints() {
     section "dependencies"
     install_cargo_tool cargo-deny 0.19.0
     cargo deny --locked check --hide-inclusion-graph bans licenses sources
@@ -51,6 +65,9 @@ lints() {
     section "GitHub workflows"
     install_go_tool actionlint actionlint 1.7.12 github.com/rhysd/actionlint/cmd/actionlint
     actionlint .github/workflows/*
+}
+
+rust_lints() {
     section "lints"
     cargo clippy "${all_tests[@]}" --all-targets -- -D warnings
     section "documentation"
@@ -63,9 +80,20 @@ lints() {
 
 # end_to_end FILTERSET [FILTER]
 end_to_end() {
+    prepare_end_to_end
+    run_end_to_end "$@"
+}
+
+prepare_end_to_end() {
     section "etcd and its clients"
     e2e/etcd.d/build
-    section "end-to-end tests"
+    section "end-to-end tests: build"
     install_nextest
-    cargo nextest run "${all_tests[@]}" --test members --test tools --test virtual_ip --filterset "$1" -- "${@:2}"
+    test_binaries=$(cargo nextest list "${all_tests[@]}" --test={members,tools,virtual_ip} --list-type binaries-only --message-format json)
+}
+
+# run_end_to_end FILTERSET [FILTER]: builds nothing.
+run_end_to_end() {
+    section "end-to-end tests"
+    cargo nextest run --binaries-metadata <(echo "$test_binaries") --filterset "$1" -- "${@:2}"
 }

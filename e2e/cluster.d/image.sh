@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Packs files into a container image of one layer, without a registry and without a daemon. Usage:
 #
-#   e2e/cluster.d/image.sh NAME:TAG OUT.tar ENTRYPOINT [--libraries] FILE=/DESTINATION... [LINK->/DESTINATION...]
+#   e2e/cluster.d/image.sh NAME:TAG OUT.tar ENTRYPOINT [--libraries] [--strip] FILE=/DESTINATION... [LINK->/DESTINATION...]
 #
 # Prints NAME:TAG, in which {id} stands for what the image holds: the same files make the same name. `--libraries` adds the
-# shared libraries that the files after it need. The format is what `docker save` writes, and what `docker load` and `ctr images import` read:
+# shared libraries that the files after it need, and `--strip` removes the symbols of those files. The format is what
+# `docker save` writes, and what `docker load` and `ctr images import` read:
 #
 #   manifest.json -> config.json, layer.tar
 set -euo pipefail
@@ -21,10 +22,11 @@ add() {
     install -m 755 "$1" "$root$2"
 }
 
-libraries=
+libraries='' strip=''
 for item in "$@"; do
     case $item in
         --libraries) libraries=1 ;;
+        --strip) strip=1 ;;
         *'->'*)
             mkdir -p "$root$(dirname "${item#*->}")"
             ln -s "${item%%->*}" "$root${item#*->}"
@@ -32,6 +34,7 @@ for item in "$@"; do
         *)
             file=$(readlink -f "${item%%=*}")
             add "$file" "${item#*=}"
+            [[ -z $strip ]] || strip "$root${item#*=}"
             if [[ $libraries ]]; then
                 # "name => /path (address)" for a library, "/path (address)" for the loader.
                 while read -r library; do

@@ -17,6 +17,7 @@ kubernetes_tests() {
     esac
     make_images
     # No test of the gate needs these.
+    [[ $which == gate ]] || make_later_image
     if [[ $which != gate && -z ${KUBECONFIG:-} ]]; then
         make_s3_image
         make_etcdctl_image
@@ -117,19 +118,25 @@ use_cluster() {
 image_files=()
 make_images() {
     section "images"
-    local place=$CARGO_TARGET_DIR/images programs=$CARGO_TARGET_DIR/${built_profile:-release} applet links=()
+    local place=$CARGO_TARGET_DIR/images programs=$CARGO_TARGET_DIR/${built_profile:-release} applet links=() options=()
+    # Debug binaries are linked dynamically, and their symbols would fill a third of each node's copy.
+    [[ ${built_profile:-} != debug ]] || options=(--libraries --strip)
     for applet in sh sleep stat sha256sum cat ls nslookup; do
         links+=("busybox->/bin/$applet")
     done
-    pack agent /bin/quorate-agent "$programs/quorate-agent=/bin/quorate-agent" \
-        /usr/lib/ipxe/{undionly.kpxe=/usr/lib/ipxe/undionly.kpxe,snponly.efi=/usr/lib/ipxe/snponly.efi}
-    # The same program, which says that it has another version.
-    sed 's/0\.1\.0/0.1.9/g' "$programs/quorate-agent" >"$place/later-agent"
-    chmod +x "$place/later-agent"
-    pack later_agent /bin/quorate-agent "$place/later-agent=/bin/quorate-agent"
-    pack operator /bin/quorate-operator "$programs/quorate-operator=/bin/quorate-operator"
+    pack agent /bin/quorate-agent /usr/lib/ipxe/{undionly.kpxe=/usr/lib/ipxe/undionly.kpxe,snponly.efi=/usr/lib/ipxe/snponly.efi} \
+        "${options[@]}" "$programs/quorate-agent=/bin/quorate-agent"
+    pack operator /bin/quorate-operator "${options[@]}" "$programs/quorate-operator=/bin/quorate-operator"
     pack clients /bin/sleep "$(command -v busybox)=/bin/busybox" "${links[@]}" \
         --libraries "$(command -v curl)=/bin/curl" "$(command -v tftp)=/bin/tftp" "$(command -v atftp)=/bin/atftp"
+}
+
+# The release agent, which says that it has another version.
+make_later_image() {
+    local place=$CARGO_TARGET_DIR/images
+    sed 's/0\.1\.0/0.1.9/g' "$CARGO_TARGET_DIR/${built_profile:-release}/quorate-agent" >"$place/later-agent"
+    chmod +x "$place/later-agent"
+    pack later_agent /bin/quorate-agent "$place/later-agent=/bin/quorate-agent"
 }
 
 make_s3_image() {

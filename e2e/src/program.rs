@@ -14,8 +14,8 @@ pub fn agent() -> anyhow::Result<PathBuf> {
     }
 }
 
-/// A release binary of ours: the one that the environment variable `named_by` names, else the one in the
-/// target directory this test was built in.
+/// A binary of ours: the one that the environment variable `named_by` names, else the release binary in the target
+/// directory this test was built in. The gate names debug binaries; nothing falls back to one.
 pub fn release_program(name: &str, named_by: &str) -> anyhow::Result<PathBuf> {
     #[expect(
         clippy::disallowed_methods,

@@ -10,9 +10,6 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/quor
 declare -gA package_of=([quorate-agent]=node-agent [quorate-operator]=operator [kubectl-quorate]=quorate-kubectl)
 declare -gA binary_of=([node-agent]=quorate-agent [operator]=quorate-operator [quorate-kubectl]=kubectl-quorate)
 
-# Further options for the `cargo build` of `build_static`.
-build_options=()
-
 # build_static PROFILE TARGET PACKAGE...: leaves the binaries in $CARGO_TARGET_DIR/TARGET/PROFILE. The packages of one
 # call share one set of features of their dependencies, so a binary is smallest when it is built alone.
 build_static() {
@@ -30,7 +27,7 @@ build_static() {
     # Only with `--target` does cargo build proc macros without these flags, which they cannot have. Cargo compares the
     # commit by value, whereas it compares the files in .git by their times, which differ between clones.
     env "${variables[@]}" QUORATE_COMMIT="$(source_commit)" CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && echo "${flags[*]}")" \
-        cargo build --locked --profile "$profile" --target "$target" "${build_options[@]}" "${packages[@]/#/--package=}"
+        cargo build --locked --profile "$profile" --target "$target" "${packages[@]/#/--package=}"
 }
 
 # build_programs PROFILE PACKAGE...: builds for this machine, and links the binaries into $CARGO_TARGET_DIR/PROFILE.
