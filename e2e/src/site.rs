@@ -127,6 +127,21 @@ pub trait Site {
         })
     }
 
+    /// Waits until all members have applied what the leader has committed so far.
+    fn await_applied(&self) -> anyhow::Result<()> {
+        let committed = self.member_status(self.await_leader()?)?.commit_index;
+        eventually("all members have caught up", self.deadline(), || {
+            for member in 1..=self.size() {
+                let applied = self.member_status(member)?.applied_index;
+                ensure!(
+                    applied >= committed,
+                    "member {member} is at {applied} of {committed}"
+                );
+            }
+            Ok(())
+        })
+    }
+
     /// Transfers leadership to a member, and waits until it leads.
     fn make_leader(&self, member: usize) -> anyhow::Result<()> {
         eventually(&format!("member {member} leads"), self.deadline(), || {

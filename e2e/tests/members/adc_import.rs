@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 use e2e::AdcUser;
+use e2e::Site as _;
 use e2e::adc::uhub::Uhub;
 use e2e::adc_user::AdcIdentity;
 use e2e::clock::{DEADLINE, eventually};
@@ -95,15 +96,8 @@ fn each_visitor_has_the_rights_that_uhub_gives() {
         Ok(String::from_utf8(output.stdout)?)
     })
     .unwrap();
-    let (port, leader) = (group.adc_port(), group.leader().unwrap());
-    eventually("all members have the import", DEADLINE, || {
-        let has_it = |status: Option<operator_api::MemberStatus>| {
-            status.is_some_and(|status| status.applied_index >= leader.applied_index)
-        };
-        anyhow::ensure!(group.statuses().into_iter().all(has_it));
-        Ok(())
-    })
-    .unwrap();
+    let port = group.adc_port();
+    group.await_applied().unwrap();
     for (nick, password, expected) in [
         ("chief", "p#w", "owner"),
         ("two words", "a b", "operator"),

@@ -244,16 +244,9 @@ fn the_rules_hold_for_statuses_descriptions_disguises_and_passwords() {
     hears(&mut pest, "Your description is not shown");
     assert_eq!(hears(&mut op, "SS7"), format!("BINF {sid} SS7"));
     ask(&mut op, "+mute pest", "muted pest");
-    eventually("the mute reaches the user's member", DEADLINE, || {
-        pest.say("early")?;
-        ensure!(
-            pest.expect("a reaction", |line| line.contains("early")
-                || line.contains("muted"))?
-                .contains("muted")
-        );
-        Ok(())
-    })
-    .unwrap();
+    // A message that is on its way to the log when the mute is committed gets no response.
+    group.await_applied().unwrap();
+    ask(&mut pest, "early", "You are muted");
     pest.send(&format!("BSTA {sid} 100 loud")).unwrap();
     hears(&mut pest, "You are muted");
     pest.send(&format!("DSTA {sid} {} 141 loud TO7", op.sid)).unwrap();

@@ -77,16 +77,8 @@ impl StoppedGroup {
         ensure!(taken.status.success(), "{taken:?}");
         let mut disks = start(3, Some((archive, key)))?;
         disks.store(ITEMS[1])?;
-        let last = disks.group.leader()?.applied_index;
-        eventually("all members have the items", DEADLINE, || {
-            ensure!(
-                disks
-                    .group
-                    .statuses()
-                    .iter()
-                    .flatten()
-                    .all(|status| status.applied_index >= last)
-            );
+        disks.group.await_applied()?;
+        eventually("all members have the same files", DEADLINE, || {
             ensure!(disks.files(0)? == disks.files(1)? && disks.files(0)? == disks.files(2)?);
             Ok(())
         })?;
