@@ -156,7 +156,7 @@ pub fn await_archived_by(
     admin: &Admin,
     leader: impl Fn() -> anyhow::Result<MemberStatus>,
 ) -> anyhow::Result<ContinuousStatus> {
-    let committed = leader()?.commit_index;
+    let committed = eventually("the leader's status", DEADLINE, &leader)?.commit_index;
     eventually("the archive has caught up", DEADLINE, || {
         let reply = admin.get_as(&leader()?.admin_address, "/v1/backup/continuous", "")?;
         let status: ContinuousStatus = serde_json::from_str(&reply.body).context(reply.body)?;

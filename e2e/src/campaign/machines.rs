@@ -55,6 +55,8 @@ pub(super) struct Rack<'a> {
     programs: BTreeMap<usize, Vec<OsString>>,
     /// The machines whose files a fault has spoiled.
     spoiled: BTreeSet<usize>,
+    /// The machines whose agents may exit in this round, because a fault has hit them.
+    may_exit: BTreeSet<usize>,
     /// Counts the edits of all members' files.
     edits: u32,
     may_have_findings: bool,
@@ -74,6 +76,9 @@ impl<'a> Rack<'a> {
                 fault.applies(Deployment::Machines, service),
                 "{fault:?} does not apply to {service} on machines"
             );
+        }
+        if let Some(older) = &campaign.older_agent {
+            ensure!(older.is_file(), "the older agent {} is missing", older.display());
         }
         let archive = TestArchive::directory()?;
         let mut setup = Setup::of(service)
@@ -107,6 +112,7 @@ impl<'a> Rack<'a> {
             active: Vec::new(),
             programs: BTreeMap::new(),
             spoiled: BTreeSet::new(),
+            may_exit: BTreeSet::new(),
             edits: 0,
             may_have_findings: false,
             blocked_leader: None,
@@ -326,6 +332,7 @@ impl Stage for Rack<'_> {
 
     fn begin(&mut self, hits: &[Hit], may_lose_writes: bool) -> anyhow::Result<()> {
         self.round += 1;
+        self.may_exit = self.active.iter().map(|hit| hit.victim).collect();
         if may_lose_writes {
             self.check_history()?;
         }
@@ -347,18 +354,23 @@ impl Stage for Rack<'_> {
 
     fn cause(&mut self, hit: Hit, random: &mut StdRng) -> anyhow::Result<()> {
         self.active.push(hit);
+        self.may_exit.insert(hit.victim);
         self.may_have_findings |= hit.fault.leaves_findings();
         self.inflict(hit, random)
             .with_context(|| format!("causing {hit:?}"))?;
         self.installations.iter_mut().try_for_each(Installations::boot)
     }
 
-    /// Restarts the agents that have exited, as systemd would.
+    /// Restarts the victims that have exited, as systemd would. Any other exit is a crash.
     fn supervise(&mut self) -> anyhow::Result<()> {
         for number in self.voters() {
             if self.machines.agent(number).is_ok_and(|agent| !agent.is_alive())
                 && !self.spoiled.contains(&number)
             {
+                ensure!(
+                    self.may_exit.contains(&number),
+                    "member {number} has exited, although no fault hit it"
+                );
                 self.restart(number, &[])?;
             }
         }

@@ -51,7 +51,7 @@ pub(crate) enum Preset {
     },
     /// Kills, pauses and wipes the members of one key-value group after the other, under load.
     Kv {
-        /// Number of groups. They have three and five members by turns, and each has the next seed.
+        /// Number of groups. Each has the next seed, and three members if that is even, else five.
         #[arg(long, default_value_t = 10)]
         groups: u64,
         /// Number of faults in each group.
