@@ -14,7 +14,7 @@ use replication::Replica;
 
 use crate::access::{Grant, Level};
 use crate::peer::{LeaseQuery, LeaseStatus};
-use crate::reads::{Fetched, ReadBarrier, leaderless_ms};
+use crate::reads::{Fetched, ReadBarrier};
 use crate::{RequestError, Requester, rows};
 use renewals::Renewals;
 
@@ -62,7 +62,7 @@ impl Leases {
     }
 
     /// Completes a lease's expiry time, which only the leader knows if the lease is leader-timed. Returns `None` if the
-    /// lease has gone meanwhile. A local read assumes a renewal at this member's last contact with a leader.
+    /// lease has gone meanwhile. A local read gives the upper bound: the full TTL.
     async fn timed(
         &self,
         id: u64,
@@ -78,7 +78,7 @@ impl Leases {
             renews: false,
         };
         let remaining_ms = match requester.terms.local {
-            true => lease.ttl_ms.saturating_sub(leaderless_ms(&self.replica)),
+            true => lease.ttl_ms,
             false => match self.renewals.ask(query, requester.deadline).await? {
                 LeaseStatus::Running { remaining_ms, .. } => remaining_ms,
                 LeaseStatus::Missing => return Ok(None),

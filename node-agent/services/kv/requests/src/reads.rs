@@ -5,7 +5,6 @@ mod journal;
 mod overlay;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::blocking;
 use kv_api::{ApiResponse, Refusal, Row};
@@ -26,14 +25,6 @@ pub use barrier::{Fetched, ReadBarrier};
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// The same for a piece of a streamed range. The simulation's few keys must need several pieces.
 const PIECE_BYTES_MAX: usize = if cfg!(simulation) { 100 } else { PAGE_BYTES_MAX };
-/// A member that has heard from a leader within this time knows of every lease that has expired. It is the shortest TTL.
-const LEADERLESS_AFTER: Duration = Duration::from_secs(1);
-
-/// For how long this member has missed the leader's decisions on leases, in milliseconds; 0 while it is in contact.
-pub(crate) fn leaderless_ms(replica: &Replica<KvState>) -> u64 {
-    let since = Some(replica.since_leader_contact()).filter(|since| *since >= LEADERLESS_AFTER);
-    u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
-}
 
 /// Serves reads.
 pub struct Reads {
@@ -87,7 +78,8 @@ impl Reads {
         }
     }
 
-    /// The newest value that this member knows, including queued offline writes.
+    /// The newest value that this member knows, including queued offline writes. The response names no revision of the
+    /// store, so it can omit a key whose own TTL has passed.
     async fn get_local(&self, key: &str, deadline: Deadline) -> ApiResponse {
         if !self.barrier.recovered(deadline).await {
             return timeout();
@@ -99,13 +91,8 @@ impl Reads {
                 ..found(item.as_ref())
             },
             (None, item) => {
-                let (now, leaderless) = (self.replica.unix_ms(), leaderless_ms(&self.replica));
-                let read = |state: &KvState| {
-                    (
-                        state.is_overdue(key.as_bytes(), now, leaderless),
-                        state.revision(),
-                    )
-                };
+                let now = self.replica.unix_ms();
+                let read = |state: &KvState| (state.is_past_own_ttl(key.as_bytes(), now), state.revision());
                 let (is_overdue, revision) = self.replica.local(read);
                 self.barrier
                     .make_durable(item.as_ref().map_or(revision, |item| item.revision))

@@ -425,18 +425,10 @@ impl KvState {
         self.leases.get(lease).map(|(ttl_ms, ..)| ttl_ms)
     }
 
-    /// Whether a member must take a key as expired at `now_ms`, when it has not heard from a leader for `leaderless_ms`.
+    /// Whether a key's own TTL has passed at `now_ms`. Never true for a leased key, whose lease may have been renewed.
     #[must_use]
-    pub fn is_overdue(&self, key: &[u8], now_ms: u64, leaderless_ms: u64) -> bool {
-        match self.ends(key) {
-            Some(ends_ms) => ends_ms <= now_ms,
-            None => {
-                leaderless_ms > 0
-                    && self
-                        .lease_ttl(self.leases.lease_of(key))
-                        .is_some_and(|ttl_ms| ttl_ms <= leaderless_ms)
-            }
-        }
+    pub fn is_past_own_ttl(&self, key: &[u8], now_ms: u64) -> bool {
+        matches!(self.leases.keys.get(key), Some(KeyExpiry::At(ends_ms)) if *ends_ms <= now_ms)
     }
 
     /// When the next log-timed lease expires, in milliseconds since the Unix epoch.

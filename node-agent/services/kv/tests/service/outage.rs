@@ -35,7 +35,9 @@ async fn leases_outlast_an_outage_that_is_longer() {
     let lease = group.ask(1, "POST", "/v1/leases?ttlSeconds=5", "").await;
     let held = format!("/v1/kv/held?lease={}", lease.json["lease"]);
     assert!(group.ask(1, "PUT", &held, "v").await.valid());
-    assert!(group.ask(1, "PUT", "/v1/kv/own?ttlSeconds=5", "v").await.valid());
+    assert!(group.ask(1, "PUT", "/v1/kv/own?ttlSeconds=7", "v").await.valid());
+    // This read waits until the member has applied both keys.
+    assert!(group.ask(1, "GET", "/v1/kv/own", "").await.valid());
     let others = stop_all_but(&mut group, 1).await;
     eventually("so much time passes", async || {
         !group
@@ -44,6 +46,17 @@ async fn leases_outlast_an_outage_that_is_longer() {
             .valid()
     })
     .await;
+    let listed = group.ask(1, "GET", "/v1/kv?prefix=&consistent=false", "").await;
+    assert_eq!(listed.json["items"].as_array().unwrap().len(), 2, "{listed:?}");
+    let everything = r#"{"key":"AA==","range_end":"AA==","serializable":true}"#;
+    let ranged = group.ask(1, "POST", "/v3/kv/range", everything).await;
+    assert_eq!(ranged.json["count"], "2", "{ranged:?}");
+    assert!(
+        group
+            .ask(1, "GET", "/v1/kv/held?consistent=false", "")
+            .await
+            .valid()
+    );
     for other in others {
         group.start(other).await;
     }

@@ -1,4 +1,6 @@
-//! Local range reads: the replicated state without expired keys, overlaid with this member's queued offline writes.
+//! Local range reads: all keys of the applied revision, overlaid with this member's queued offline writes.
+//!
+//! No clock is read here. A client watches from the revision of its read, and would never learn of an omitted key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,14 +22,12 @@ pub(super) fn list(
     (prefix, after): (&str, Option<&str>),
     limit: usize,
 ) -> (BTreeMap<Key, Row>, u64) {
-    let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
     let queued = outbox.keys(|key| key.starts_with(prefix) && after.is_none_or(|after| key > after));
     let (mut rows, revision) = replica.local(|state| {
-        let unexpired = state
-            .scan(&Span::page(prefix, after))
-            .filter(|pair| !state.is_overdue(pair.key(), now, leaderless));
         // Each queued write may delete a row, so one more row is read for each.
-        let items = unexpired.take(limit + 1 + queued.len());
+        let items = state
+            .scan(&Span::page(prefix, after))
+            .take(limit + 1 + queued.len());
         let rows: BTreeMap<Key, Row> = items.map(|pair| (pair.key().clone(), rows::pair(pair))).collect();
         (rows, state.revision())
     });
@@ -64,18 +64,11 @@ pub(super) fn range(
         0 => outbox.keys(|key| range.span.has(key.as_bytes())),
         _ => BTreeSet::new(),
     };
-    let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
-    // Without a leader, expired keys stay in the state.
-    let needs_no_overlay = |state: &KvState| {
-        let is_none_due = state.first_due().is_none_or(|due| due > now)
-            && (leaderless == 0 || state.leader_timed_leases() == 0);
-        range.revision > 0 || (queued.is_empty() && is_none_due)
-    };
-    let found = replica.local(|state| needs_no_overlay(state).then(|| (state.find(range), state.revision())));
-    found.unwrap_or_else(|| {
-        let (pairs, revision) = overlaid(replica, outbox, &range.span, queued);
-        (Ok(range.of(pairs)), revision)
-    })
+    if queued.is_empty() {
+        return replica.local(|state| (state.find(range), state.revision()));
+    }
+    let (pairs, revision) = overlaid(replica, outbox, &range.span, queued);
+    (Ok(range.of(pairs)), revision)
 }
 
 fn overlaid(
@@ -84,12 +77,10 @@ fn overlaid(
     span: &Span,
     queued: BTreeSet<Arc<str>>,
 ) -> (Vec<Pair>, u64) {
-    let (now, leaderless) = (replica.unix_ms(), super::leaderless_ms(replica));
     let (records, revision) = replica.local(|state| {
         let stored = state.find(&Range::now(span.clone())).unwrap_or_default();
-        let is_unexpired = |pair: &Pair| !state.is_overdue(&pair.key, now, leaderless);
-        let unexpired = stored.pairs.into_iter().filter(is_unexpired);
-        let mut records: BTreeMap<Key, Record> = unexpired.map(|pair| (pair.key, pair.record)).collect();
+        let stored = stored.pairs.into_iter();
+        let mut records: BTreeMap<Key, Record> = stored.map(|pair| (pair.key, pair.record)).collect();
         // The state's lock keeps a write from leaving the outbox between the two reads.
         for key in queued {
             match outbox.shows_in(state, &key) {
