@@ -334,11 +334,11 @@ impl StreamDriver {
         if cursor.next > revision {
             return Ok(());
         }
-        if let Some((batch, revision)) = self.watches.initial_events(&cursor) {
+        if let Some(batch) = self.watches.initial_events(&cursor) {
             if self.have_tokens_changed() {
                 self.cancel_forbidden().await?;
             }
-            self.send_events(id, (&batch, 0..batch.events().len()), (revision, u64::MAX))
+            self.send_events(id, (&batch, 0..batch.events().len()), (cursor.next, u64::MAX))
                 .await?;
             self.watches.skip_initial(id);
         }
@@ -411,7 +411,7 @@ impl StreamDriver {
                     continue;
                 }
                 for (id, indexes) in self.watches.receivers(batch) {
-                    self.send_events(id, (batch, indexes), (scan.revision, scan.previous_from))
+                    self.send_events(id, (batch, indexes), (scan.complete_to(), scan.previous_from))
                         .await?;
                 }
             }
@@ -427,8 +427,8 @@ impl StreamDriver {
         }
     }
 
-    /// Sends the events that one watch wants from a part of a batch. `revision` and `previous_from` are as in
-    /// [`kv_requests::watches::WatchScan`].
+    /// Sends the events that one watch wants from a part of a batch. The batch is complete up to `revision`, which the
+    /// header names because clients resume after it. `previous_from` is as in [`kv_requests::watches::WatchScan`].
     async fn send_events(
         &mut self,
         id: i64,

@@ -309,6 +309,18 @@ async fn previous_values_count_for_the_size_of_a_watchs_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn watch_that_catches_up_names_only_revisions_that_it_has_sent() {
+    let (_group, channel) = with_large_values().await;
+    let mut answers = watch(&channel, [all_from(1)]).await;
+    assert!(answers.message().await.unwrap().unwrap().created);
+    for _ in 0..KEYS {
+        let answer = answers.message().await.unwrap().unwrap();
+        let last = answer.events.last().unwrap().kv.as_ref().unwrap();
+        assert_eq!(answer.header.unwrap().revision, last.mod_revision);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_that_were_made_together_have_one_id_over_http() {
     let group = Group::of_three().await;
     let channel = channel(&group, 0).await;

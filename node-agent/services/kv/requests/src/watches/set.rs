@@ -56,6 +56,14 @@ pub struct WatchScan {
     next: u64,
 }
 
+impl WatchScan {
+    /// The revision up to which the batch is complete. A client that resumes after it misses no event.
+    #[must_use]
+    pub fn complete_to(&self) -> u64 {
+        self.revision.min(self.next.saturating_sub(1))
+    }
+}
+
 impl<T> WatchSet<T> {
     pub(super) fn new(source: Arc<EventSource>, index: &Arc<WatchIndex>, policy: ScanPolicy) -> Self {
         let mut applied = source.replica.applied();
@@ -200,17 +208,17 @@ impl<T> WatchSet<T> {
     }
 
     /// Serves a watch that starts at the very first revision of the MVCC history, which a normal scan would treat as
-    /// compacted. Returns the events of that revision, and the store's revision. Patroni needs this, because it watches
+    /// compacted. Returns the events of that revision. Patroni needs this, because it watches
     /// from the revision that it has just read.
     #[must_use]
-    pub fn initial_events(&self, cursor: &WatchCursor) -> Option<(EventBatch, u64)> {
-        let read = |state: &KvState| Some((state.beginning(cursor.next, &cursor.span)?, state.revision()));
-        let (events, revision) = self.source.replica.local(read)?;
+    pub fn initial_events(&self, cursor: &WatchCursor) -> Option<EventBatch> {
+        let read = |state: &KvState| state.beginning(cursor.next, &cursor.span);
+        let events = self.source.replica.local(read)?;
         let reserved = self
             .source
             .responses
             .overdraw(events.iter().map(Event::memory).sum());
-        Some((EventBatch::new(events, reserved), revision))
+        Some(EventBatch::new(events, reserved))
     }
 
     /// The part of a scan that holds the state's lock.
