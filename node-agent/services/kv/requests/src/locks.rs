@@ -1,21 +1,18 @@
 //! Locks and elections, compatible with etcd's: contenders queue as keys with a common prefix, and the key with the
 //! lowest creation revision holds the lock or is the election's leader.
 
-use std::collections::BTreeSet;
-use std::pin::pin;
+mod queue;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use kv_api::{KEY_BYTES_MAX, Refusal, RequestOptions};
-use kv_store::etcd::{
-    Compare, Delete, Field, Order, Pair, Put, Range, Relation, Span, Step, StepDone, Target, Txn, TxnDone,
-};
+use kv_store::etcd::{Pair, Span, Txn, TxnDone};
 use kv_store::{Change, Key, KvState, NewLease, Outcome, Value};
 use replication::{Replica, Shutdown};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use crate::access::{Authenticator, Grant, Level, ended_by};
@@ -25,6 +22,8 @@ use crate::watches::index::WatchIndex;
 use crate::watches::signal::ChangeSignal;
 use crate::writes::Writes;
 use crate::{RequestError, RequestLimits, Requester};
+pub use queue::Contender;
+use queue::{Arrival, delete, first, last_before, put};
 
 /// TTL of the lease that is granted to a contender without one, as in etcd.
 const DEFAULT_LEASE_MS: u64 = 60_000;
@@ -44,19 +43,6 @@ pub struct Locks {
     tasks: TaskTracker,
     /// The service's runtime, for cleanups that start in a destructor.
     runtime: Handle,
-    /// One for each waiting request.
-    attempts: watch::Sender<BTreeSet<(Key, u64)>>,
-}
-
-/// A contender's key in a lock's queue.
-#[derive(Debug, Clone)]
-pub struct Contender {
-    /// The key, `NAME/LEASE`.
-    pub key: Key,
-    /// The key's creation revision, which is its position in the queue.
-    pub created: u64,
-    /// The lease to which the key is attached.
-    pub lease: u64,
 }
 
 /// Why a lock operation failed.
@@ -79,39 +65,18 @@ pub enum LockError {
     Unexpected(Box<Outcome>),
 }
 
-/// One request's exclusive use of a lock name with a lease on this member. A retry thus cannot take over a key that the
-/// cleanup of its cancelled predecessor then deletes.
-struct Attempt(Arc<Locks>, (Key, u64));
-
-impl Attempt {
-    async fn begin(locks: &Arc<Locks>, id: (Key, u64)) -> Self {
-        let mut changes = locks.attempts.subscribe();
-        while !locks.attempts.send_if_modified(|all| all.insert(id.clone())) {
-            changes.changed().await.ok();
-        }
-        Self(locks.clone(), id)
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        self.0.attempts.send_if_modified(|all| all.remove(&self.1));
-    }
-}
-
 /// Removes a contender from the queue if its client disconnects while waiting.
 struct QueueGuard<'a> {
     locks: &'a Arc<Locks>,
-    contender: Option<&'a Contender>,
-    attempt: Option<Attempt>,
+    cleanup: Option<Txn>,
 }
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
-        let Some(contender) = self.contender.cloned() else {
+        let Some(txn) = self.cleanup.take() else {
             return;
         };
-        let (locks, attempt) = (self.locks.clone(), self.attempt.take());
+        let locks = self.locks.clone();
         let cleanup = async move {
             let (terms, grant) = (RequestOptions::default(), Grant::of_member());
             let member = Requester {
@@ -120,9 +85,8 @@ impl Drop for QueueGuard<'_> {
                 deadline: Deadline::new(CLEANUP_TIMEOUT, locks.limits.doubt()),
                 awaits_apply: false,
             };
-            // If the resignation fails, the contender's key is removed when its lease expires.
-            locks.resign(&contender, member).await.ok();
-            drop(attempt);
+            // If the cleanup fails, the contender's key is removed when its lease expires.
+            locks.transact(txn, member).await.ok();
         };
         self.locks.tasks.spawn_on(cleanup, &self.locks.runtime);
     }
@@ -145,14 +109,13 @@ impl Locks {
             limits,
             tasks,
             runtime: Handle::current(),
-            attempts: watch::Sender::default(),
         }
     }
 
     /// Joins the queue of the lock `name`, and waits until all earlier contenders have left. Returns the contender and
     /// the store's revision. A `lease` of 0 grants a new one.
     ///
-    /// The deadline limits only the join. Dropping the future leaves the queue.
+    /// The deadline limits only the join. Dropping the future leaves the queue, unless a retry has adopted the key.
     ///
     /// # Errors
     /// When the join fails, the lease expires, the client loses its rights, or this member stops.
@@ -170,35 +133,21 @@ impl Locks {
             0 => self.grant_lease(requester).await?,
             lease => lease,
         };
-        let mut revoked = pin!(self.authenticator.right_lost(requester.grant, may_write));
-        let attempt = tokio::select! {
-            biased;
-            refusal = &mut revoked => return Err(RequestError::Denied(refusal).into()),
-            attempt = Attempt::begin(self, (name.into(), lease)) => attempt,
-        };
-        // The wait for an earlier attempt is part of the wait for the lock, which has no deadline.
-        let deadline = match requester.deadline.is_over() {
-            true => Deadline::new(CLEANUP_TIMEOUT, self.limits.doubt()),
-            false => requester.deadline,
-        };
-        let requester = Requester {
-            deadline,
-            ..requester
-        };
-        let contender = self.join(&prefix, lease, value, requester).await?;
-        let mut guard = QueueGuard {
-            locks: self,
-            contender: Some(&contender),
-            attempt: Some(attempt),
-        };
+        let (arrival, join) = self
+            .replica
+            .local(|state| Arrival::new(state, &prefix, lease, value));
+        let (done, revision) = self.transact(join, requester).await?;
+        let (contender, cleanup) = arrival.joined(&done, revision);
+        let mut guard = QueueGuard { locks: self, cleanup };
+        let revoked = self.authenticator.right_lost(requester.grant, may_write);
         let acquired = tokio::select! {
             biased;
             refusal = revoked => return Err(RequestError::Denied(refusal).into()),
             () = until.requested() => return Err(LockError::Stopping),
             acquired = self.await_turn(&prefix, &contender) => acquired,
         };
-        guard.contender = None;
-        Ok((contender.clone(), acquired?))
+        guard.cleanup = None;
+        Ok((contender, acquired?))
     }
 
     /// Waits until no earlier contender is left, and returns the store's revision. Only the contender's own key and the
@@ -346,45 +295,6 @@ impl Locks {
         }
     }
 
-    /// Creates the key `NAME/LEASE`. If the same client has created it before, keeps its position and updates its
-    /// value.
-    async fn join(
-        &self,
-        prefix: &[u8],
-        lease: u64,
-        value: Value,
-        requester: Requester<'_>,
-    ) -> Result<Contender, LockError> {
-        let key = Key::from(&[prefix, format!("{lease:x}").as_bytes()].concat()[..]);
-        let compare = |relation, target| {
-            vec![Compare {
-                span: Span::one(key.clone()),
-                relation,
-                target,
-            }]
-        };
-        let put = put(key.clone(), value.clone(), lease);
-        let update = Txn {
-            compare: compare(Relation::NotEqual, Target::Value(value)),
-            then: vec![put.clone()],
-            otherwise: Vec::new(),
-        };
-        let txn = Txn {
-            compare: compare(Relation::Equal, Target::Created(0)),
-            then: vec![put],
-            otherwise: vec![
-                Step::Range(Range::now(Span::one(key.clone()))),
-                Step::Txn(Box::new(update)),
-            ],
-        };
-        let (done, revision) = self.transact(txn, requester).await?;
-        let created = match done.steps.into_iter().next() {
-            Some(StepDone::Range(found)) => found.pairs.first().map_or(revision, |pair| pair.record.created),
-            _ => revision,
-        };
-        Ok(Contender { key, created, lease })
-    }
-
     async fn transact(&self, txn: Txn, requester: Requester<'_>) -> Result<(TxnDone, u64), LockError> {
         match self.writes.submit(&Change::Txn(Box::new(txn)), requester).await? {
             Outcome::Txn { done, revision } => Ok((done, revision)),
@@ -425,38 +335,6 @@ impl Observer {
     }
 }
 
-impl Contender {
-    /// A transaction that runs `step` only if the contender's key has not been deleted since it was created.
-    fn if_queued(&self, step: Step) -> Txn {
-        let is_queued = Compare {
-            span: Span::one(self.key.clone()),
-            relation: Relation::Equal,
-            target: Target::Created(self.created),
-        };
-        Txn {
-            compare: vec![is_queued],
-            then: vec![step],
-            otherwise: Vec::new(),
-        }
-    }
-}
-
-const fn put(key: Key, value: Value, lease: u64) -> Step {
-    Step::Put(Put {
-        key,
-        value: Some(value),
-        lease: Some(lease),
-        previous: false,
-    })
-}
-
-fn delete(key: Key) -> Step {
-    Step::Delete(Delete {
-        span: Span::one(key),
-        previous: false,
-    })
-}
-
 /// The common prefix of a lock's keys: `NAME/`.
 fn queue_prefix(name: &[u8]) -> Result<Vec<u8>, RequestError> {
     match name.len() {
@@ -472,27 +350,4 @@ fn queue_prefix(name: &[u8]) -> Result<Vec<u8>, RequestError> {
 fn may_use(level: Level, prefix: &[u8]) -> impl Fn(&Grant) -> Result<(), Refusal> + Clone + use<> {
     let span = Span::of_prefix(prefix);
     move |grant| grant.check_span(level, &span)
-}
-
-/// The newest key with a prefix that was created before the revision `created`, and its creation revision.
-fn last_before(state: &KvState, prefix: &[u8], created: u64) -> Option<(Key, u64)> {
-    let queue = Span::of_prefix(prefix);
-    let last = state
-        .scan(&queue)
-        .filter(|pair| pair.created() < created)
-        .max_by_key(|pair| pair.created())?;
-    Some((last.key().clone(), last.created()))
-}
-
-/// The oldest key with a prefix.
-fn first(state: &KvState, prefix: &[u8]) -> Option<Pair> {
-    let range = Range {
-        order: Some(Order {
-            by: Field::Created,
-            falls: false,
-        }),
-        limit: 1,
-        ..Range::now(Span::of_prefix(prefix))
-    };
-    state.find(&range).ok()?.pairs.pop()
 }
