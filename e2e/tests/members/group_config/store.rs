@@ -130,3 +130,47 @@ fn expiry_revokes_lasting_tokens_and_ends_new_ones() -> anyhow::Result<()> {
         await_response(&long, "}200")
     })
 }
+
+#[test]
+fn expired_token_keeps_its_watch_and_lease_until_the_password_changes() -> anyhow::Result<()> {
+    on_three(Setup::kv().options(json!({"userTokenSeconds": 3})), |_| {
+        for (path, body) in [
+            ("lease/grant", json!({"ID": 7, "TTL": 600})),
+            ("auth/user/add", json!({"name": "root", "password": "pw"})),
+            ("auth/user/grant", json!({"user": "root", "role": "root"})),
+            ("auth/enable", json!({})),
+        ] {
+            responds(gateway("", path, body), 200)?;
+        }
+        let (place, token, key) = (tempfile::tempdir()?, log_in("root")?, json!({"key": "YQ=="}));
+        let watch = gateway(&token, "watch", json!({"create_request": key})).args(["--no-buffer"]);
+        let watch = Process::start("watch", watch.command(), place.path().join("watch"))?;
+        let await_watch = |part: &str| {
+            eventually(&format!("the watch says `{part}`"), DEADLINE, || {
+                ensure!(watch.output().contains(part), "{}", watch.output());
+                Ok(())
+            })
+        };
+        await_watch("created")?;
+        eventually("the token expires", DEADLINE, || {
+            responds(gateway(&token, "kv/range", key.clone()), 401)
+        })?;
+
+        let renewal = gateway(&token, "lease/keepalive", json!({"ID": 7}));
+        let native = || {
+            curl("http://10.0.0.1:2391/v1/leases/7/keepalive")
+                .post("")
+                .token(&token)
+        };
+        ensure!(renewal.json()?["result"]["TTL"] == "600");
+        responds(native(), 200)?;
+        responds(gateway(&log_in("root")?, "kv/put", key), 200)?;
+        await_watch("events")?;
+
+        let password = json!({"name": "root", "password": "new"});
+        responds(gateway(&log_in("root")?, "auth/user/changepw", password), 200)?;
+        await_watch("invalid auth token")?;
+        ensure!(renewal.text()?.contains("invalid auth token"));
+        responds(native(), 401)
+    })
+}

@@ -76,8 +76,8 @@ impl Lease for EtcdService {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let metadata = request.metadata().clone();
-        let caller = self.begin(&metadata).await?;
+        let (service, metadata) = (self.for_renewals(), request.metadata().clone());
+        let caller = service.begin(&metadata).await?;
         check_uses_leases(&caller)?;
         let open = (self.until.clone(), request.into_inner());
         let asked = stream::unfold(Some(open), |open| async move {
@@ -89,7 +89,7 @@ impl Lease for EtcdService {
                 () = until.requested() => Some((Err(Status::from(Error::Stopped)), None)),
             }
         });
-        let (service, leaderless) = (self.clone(), self.leader_lost(&metadata));
+        let leaderless = self.leader_lost(&metadata);
         let renewals = asked.map(move |id| {
             // Each renewal gets its own deadline, because the stream may stay open indefinitely.
             let (service, caller) = (service.clone(), service.caller(&metadata));

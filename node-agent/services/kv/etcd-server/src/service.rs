@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::{Refusal, RequestOptions};
-use kv_requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, ended_by};
+use kv_requests::access::{self, CLIENT_ADDRESS, ETCD_TOKEN, Grant, TokenUse, ended_by};
 use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::deadline::Deadline;
 use kv_requests::history::HistoryError;
@@ -50,6 +50,7 @@ pub(crate) struct EtcdService {
     pub(crate) handles: Arc<Handles>,
     pub(crate) until: Shutdown,
     pub(crate) eviction: EvictionSignal,
+    token_use: TokenUse,
 }
 
 /// The client of one call: its rights and deadline.
@@ -97,6 +98,15 @@ impl EtcdService {
             handles,
             until: signals.until,
             eviction: signals.eviction,
+            token_use: TokenUse::Start,
+        }
+    }
+
+    /// The same service, for a stream that only renews leases.
+    pub(crate) fn for_renewals(&self) -> Self {
+        Self {
+            token_use: TokenUse::Renewal,
+            ..self.clone()
         }
     }
 
@@ -235,7 +245,7 @@ impl EtcdService {
         }
         self.handles
             .authenticator
-            .grant_or_guest(&asked)
+            .grant_or_guest(&asked, self.token_use)
             .map_err(|_| match given {
                 Some(_) => Error::InvalidAuthToken,
                 None => Error::UserEmpty,

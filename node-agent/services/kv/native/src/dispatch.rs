@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
 use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, Row, Step, Value};
-use kv_requests::access::{Grant, Level, ended_by};
+use kv_requests::access::{Grant, Level, TokenUse, ended_by};
 use kv_requests::budget::Reserved;
 use kv_requests::deadline::{Deadline, now};
 use kv_requests::events::{EventStream, StreamEvent};
@@ -64,7 +64,11 @@ impl NativeApi {
     /// Authenticates the client, and refuses it early if the names in the operation are outside its rights.
     pub(crate) fn admit(&self, operation: &Operation, headers: &HeaderMap) -> Result<Grant, Refusal> {
         let authenticator = &self.handles.authenticator;
-        let grant = authenticator.grant(headers)?;
+        let purpose = match operation {
+            Operation::KeepAlive { .. } => TokenUse::Renewal,
+            _ => TokenUse::Start,
+        };
+        let grant = authenticator.grant(headers, purpose)?;
         grant.check_operation(operation)?;
         Ok(match self.edge {
             None => grant,

@@ -11,6 +11,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use kv_api::{Operation, Refusal, Value};
+use kv_requests::access::TokenUse;
 use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::events::{EventStream, StreamEvent};
 use kv_requests::{Handles, metrics};
@@ -61,7 +62,9 @@ pub async fn serve(
     // budget.
     let mut incoming = IncomingRequest::new(request, &limits.bodies);
     let message = match incoming
-        .body(bytes_max, |headers| authenticator.grant(headers).map(drop))
+        .body(bytes_max, |headers| {
+            authenticator.grant(headers, TokenUse::Start).map(drop)
+        })
         .await
     {
         Ok(message) => message,

@@ -50,6 +50,16 @@ pub struct AccessFiles {
     pub client_ca: Option<PathBuf>,
 }
 
+/// What a client presents its token for. An expired token starts nothing, and its expiry ends nothing that has started:
+/// no call, no stream and no lease. Many of etcd's clients cannot resume those after a new login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenUse {
+    /// Starts a call or a stream.
+    Start,
+    /// Renews a lease.
+    Renewal,
+}
+
 /// The current tokens and TLS certificate. Clones share them.
 #[derive(Clone)]
 pub struct Authenticator {
@@ -131,25 +141,28 @@ impl Authenticator {
         *self.token_ttl.borrow()
     }
 
-    /// The time until a credential expires, by this machine's clock; `None` if it never does.
-    fn time_left(&self, credential: Option<&Credential>) -> Option<Duration> {
-        let Credential::Expiring(_, expires_ms) = credential? else {
-            return None;
-        };
-        Some(Duration::from_millis(
-            expires_ms.saturating_sub(self.replica.unix_ms()),
-        ))
+    /// The rights of a credential that a client has just presented. Only this function checks its expiry.
+    fn admit(&self, credential: Option<&Credential>, purpose: TokenUse) -> Result<Grant, Refusal> {
+        if let (Some(Credential::Expiring(_, expires_ms)), TokenUse::Start) = (credential, purpose)
+            && *expires_ms <= self.replica.unix_ms()
+        {
+            return Err(Refusal::new(
+                StatusCode::UNAUTHORIZED,
+                "the token has expired: log in again",
+            ));
+        }
+        self.grant_to(credential)
     }
 
     /// Authenticates a request by its headers, and returns the client's rights.
-    pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
+    pub fn grant(&self, headers: &HeaderMap, purpose: TokenUse) -> Result<Grant, Refusal> {
         if let Some(name) = self.certified(headers) {
             // A certificate whose name is unknown is no failed login: the client has yet to send a token.
             let certified = self.grant_to(Some(&Credential::Certificate(name)));
             return certified.or_else(|_| self.grant_to(None));
         }
         let credential = Credential::bearer(headers);
-        self.grant_to(credential.as_ref()).inspect_err(|_| {
+        self.admit(credential.as_ref(), purpose).inspect_err(|_| {
             if credential.is_some() {
                 base::audit::failed_login("a token", super::client_address(headers));
             }
@@ -160,8 +173,8 @@ impl Authenticator {
     ///
     /// # Errors
     /// When the request has an unknown token, or neither a token nor a certificate.
-    pub fn grant_or_guest(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        self.grant(headers).or_else(|refusal| {
+    pub fn grant_or_guest(&self, headers: &HeaderMap, purpose: TokenUse) -> Result<Grant, Refusal> {
+        self.grant(headers, purpose).or_else(|refusal| {
             self.certified(headers)
                 .map(|name| Grant::of_guest(&name))
                 .ok_or(refusal)
@@ -170,13 +183,7 @@ impl Authenticator {
 
     /// The rights of a credential. At an edge cache, the intersection of what the group's tokens and its own tokens
     /// file allow.
-    pub fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
-        if self.time_left(credential) == Some(Duration::ZERO) {
-            return Err(Refusal::new(
-                StatusCode::UNAUTHORIZED,
-                "the token has expired: log in again",
-            ));
-        }
+    fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
         let generation = Some(self.generation.load(Ordering::SeqCst));
         self.look_up(credential)
             .map(|grant| Grant { generation, ..grant })
@@ -209,9 +216,9 @@ impl Authenticator {
     /// The rights of a credential that an edge cache has forwarded.
     ///
     /// # Errors
-    /// Those of [`Authenticator::grant_to`].
+    /// When the credential is missing, unknown or expired.
     pub fn grant_forwarded(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
-        self.grant_to(credential).or_else(|refusal| {
+        self.admit(credential, TokenUse::Start).or_else(|refusal| {
             let (Some(Credential::Token(digest)), Some(auth)) = (credential, self.enabled_users()) else {
                 return Err(refusal);
             };
@@ -232,7 +239,6 @@ impl Authenticator {
         grant
             .generation
             .is_some_and(|of_grant| of_grant != self.generation.load(Ordering::SeqCst))
-            || self.time_left(grant.credential()) == Some(Duration::ZERO)
             || self.replica.local(|state| grant.is_outdated(state.auth()))
     }
 
@@ -387,9 +393,8 @@ impl Authenticator {
     pub async fn revoked(&self, grant: &Grant, check: impl Fn(&Grant) -> Result<(), Refusal>) -> Refusal {
         let mut changes = self.changes();
         loop {
-            let left = self.time_left(grant.credential()).unwrap_or(Duration::MAX);
-            // `self` holds the sender, so only a change or the expiry ends this wait.
-            tokio::time::timeout(left, changes.changed()).await.ok();
+            // `self` holds the sender, so only a change ends this wait.
+            changes.changed().await.ok();
             if let Err(refusal) = self.renew(grant).and_then(|grant| check(&grant)) {
                 return refusal;
             }
