@@ -116,7 +116,7 @@ const ARROWS: &str = "
     telemetry: member-config operator-api replication;
     status-page: admin-client operator-api replication;
     kubernetes-client: health operator-api outbound replication;
-    admin-server: admin-client backup health member-config operator-api replication status-page telemetry;
+    admin-server: admin-client backup front health member-config operator-api replication status-page telemetry;
     cli: adc admin-client backup kv-client member-config operator-api replication tftp;
     local: admin-client backup cli keys member-config operator-api replication;
     node-agent: adc address admin-client admin-server backup cli gossip health heap keys kubernetes-client kv local

@@ -84,12 +84,7 @@ async fn connection(
     live: Option<LiveConfig>,
     until: Shutdown,
 ) {
-    stream.set_nodelay(true).ok();
-    // Close a connection whose client does not read its response. `TCP_USER_TIMEOUT` covers both unacknowledged bytes
-    // and a zero window (tcp(7)).
-    socket2::SockRef::from(&stream)
-        .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
-        .ok();
+    front::prepare_connection(&stream, CLIENT_TIMEOUT).ok();
     let negotiated = tokio::time::timeout(HEADER_TIMEOUT, async {
         let mut first = [0];
         stream.peek(&mut first).await?;
@@ -141,8 +136,8 @@ const CONNECTIONS_MAX: usize = 256;
 /// probe waits at most this long.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout for a client that reads nothing of its response.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for a client that is unreachable, or reads nothing of its response.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of request headers. Our clients send at most ten.
 const HEADERS_MAX: usize = 64;

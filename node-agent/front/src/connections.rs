@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use crate::threads::Threads;
-use crate::{ConnectionLimit, LeaderPort, Listener, Turn};
+use crate::{ConnectionLimit, LeaderPort, Listener, Turn, prepare_connection};
 
 /// How long a new connection waits for a free slot when the limit is reached.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -22,6 +22,9 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Implements a service's protocol. It is cloned for each connection.
 pub trait Serve: Clone + Send + Sync + 'static {
+    /// A client that is unreachable, or reads nothing of a response, for this long is disconnected.
+    const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+
     /// Serves one connection until it ends. If `is_full` is set, the connection limit is reached: respond to any
     /// request with an error. In that case the returned future is dropped after two seconds.
     fn serve(self, stream: TcpStream, is_full: bool) -> impl Future<Output = ()> + Send;
@@ -76,6 +79,8 @@ impl<P: Serve> Connections<P> {
                 let Ok(stream) = stream.and_then(TcpStream::from_std) else {
                     return;
                 };
+                // Fails if the client has disconnected, which its first read reports too.
+                prepare_connection(&stream, P::CLIENT_TIMEOUT).ok();
                 if let Some(_permit) = limit.permit_within(WAIT_MAX, address).await {
                     drop(waits);
                     protocol.serve(stream, false).await;
@@ -146,10 +151,30 @@ mod tests {
     struct Greeter;
 
     impl Serve for Greeter {
+        const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+
         async fn serve(self, mut stream: TcpStream, is_full: bool) {
             stream.write_u8(is_full.into()).await.unwrap();
             stream.read_u8().await.unwrap_err();
         }
+    }
+
+    #[tokio::test]
+    async fn idle_connection_of_a_dead_client_is_closed() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        let listener = Listener::open(address, Some(&socket)).unwrap();
+        let connections = Connections::new(ConnectionLimit::new(1, 0), Greeter);
+        let mut client = TcpStream::connect(address).await.unwrap();
+        tokio::select! {
+            () = connections.accept(&listener) => {}
+            greeting = client.read_u8() => assert_eq!(greeting.unwrap(), 0),
+        }
+        // The BPF program `ret #0` drops all that arrives at the client's socket.
+        let drop_all = [socket2::SockFilter::new(0x06, 0, 0, 0)];
+        socket2::SockRef::from(&client).attach_filter(&drop_all).unwrap();
+        connections.ended(Duration::from_secs(60)).await;
+        assert!(connections.tasks.is_empty());
     }
 
     #[tokio::test]

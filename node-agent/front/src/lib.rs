@@ -4,7 +4,7 @@
 //! - [`Port`] opens a port that every member serves, and reports failures to the member's health.
 //! - [`LeaderPort`] opens the port at which clients reach the leader, while this member is the leader.
 //! - [`Listener`] accepts TCP connections, and [`ConnectionLimit`] limits their number. [`Connections`] combines both
-//!   for request-response protocols.
+//!   for request-response protocols. [`prepare_connection`] has the connections of dead clients closed.
 //! - [`Certificate`] holds the server's TLS certificate and the CAs of clients, and reloads them when their files
 //!   change.
 //! - [`Peers`] sends requests to the service on the leader or on another member.
@@ -15,6 +15,7 @@ mod limit;
 mod listener;
 mod peers;
 mod port;
+mod socket;
 mod threads;
 
 pub use certificate::{Certificate, common_name, handshake_refusal, is_valid_for_any};
@@ -23,4 +24,5 @@ pub use limit::{ConnectionLimit, Permit};
 pub use listener::Listener;
 pub use peers::{Leader, Peers, refused};
 pub use port::{LEADER_PORT, LeaderPort, MEMBER_PORT, Port, Turn};
+pub use socket::prepare_connection;
 pub use threads::PerThread;

@@ -33,8 +33,6 @@ use super::layers::Layers;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A client that reads nothing for this long is disconnected.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of request headers. Browsers and proxies send about thirty.
 const HEADERS_MAX: usize = 100;
 /// Size of each connection's buffer for headers and body chunks.
@@ -182,11 +180,6 @@ impl Serve for ClientConnection {
 
 /// Performs the TLS handshake if one is configured, and serves the HTTP version that the client chose.
 async fn negotiate(stream: TcpStream, client: ClientConnection) {
-    stream.set_nodelay(true).ok();
-    // The timeout covers both unacknowledged data and a zero window (tcp(7), TCP_USER_TIMEOUT).
-    socket2::SockRef::from(&stream)
-        .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
-        .ok();
     let Some(tls) = client.handles.authenticator.tls() else {
         return match tokio::time::timeout(HEADER_TIMEOUT, http2::has_preface(&stream)).await {
             Ok(Ok(true)) => http2::serve(stream, client).await,

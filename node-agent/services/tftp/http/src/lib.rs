@@ -338,17 +338,14 @@ impl HttpStream for TlsStream<TcpStream> {
 }
 
 impl Serve for ConnectionHandler {
+    const CLIENT_TIMEOUT: Duration = WRITE_TIMEOUT;
+
     async fn serve(self, stream: TcpStream, is_full: bool) {
         let (Ok(client), Ok(server)) = (stream.peer_addr(), stream.local_addr()) else {
             return;
         };
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         let server = SocketAddr::new(server.ip().to_canonical(), server.port());
-        stream.set_nodelay(true).ok();
-        // This timeout covers both unacknowledged data and a closed receive window (tcp(7), TCP_USER_TIMEOUT).
-        socket2::SockRef::from(&stream)
-            .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
-            .ok();
         socket2::SockRef::from(&stream)
             .set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
             .ok();

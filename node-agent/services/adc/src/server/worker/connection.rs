@@ -88,7 +88,7 @@ impl Connection {
 
     pub(super) fn open(accepted: Accepted, common: &WorkerShared, sockets: &Sockets) -> io::Result<Self> {
         let (link, address) = (accepted.link, accepted.address);
-        socket::prepare(&accepted.stream, common.rules.keep_alive)?;
+        front::prepare_connection(&accepted.stream, common.rules.keep_alive)?;
         sockets.add(link, &accepted.stream)?;
         let now = Instant::now();
         let mut session = Session::new(common.settings.clone(), Origin { address });

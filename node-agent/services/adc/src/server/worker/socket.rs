@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -21,10 +21,6 @@ const READ_BYTES: usize = 16 << 10;
 const EVENTS_MAX: usize = 1024;
 /// Maximum number of chunks in one vectored write.
 const CHUNKS_MAX: usize = 64;
-
-/// Number of intervals into which the dead-connection timeout is divided. The first TCP keep-alive probe is sent after
-/// three idle intervals, then one probe per interval.
-const PROBES: u32 = 9;
 
 /// An epoll event for one socket.
 #[derive(Debug, Clone, Copy)]
@@ -104,20 +100,6 @@ impl Sockets {
         let length = stream.read(&mut self.buffer)?;
         Ok((&self.buffer[..length], length < READ_BYTES))
     }
-}
-
-/// Makes the kernel close a connection once its peer has been dead for the duration `gone_after`. By default TCP takes
-/// 15 minutes, during which the user would still appear online.
-///
-/// # Errors
-/// When the peer has already disconnected.
-pub(super) fn prepare(stream: &TcpStream, gone_after: Duration) -> io::Result<()> {
-    let part = (gone_after / PROBES).max(Duration::from_secs(1));
-    let keep_alive = TcpKeepalive::new().with_time(part * 3).with_interval(part);
-    let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&keep_alive)?;
-    socket.set_tcp_nodelay(true)?;
-    set_user_timeout(stream, gone_after)
 }
 
 /// Sets how long sent bytes may stay unacknowledged, or wait for room at the other end, before the kernel
