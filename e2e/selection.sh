@@ -24,7 +24,7 @@ named() {
     echo "test(/^($*)/)"
 }
 
-long_e2e=$(named long_boot:: damage::long::)
+long_e2e=$(named long_boot:: damage::long:: kv_patroni::long::)
 long_kubernetes=$(named certificates:: lab_campaign:: lab_leader_loss:: lab_quiet:: scale:: upgrade::)
 
 campaigns=$(named adc_churn:: continuous_backup::{moments,idle,outage,drill::original} kill_campaign:: kv_faults:: verdict::)

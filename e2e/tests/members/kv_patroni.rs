@@ -1,5 +1,5 @@
-//! Patroni keeps its PostgreSQL primary through a series of store failovers, and replaces a primary that is lost. No
-//! acknowledged row is lost in either case.
+//! Patroni keeps its PostgreSQL primary through a series of store failovers and, with `failsafe_mode`, through a loss of
+//! the store's quorum. It replaces a primary that is lost. No acknowledged row is lost in any case.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -39,7 +39,7 @@ struct Node {
 }
 
 impl Node {
-    fn start(number: u16, place: &Path, group: &Group) -> anyhow::Result<Self> {
+    fn start(number: u16, place: &Path, group: &Group, is_failsafe: bool) -> anyhow::Result<Self> {
         let name = format!("node-{number}");
         let (postgres, api) = (5432 + number, 8008 + number);
         let place = place.join(&name);
@@ -48,7 +48,8 @@ impl Node {
             .context("handing a node's directory over")?;
         let file = place.join("patroni.yml");
         // JSON is YAML.
-        let settings = settings(&name, [postgres, api], &place, &group.kv_member_ports())?;
+        let mut settings = settings(&name, [postgres, api], &place, &group.kv_member_ports())?;
+        settings["bootstrap"]["dcs"]["failsafe_mode"] = is_failsafe.into();
         fs::write(&file, settings.to_string()).context("writing Patroni's settings")?;
         let packages = Path::new(PACKAGES);
         // Use Debian's Python, which has the modules. The search path may hold another one.
@@ -192,6 +193,18 @@ struct Observed<'a> {
     others: Vec<(&'a Node, Process)>,
 }
 
+impl Observed<'_> {
+    /// Fails if a session has ended, or a standby was promoted.
+    fn check_sessions(&mut self) -> anyhow::Result<()> {
+        let watches = self.others.iter_mut().map(|(_, watch)| watch);
+        for session in watches.chain([&mut self.writer]) {
+            let is_over = session.ended()?.is_some() || was_promoted(session);
+            ensure!(!is_over, "{}", end_of(&session.output()));
+        }
+        Ok(())
+    }
+}
+
 /// Databases that are replicated by PostgreSQL, and the store that says which one is the primary.
 struct Databases {
     nodes: Vec<Node>,
@@ -200,14 +213,17 @@ struct Databases {
 }
 
 impl Databases {
-    fn start() -> anyhow::Result<Self> {
+    fn start(is_failsafe: bool) -> anyhow::Result<Self> {
+        let packages = unpacked("patroni")?;
+        let packages = packages.to_str().context("a path that is not UTF-8")?;
+        run("mount", &["--bind", "--options", "ro", packages, PACKAGES])?;
         let group = Setup::kv().local()?;
         // Patroni must also find its way in a store that others have used over HTTP.
         group.succeed(&["kv", "set", "greeting", "hello"])?;
         let mut place = tempfile::Builder::new();
         let place = place.permissions(Permissions::from_mode(0o755)).tempdir();
         let place = place.context("creating a directory")?;
-        let nodes = (0..NODES).map(|number| Node::start(number, place.path(), &group));
+        let nodes = (0..NODES).map(|number| Node::start(number, place.path(), &group, is_failsafe));
         Ok(Self {
             nodes: nodes.collect::<anyhow::Result<_>>()?,
             group,
@@ -252,6 +268,11 @@ impl Databases {
     /// Kills the store's leader and waits until everything has recovered.
     fn kill_store_leader(&self) -> anyhow::Result<()> {
         self.group.kill_leader()?;
+        self.await_recovery()
+    }
+
+    /// Waits until the store is whole, and the primary's Patroni writes to it.
+    fn await_recovery(&self) -> anyhow::Result<()> {
         self.group.all_ready()?;
         let before = self.last_report()?;
         eventually("Patroni reports to the store", DEADLINE, || {
@@ -278,12 +299,15 @@ impl Databases {
     fn outlive_leaders(&self, observed: &mut Observed<'_>) -> anyhow::Result<()> {
         for kill in 1..=KILLS {
             self.kill_store_leader()?;
-            let watches = observed.others.iter_mut().map(|(_, watch)| watch);
-            for session in watches.chain([&mut observed.writer]) {
-                let is_over = session.ended()?.is_some() || was_promoted(session);
-                ensure!(!is_over, "after kill {kill}: {}", end_of(&session.output()));
-            }
+            observed
+                .check_sessions()
+                .with_context(|| format!("after kill {kill}"))?;
         }
+        self.check_primary_and_rows(observed)
+    }
+
+    /// Checks that the first primary still leads its first timeline, and that all servers have the acknowledged rows.
+    fn check_primary_and_rows(&self, observed: &Observed<'_>) -> anyhow::Result<()> {
         let nodes: Vec<_> = self.nodes.iter().collect();
         let (primary, _) = self.settled(&nodes, 1)?;
         ensure!(
@@ -335,14 +359,83 @@ fn end_of(output: &str) -> String {
 #[test]
 fn patroni_replaces_only_a_primary_that_is_lost() -> anyhow::Result<()> {
     isolate(|| {
-        let packages = unpacked("patroni")?;
-        let packages = packages.to_str().context("a path that is not UTF-8")?;
-        run("mount", &["--bind", "--options", "ro", packages, PACKAGES])?;
-        let databases = Databases::start()?;
+        let databases = Databases::start(false)?;
         let outcome = databases.observe().and_then(|mut observed| {
             databases.outlive_leaders(&mut observed)?;
             databases.replace_primary(&mut observed)
         });
         outcome.with_context(|| databases.told())
     })
+}
+
+mod long {
+    use std::time::Duration;
+
+    use e2e::clock::{eventually_slowly, now};
+
+    use super::*;
+
+    /// How long the store has no quorum: four times Patroni's `ttl`.
+    const OUTAGE: Duration = Duration::from_secs(80);
+    /// How long the primary is observed afterwards. A lease that Patroni no longer renewed would end in this time.
+    const AFTERMATH: Duration = Duration::from_secs(25);
+
+    /// Checks throughout `period` that the sessions continue, and that the primary passes a load balancer's health check.
+    fn stays_primary(group: &Group, observed: &mut Observed<'_>, period: Duration) -> anyhow::Result<()> {
+        let began = now();
+        let mut check = || {
+            let health = group.admin().get(observed.primary.api, "/primary", "*/*")?;
+            ensure!(
+                health.status == 200,
+                "/primary responds {}: {}",
+                health.status,
+                health.body
+            );
+            observed.check_sessions()
+        };
+        eventually_slowly("the period ends", period + DEADLINE, || {
+            let checked = check().with_context(|| format!("after {:?} of {period:?}", began.elapsed()));
+            ensure!(checked.is_err() || began.elapsed() >= period, "it continues");
+            Ok(checked)
+        })?
+    }
+
+    fn outlive_outage(databases: &Databases) -> anyhow::Result<()> {
+        let (group, mut observed) = (&databases.group, databases.observe()?);
+        eventually(
+            "the primary has listed all nodes for the failsafe mode",
+            DEADLINE,
+            || {
+                let listed = group.succeed(&["kv", "get", "/service/db/failsafe"])?;
+                ensure!(
+                    databases.nodes.iter().all(|node| listed.contains(&node.name)),
+                    "{listed}"
+                );
+                Ok(())
+            },
+        )?;
+        // The members lose each other, but not their clients.
+        let ports = [0, 1, 2]
+            .map(|index| group.peer_port(index).to_string())
+            .join(", ");
+        let chain = format!("type filter hook input priority 0; tcp dport {{ {ports} }} drop;");
+        run(
+            "nft",
+            &[&format!("table inet cut {{ chain peers {{ {chain} }}; }}")],
+        )?;
+        stays_primary(group, &mut observed, OUTAGE)?;
+        ensure!(databases.last_report().is_err(), "the store still has a quorum");
+        run("nft", &["delete table inet cut"])?;
+        stays_primary(group, &mut observed, AFTERMATH)?;
+        databases.await_recovery()?;
+        databases.check_primary_and_rows(&observed)
+    }
+
+    #[test]
+    fn patroni_in_failsafe_mode_keeps_its_primary_while_the_store_has_no_quorum() -> anyhow::Result<()> {
+        isolate(|| {
+            let databases = Databases::start(true)?;
+            outlive_outage(&databases).with_context(|| databases.told())
+        })
+    }
 }
