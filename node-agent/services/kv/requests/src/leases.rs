@@ -1,5 +1,6 @@
 //! Lease queries. Grants, renewals and revocations enter through `Writes`; `expiry` removes what is due.
 
+pub(crate) mod clock;
 pub(crate) mod expiry;
 pub(crate) mod renewals;
 pub(crate) mod timers;

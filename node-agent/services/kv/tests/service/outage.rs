@@ -1,6 +1,6 @@
 //! A temporary loss of quorum: the responses that clients get during it, and the state after it.
 
-use crate::support::{Group, eventually};
+use crate::support::{Group, eventually, within};
 
 /// Stops all members but one, which is left without a quorum. Returns the numbers of those that were stopped.
 async fn stop_all_but(group: &mut Group, number: usize) -> Vec<usize> {
@@ -65,6 +65,40 @@ async fn leases_outlast_an_outage_that_is_longer() {
     assert_eq!((own.valid(), own.timeout()), (false, false), "{own:?}");
     let got = group.ask(1, "GET", "/v1/kv/held", "").await;
     assert!(got.valid(), "no client could renew it: {got:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_without_an_election_does_not_restart_a_lease() {
+    let mut group = Group::of_three().await;
+    let lease = group.ask(0, "POST", "/v1/leases?ttlSeconds=1000", "").await;
+    let path = format!("/v1/leases/{}", lease.json["lease"]);
+    let left_ms = async |group: &Group| {
+        group.ask(0, "GET", &path, "").await.json["ttlMs"]
+            .as_u64()
+            .unwrap()
+    };
+    within("a pause that the leader survives", async {
+        loop {
+            let leader = group.leader().await;
+            let term = group.term(leader);
+            eventually("the lease ages", async || left_ms(&group).await < 998_000).await;
+            let others = stop_all_but(&mut group, leader).await;
+            assert!(
+                group
+                    .ask(leader, "GET", "/v1/kv/k?timeoutMs=500", "")
+                    .await
+                    .timeout()
+            );
+            for other in others {
+                group.start(other).await;
+            }
+            let left_ms = left_ms(&group).await;
+            if group.term(group.leader().await) == term {
+                return assert!(left_ms < 999_000, "{left_ms} ms are left");
+            }
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -322,6 +322,11 @@ impl Group {
         self.members[&number].replica.group_format()
     }
 
+    /// A member's Raft term.
+    pub(crate) fn term(&self, number: usize) -> u64 {
+        self.members[&number].replica.term()
+    }
+
     /// Keeps a member from applying entries until the returned sender is dropped. It still stores them.
     pub(crate) async fn hold_back(&self, number: usize) -> std::sync::mpsc::Sender<()> {
         let replica = self.members[&number].replica.clone();

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::outcomes::OutcomeCollector;
 use crate::deadline::{now, reached};
+use crate::leases::clock::LeaseClock;
 use crate::leases::timers::LeaseTimers;
 use crate::peer::{self, LeaseQuery, LeaseStatus, NotOrdered, PeerRequest, PeerResponse};
 
@@ -54,8 +55,8 @@ pub(crate) struct LeaderClient {
     /// The latest timestamp that this member may give a log entry while leases exist, in milliseconds since the Unix
     /// epoch. The limit keeps leases from expiring before a new leader has renewed them.
     latest_ms: watch::Sender<u64>,
-    /// The timers of leader-timed leases, and the instant from which their milliseconds count.
-    timers: (Mutex<LeaseTimers>, Instant),
+    /// The timers of leader-timed leases, their clock, and the instant from which its real time counts.
+    timers: (Mutex<(LeaseTimers, LeaseClock)>, Instant),
     pub(crate) outcomes: Arc<OutcomeCollector>,
 }
 
@@ -193,11 +194,21 @@ impl LeaderClient {
         };
         // The state is locked first. Otherwise Raft's thread could wait for the timers while a long entry is applied.
         self.replica.local(|state| {
-            let mut timers = self.timers.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let now = u64::try_from(self.timers.1.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let (timers, clock) = &mut *self.timers.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let now = clock.read(self.uptime_ms());
             timers.follow(state, term, now);
-            Some(work(&mut timers, state, now))
+            Some(work(timers, state, now))
         })
+    }
+
+    /// Keeps the clock of the lease timers running. Call it regularly while this member leads a quorum.
+    pub(crate) fn note_quorum_contact(&self) {
+        let (_, clock) = &mut *self.timers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        clock.contact(self.uptime_ms());
+    }
+
+    fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.timers.1.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Limits the timestamps of new log entries to `latest_ms` while log-timed leases exist. Leases expire by these timestamps,

@@ -12,14 +12,17 @@ use replication::{Leadership, Replica};
 
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, NoOutcome};
-use crate::deadline::now;
 use crate::leases::timers::LeaseTimers;
 
 /// How often the leader checks for expired keys and leases. A key that is written between two checks cannot become due
 /// before the next check, because the shortest TTL is one second.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// How often the leader tells the clock of its lease timers that it has a quorum.
+const CONTACT_EVERY: Duration = Duration::from_millis(100);
+/// The shortest wait for a lease timer, whose clock may have stopped just before its end.
+const TIMER_WAIT_MIN: Duration = Duration::from_millis(10);
 /// How far the timestamps of log entries may advance between two expiry checks. If a check comes later than that, the
-/// leader was paused or had no quorum, and it renews all leases first.
+/// leader was paused or had no quorum, and it renews all log-timed leases first.
 const LOOK_AHEAD_MS: u64 = 2000;
 /// Number of leases renewed by one log entry.
 const RENEWED_AT_ONCE: usize = 1024;
@@ -47,21 +50,41 @@ impl Expiry {
     /// Runs the expiry checks whenever this member is the leader. Never returns.
     pub(crate) async fn run(&self) {
         let replica = &self.replica;
-        let mut leadership = replica.leadership();
+        let mut office = replica.leadership();
         loop {
-            let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
+            let leads = matches!(*office.borrow_and_update(), Leadership::Leader { .. });
             if !leads {
                 self.leader.let_time_pass_until(0);
-                if leadership.changed().await.is_err() {
+                if office.changed().await.is_err() {
                     return std::future::pending().await;
                 }
                 continue;
             }
             tokio::select! {
+                () = self.run_clock() => {}
                 () = self.check_log_timed() => {}
                 () = self.check_leader_timed() => {}
-                _ = leadership.changed() => {}
+                _ = office.changed() => {}
             }
+        }
+    }
+
+    /// Runs beside the checks, so that a slow commit does not stop the clock.
+    async fn run_clock(&self) {
+        loop {
+            self.await_quorum().await;
+            self.leader.note_quorum_contact();
+            tokio::time::sleep(CONTACT_EVERY).await;
+        }
+    }
+
+    /// Waits until clients can renew their leases, if there are any. A valid leader lease only saves the round trip.
+    async fn await_quorum(&self) {
+        while !self.replica.lease().is_valid()
+            && self.replica.local(KvState::leases) > 0
+            && self.leader.index_here(Duration::ZERO).await.is_err()
+        {
+            tokio::time::sleep(CONTACT_EVERY).await;
         }
     }
 
@@ -71,14 +94,11 @@ impl Expiry {
         }
     }
 
-    /// Expires leader-timed leases. It starts with full TTLs each time this member gains or regains its quorum.
+    /// Expires leader-timed leases. A leader that has been deposed unawares cannot commit that.
     async fn check_leader_timed(&self) {
-        let (mut applied, mut was_absent) = (self.replica.applied(), true);
+        let mut applied = self.replica.applied();
         loop {
             applied.mark_unchanged();
-            if was_absent {
-                self.leader.with_timers(|timers, _, _| timers.restart());
-            }
             let check = |timers: &mut LeaseTimers, state: &KvState, now| {
                 let expiring = timers.expiring(state, now);
                 (
@@ -88,14 +108,7 @@ impl Expiry {
                         .map(|ends| ends.saturating_sub(now).saturating_add(1)),
                 )
             };
-            // A process that was paused learns only later that it no longer leads.
-            let checked = self
-                .replica
-                .lease()
-                .is_valid()
-                .then(|| self.leader.with_timers(check))
-                .flatten();
-            let pause = match checked {
+            let pause = match self.leader.with_timers(check) {
                 Some((due, _)) if !due.is_empty() => {
                     let expired = self
                         .leader
@@ -107,7 +120,9 @@ impl Expiry {
                         CHECK_EVERY
                     }
                 }
-                Some((_, Some(left_ms))) => Duration::from_millis(left_ms).min(2 * CHECK_EVERY),
+                Some((_, Some(left_ms))) => {
+                    Duration::from_millis(left_ms).clamp(TIMER_WAIT_MIN, 2 * CHECK_EVERY)
+                }
                 Some((_, None)) => {
                     // Fails only at shutdown.
                     applied.changed().await.ok();
@@ -115,9 +130,7 @@ impl Expiry {
                 }
                 None => CHECK_EVERY,
             };
-            let began = now();
             tokio::time::sleep(pause).await;
-            was_absent = began.elapsed() > Duration::from_millis(LOOK_AHEAD_MS);
         }
     }
 
@@ -126,6 +139,11 @@ impl Expiry {
         let replica = &self.replica;
         let mut applied = replica.applied();
         applied.mark_unchanged();
+        // The log's time must not run on while there is no quorum.
+        let limit = self.leader.time_may_pass_until();
+        self.leader
+            .let_time_pass_until(limit.min(replica.unix_ms() + LOOK_AHEAD_MS));
+        self.await_quorum().await;
         if replica.unix_ms() > self.leader.time_may_pass_until() && self.renew_leases().await.is_err() {
             return tokio::time::sleep(CHECK_EVERY).await;
         }

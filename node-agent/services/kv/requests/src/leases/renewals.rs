@@ -2,11 +2,9 @@
 //! disk is involved.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use crate::RequestError;
@@ -18,8 +16,6 @@ use crate::peer::{LeaseQuery, LeaseStatus};
 const QUEUE_MAX: usize = 4096;
 /// Maximum number of batches in flight.
 const IN_FLIGHT_MAX: usize = 2;
-/// Timeout of one batch. Its queries are then retried.
-const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Waiting = (LeaseQuery, oneshot::Sender<LeaseStatus>);
 
@@ -68,11 +64,21 @@ impl Renewals {
     }
 }
 
+/// Sends one batch. Only its callers' deadlines and a change of leader end the wait for the response.
 async fn send(leader: Arc<LeaderClient>, mut batch: Vec<Waiting>) {
     batch.retain(|(_, caller)| !caller.is_closed());
     let queries = batch.iter().map(|(query, _)| *query).collect();
-    let statuses = timeout(BATCH_TIMEOUT, leader.query_leases(queries)).await;
-    for ((_, caller), status) in batch.into_iter().zip(statuses.ok().flatten().unwrap_or_default()) {
+    let abandoned = async {
+        for (_, caller) in &mut batch {
+            caller.closed().await;
+        }
+    };
+    let statuses = tokio::select! {
+        biased;
+        statuses = leader.query_leases(queries) => statuses,
+        () = abandoned => None,
+    };
+    for ((_, caller), status) in batch.into_iter().zip(statuses.unwrap_or_default()) {
         // Fails if the caller has stopped waiting.
         caller.send(status).ok();
     }

@@ -1,7 +1,7 @@
 //! The leader's timers for leader-timed leases. Pure.
 //!
 //! They exist only in memory. A new leader starts each at its full TTL, which ends later than any renewal that an earlier
-//! leader has acknowledged. Times are milliseconds of a monotonic clock.
+//! leader has acknowledged. Times are milliseconds of the clock in `clock.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +28,6 @@ pub(crate) struct LeaseTimers {
 }
 
 impl LeaseTimers {
-    /// Gives every lease its full TTL again, after a time in which clients could not renew.
-    pub(crate) fn restart(&mut self) {
-        (self.next_index, self.ends, self.due) = Default::default();
-    }
-
     /// Starts the timers of new leases. Call it before the methods below.
     pub(crate) fn follow(&mut self, state: &KvState, term: u64, now: u64) {
         if term != self.term {
@@ -47,9 +42,7 @@ impl LeaseTimers {
         }
         for start in state.leases_started_from(self.next_index) {
             self.next_index = start.index + 1;
-            if !self.expiring.contains(&start) {
-                self.set(state, start, now);
-            }
+            self.set(state, start, now);
         }
     }
 
@@ -149,7 +142,6 @@ mod tests {
         timers.answer(&state, RENEW, 90);
         assert_eq!(timers.expiring(&state, 190), []);
         assert_eq!(timers.expiring(&state, 191).len(), 1);
-        timers.restart();
         timers.follow(&state, 1, 192);
         assert_eq!(timers.answer(&state, RENEW, 192), LeaseStatus::Expiring);
 
