@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
+use crate::delays::QUICK_LINK;
 use crate::lost_vote::{self, Step};
 use crate::staged::{Staged, StagedKind};
 use crate::world::{World, event, lock};
@@ -96,7 +97,6 @@ impl Faults {
 
     /// Ends and injects the faults that are due at `now`.
     pub(crate) fn step(&mut self, sim: &mut Sim<'_>, now: Duration) {
-        self.revive(sim, now);
         if self.cut_until.is_some_and(|until| until <= now) {
             self.heal(sim);
         }
@@ -188,12 +188,6 @@ impl Faults {
         self.revive(sim, now);
     }
 
-    fn pairs(&self) -> Vec<(String, String)> {
-        let members = self.world.machines.len();
-        let all = (0..members).flat_map(|a| (a + 1..members).map(move |b| (a, b)));
-        all.map(|(a, b)| (self.name(a), self.name(b))).collect()
-    }
-
     fn heal(&mut self, sim: &mut Sim<'_>) {
         if self.cut_until.take().is_some() {
             event("the network is whole");
@@ -202,24 +196,24 @@ impl Faults {
     }
 
     fn repair(&self, sim: &mut Sim<'_>) {
-        for (a, b) in self.pairs() {
-            sim.release(a.as_str(), b.as_str());
-            sim.repair(a.as_str(), b.as_str());
-            sim.repair_oneway(a.as_str(), b.as_str());
-            sim.repair_oneway(b.as_str(), a.as_str());
+        for (a, b) in self.world.links() {
+            sim.release(a, b);
+            sim.repair(a, b);
+            sim.repair_oneway(a, b);
+            sim.repair_oneway(b, a);
         }
     }
 
     fn quicken(&mut self, sim: &mut Sim<'_>) {
         if self.slow_until.take().is_some() {
-            for (a, b) in self.pairs() {
-                sim.set_link_max_message_latency(a.as_str(), b.as_str(), Duration::from_millis(8));
+            for (a, b) in self.world.links() {
+                sim.set_link_max_message_latency(a, b, QUICK_LINK);
             }
         }
     }
 
     /// Ends a member at once. With `power` its machine fails too, so that unsynced data is lost or torn.
-    fn crash(&mut self, sim: &mut Sim<'_>, number: usize, power: bool, until: Duration) {
+    pub(crate) fn crash(&mut self, sim: &mut Sim<'_>, number: usize, power: bool, until: Duration) {
         let machine = self.world.machines[number].clone();
         sim.crash(machine.name.as_str());
         machine.close();
@@ -304,16 +298,7 @@ impl Faults {
                 event(format!("the next sync of {name} fails"));
                 self.world.machines[number].disk.fail_syncs();
             }
-            90..95 => {
-                let by = if self.rng.random_bool(0.3) {
-                    HOURS_MS
-                } else {
-                    MINUTE_MS
-                };
-                let skew = self.rng.random_range(-by..by);
-                event(format!("the clock of {name} jumps to {skew} ms"));
-                self.world.machines[number].skew_ms.store(skew, Ordering::Relaxed);
-            }
+            90..95 => self.set_clock_wrong(number),
             95..100 => self.lose_disk(sim, number, until),
             100..110 => self.wanted = Some(StagedKind::LostVote),
             110..122 => self.wanted = Some(StagedKind::RestartedVoter),
@@ -339,6 +324,17 @@ impl Faults {
             }
             _ => self.stall(sim, number, until),
         }
+    }
+
+    pub(crate) fn set_clock_wrong(&mut self, number: usize) {
+        let by = if self.rng.random_bool(0.3) {
+            HOURS_MS
+        } else {
+            MINUTE_MS
+        };
+        let skew = self.rng.random_range(-by..by);
+        event(format!("the clock of {} jumps to {skew} ms", self.name(number)));
+        self.world.machines[number].skew_ms.store(skew, Ordering::Relaxed);
     }
 
     /// Destroys a member's disk, but only while all others are intact, so that a majority keeps its disks.
@@ -378,6 +374,7 @@ impl Faults {
             };
             done.expect("files of a simulation can be changed");
             event(format!("{} loses power, and {what}", machine.name));
+            machine.note_damage();
             self.count.damaged_disks += 1;
         }
     }
@@ -386,6 +383,7 @@ impl Faults {
         let machine = self.world.machines[number].clone();
         self.crash(sim, number, true, until);
         machine.disk.empty();
+        machine.note_damage();
         fs::remove_dir_all(&machine.directory).expect("files of a simulation can be removed");
         self.world.local.disk_lost(number);
     }
@@ -406,9 +404,9 @@ impl Faults {
             machine.jump(jump);
         }
         machine.stall(true);
-        for (a, b) in self.pairs() {
+        for (a, b) in self.world.links() {
             if a == machine.name || b == machine.name {
-                sim.hold(a.as_str(), b.as_str());
+                sim.hold(a, b);
             }
         }
         self.stall = Some(Stall {
@@ -425,9 +423,9 @@ impl Faults {
         let machine = self.world.machines[stall.number].clone();
         event(format!("{} resumes", machine.name));
         self.world.note_jump();
-        for (a, b) in self.pairs() {
+        for (a, b) in self.world.links() {
             if a == machine.name || b == machine.name {
-                sim.release(a.as_str(), b.as_str());
+                sim.release(a, b);
             }
         }
         machine.stall(false);

@@ -1,5 +1,5 @@
 //! Checks leases. Each lease has two keys that no other client changes, and which must expire together and permanently.
-//! The expiry time is not checked, since clocks jump. That leases do expire is checked once the group is healthy again.
+//! None may expire within its TTL, whatever the wall clocks say. That leases do expire is checked at the end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,6 +25,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// How far ahead all clocks are set at the end, in milliseconds: more than a clock that drifts (60 s) and the
 /// longest lease (2 s) together.
 const LATEST_MS: i64 = 65_000;
+/// Hosts are up to a tick apart, and the log counts whole milliseconds.
+const ROUNDING: Duration = Duration::from_millis(2);
 /// How long the remaining leases may take to end after the last fault.
 const DEADLINE: Duration = Duration::from_secs(40);
 
@@ -99,6 +101,7 @@ impl Holder {
     /// Runs one lease from grant to end. Returns `None` if the session is lost or the simulation ends.
     async fn one(&mut self) -> Option<()> {
         let ttl_ms = self.rng.random_range(200..2000);
+        let mut renewed_ns = self.world.now();
         let lease = match self.change(Operation::GrantLease { ttl_ms }).await? {
             DefiniteOutcome::Answer(answer) => answer.lease,
             DefiniteOutcome::NotThere => None,
@@ -117,7 +120,10 @@ impl Holder {
                 DefiniteOutcome::Answer(answer) if answer.timeout => {}
                 DefiniteOutcome::Answer(_) => bound += 1,
                 // The lease has ended already.
-                DefiniteOutcome::NotThere => return Some(()),
+                DefiniteOutcome::NotThere => {
+                    self.check_expiry(lease, renewed_ns, ttl_ms);
+                    return Some(());
+                }
             }
         }
         let is_whole = bound == halves(&pair(self.number)).len();
@@ -127,7 +133,13 @@ impl Holder {
                 break;
             }
             match self.rng.random_range(0..3) {
-                0 => is_over = !self.keeps_alive(lease).await?,
+                0 => {
+                    let called_ns = self.world.now();
+                    is_over = !self.keeps_alive(lease).await?;
+                    if !is_over {
+                        renewed_ns = called_ns;
+                    }
+                }
                 1 => is_over = self.is_gone(&text).await?,
                 _ => {
                     let pause = Duration::from_millis(self.rng.random_range(20..600));
@@ -149,6 +161,7 @@ impl Holder {
                 tokio::time::sleep(PAUSE).await;
                 is_over = self.is_gone(&text).await?;
             }
+            self.check_expiry(lease, renewed_ns, ttl_ms);
             self.world.leases.ended.fetch_add(1, Ordering::Relaxed);
         }
         // An expired lease must stay expired.
@@ -159,6 +172,19 @@ impl Holder {
             self.broke(lease, "is over, and is kept alive");
         }
         Some(())
+    }
+
+    /// Checks that the TTL of an expired lease has passed since the last renewal was sent.
+    fn check_expiry(&self, lease: u64, renewed_ns: u64, ttl_ms: u64) {
+        let lasted = Duration::from_nanos(self.world.now() - renewed_ns);
+        // A simulated pause advances one member's uptime more than the client's.
+        let was_paused = self.world.jumped_ns.load(Ordering::Relaxed) > renewed_ns;
+        if !was_paused && lasted + ROUNDING < Duration::from_millis(ttl_ms) {
+            self.broke(
+                lease,
+                &format!("ended after {lasted:?}, within its TTL of {ttl_ms} ms"),
+            );
+        }
     }
 
     fn broke(&self, lease: u64, how: &str) {

@@ -68,7 +68,7 @@ impl LostVote {
         part(sim, world, &old, &others);
         for number in &others {
             let slower = Duration::from_millis(rng.random_range(SLOWER_MS));
-            set_slower(world, *number, slower);
+            world.machines[*number].slow_disk(slower);
         }
         Some(Self {
             old,
@@ -115,14 +115,9 @@ impl LostVote {
     /// Restores the normal disk latency.
     pub(crate) fn quicken(&self, world: &World) {
         for number in self.old.iter().chain(&self.others) {
-            set_slower(world, *number, Duration::ZERO);
+            world.machines[*number].slow_disk(Duration::ZERO);
         }
     }
-}
-
-fn set_slower(world: &World, number: usize, by: Duration) {
-    let by = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
-    world.machines[number].disk.set_slower(by);
 }
 
 /// Cuts the network between two sides.

@@ -14,7 +14,7 @@ use kv::state::KvState;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use replication::simulation::Platform;
-use replication::{Durability, Node, NodeOptions, Timing};
+use replication::{Durability, Node, NodeOptions, Replica, Timing};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 use wal::simulation::Disk;
@@ -27,6 +27,12 @@ const PEER_PORT: u16 = 7000;
 /// Interval at which a stalled member checks whether it may resume.
 const STALL_STEP: Duration = Duration::from_millis(1);
 
+/// How long each request of a throttled client waits before it is sent.
+const THROTTLE: Duration = Duration::from_millis(400);
+/// A damaged disk is intact again after this many polls in a row found the group whole. One poll may be outdated, or
+/// show a promotion that is not committed.
+const WHOLE_POLLS: u32 = 3;
+
 /// A request to a member: a future that runs inside of it.
 pub(crate) type Job = Box<dyn FnOnce(MemberHandles) -> LocalBoxFuture<'static, ()> + Send>;
 
@@ -35,6 +41,7 @@ pub(crate) type Job = Box<dyn FnOnce(MemberHandles) -> LocalBoxFuture<'static, (
 pub(crate) struct MemberHandles {
     pub(crate) front: Front,
     pub(crate) node: Node,
+    pub(crate) replica: Replica<KvState>,
 }
 
 /// A member's machine.
@@ -52,6 +59,9 @@ pub(crate) struct Machine {
     jumps: Mutex<Option<mpsc::UnboundedSender<Duration>>>,
     /// Whether it may serve clients as the leader, as of its last tick.
     serves: AtomicBool,
+    pub(crate) is_throttled: AtomicBool,
+    /// How many of the [`WHOLE_POLLS`] are missing.
+    polls_until_intact: Mutex<u32>,
     /// Number of starts.
     pub(crate) lives: AtomicI64,
 }
@@ -91,6 +101,8 @@ impl Machine {
             door: Mutex::new(None),
             jumps: Mutex::new(None),
             serves: AtomicBool::new(false),
+            is_throttled: AtomicBool::new(false),
+            polls_until_intact: Mutex::default(),
             lives: AtomicI64::new(0),
         })
     }
@@ -159,6 +171,7 @@ impl Machine {
         let inside = MemberHandles {
             front: front.clone(),
             node: node.clone(),
+            replica,
         };
         let serve = async {
             while let Some(job) = jobs.recv().await {
@@ -192,16 +205,47 @@ impl Machine {
 
     /// Makes the member compare the members' states, if it leads. A difference ends the simulation.
     pub(crate) fn check_states(&self) {
-        let job: Job = Box::new(|inside| {
+        self.spawn(|inside| {
             Box::pin(async move {
                 inside.node.check_states().await;
                 let alarm = inside.node.health().alarm().unwrap_or_default();
                 assert!(!alarm.contains("states differ"), "{alarm}");
             })
         });
+    }
+
+    /// Runs something inside of the member, if that is running.
+    pub(crate) fn spawn(
+        &self,
+        job: impl FnOnce(MemberHandles) -> LocalBoxFuture<'static, ()> + Send + 'static,
+    ) {
         if let Some(door) = &*lock(&self.door) {
-            door.send(job).ok();
+            door.send(Box::new(job)).ok();
         }
+    }
+
+    /// Makes each flush take this much longer.
+    pub(crate) fn slow_disk(&self, by: Duration) {
+        self.disk
+            .set_slower(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
+    }
+
+    /// Notes that the disk was damaged or emptied.
+    pub(crate) fn note_damage(&self) {
+        *lock(&self.polls_until_intact) = WHOLE_POLLS;
+    }
+
+    /// Notes whether a poll found the group whole.
+    pub(crate) fn note_poll(&self, is_whole: bool) {
+        let mut missing = lock(&self.polls_until_intact);
+        if *missing > 0 {
+            *missing = if is_whole { *missing - 1 } else { WHOLE_POLLS };
+        }
+    }
+
+    /// Whether the disk holds all that a voter has promised.
+    pub(crate) fn is_intact(&self) -> bool {
+        *lock(&self.polls_until_intact) == 0
     }
 
     /// Blocks or unblocks client requests.
@@ -223,9 +267,21 @@ impl Machine {
         *lock(&self.jumped)
     }
 
+    /// Like [`Machine::call`], for the clients that may be throttled.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        within: Duration,
+        run: impl FnOnce(MemberHandles) -> LocalBoxFuture<'static, T> + Send + 'static,
+    ) -> Result<T, NoAnswer> {
+        if self.is_throttled.load(Ordering::Relaxed) {
+            tokio::time::sleep(THROTTLE).await;
+        }
+        self.call(within, run).await
+    }
+
     /// Runs something inside of the member and waits for its result. If that takes too long the future is
     /// dropped, as an HTTP server drops a request when its client goes away.
-    pub(crate) async fn ask<T: Send + 'static>(
+    pub(crate) async fn call<T: Send + 'static>(
         &self,
         within: Duration,
         run: impl FnOnce(MemberHandles) -> LocalBoxFuture<'static, T> + Send + 'static,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use replication::simulation::transfer;
-use replication::{Identity, MembershipError, NodeStatus, Role};
+use replication::{Identity, LOG_FORMAT, MembershipError, NodeStatus, Role};
 use uuid::Uuid;
 
 use crate::member::{Machine, MemberHandles};
@@ -22,6 +22,7 @@ const STEP_WITHIN: Duration = Duration::from_secs(10);
 struct MemberSample {
     status: NodeStatus,
     remembered: usize,
+    format: u32,
 }
 
 /// Keeps the group at full membership until the simulation ends.
@@ -41,13 +42,21 @@ pub(crate) async fn keep(world: Arc<World>) -> turmoil::Result {
         world
             .snapshots
             .fetch_max(snapshots.unwrap_or(0), Ordering::Relaxed);
+        *lock(&world.statuses) = seen
+            .iter()
+            .map(|seen| Some(seen.as_ref()?.status.clone()))
+            .collect();
+        let is_whole = leader(&seen).is_some_and(|(_, led)| is_whole(&world, &seen, led));
+        world.whole.store(is_whole, Ordering::Relaxed);
+        world
+            .machines
+            .iter()
+            .for_each(|machine| machine.note_poll(is_whole));
         let Some((leader, led)) = leader(&seen) else {
-            world.whole.store(false, Ordering::Relaxed);
             world.leader.store(usize::MAX, Ordering::Relaxed);
             continue;
         };
         world.leader.store(leader, Ordering::Relaxed);
-        world.whole.store(is_whole(&world, &seen, led), Ordering::Relaxed);
         let within = match world.leaves_ms.swap(0, Ordering::Relaxed) {
             0 => STEP_WITHIN,
             leaves => Duration::from_millis(leaves),
@@ -62,7 +71,7 @@ pub(crate) async fn keep(world: Arc<World>) -> turmoil::Result {
 async fn found(world: &World) {
     let group = Uuid::from_u128(u128::from(world.plan.seed));
     loop {
-        let asked = world.machines[0].ask(STEP_WITHIN, move |inside: MemberHandles| {
+        let asked = world.machines[0].call(STEP_WITHIN, move |inside: MemberHandles| {
             Box::pin(async move { inside.node.initialize(group).await })
         });
         if let Ok(Ok(_)) = asked.await {
@@ -73,11 +82,12 @@ async fn found(world: &World) {
 }
 
 async fn look(machine: &Machine) -> Option<MemberSample> {
-    let asked = machine.ask(STATUS_WITHIN, |inside: MemberHandles| {
+    let asked = machine.call(STATUS_WITHIN, |inside: MemberHandles| {
         Box::pin(async move {
             MemberSample {
                 status: inside.node.status(),
                 remembered: inside.front.remembered(),
+                format: inside.replica.group_format(),
             }
         })
     });
@@ -103,6 +113,7 @@ fn is_whole(world: &World, seen: &[Option<MemberSample>], led: &NodeStatus) -> b
                 .any(|member| Some(member.id) == seen.status.node_id);
             knows
                 && seen.status.ready
+                && seen.format == LOG_FORMAT
                 && seen.remembered == 0
                 && seen.status.applied_index + 100 > led.commit_index
         })
@@ -120,7 +131,7 @@ async fn step(
     if world.wishes.swap(0, Ordering::Relaxed) > 0 {
         event(format!("{} hands over", at_leader.name));
         at_leader
-            .ask(within, |inside: MemberHandles| {
+            .call(within, |inside: MemberHandles| {
                 Box::pin(async move { transfer(&inside.node).await })
             })
             .await
@@ -166,7 +177,7 @@ async fn change(
     within: Duration,
     step: impl FnOnce(MemberHandles) -> Step + Send + 'static,
 ) -> anyhow::Result<()> {
-    at.ask(within, step)
+    at.call(within, step)
         .await
         .map_err(|no| anyhow!("{no:?}"))?
         .map_err(Into::into)
@@ -175,7 +186,7 @@ async fn change(
 async fn admit(leader: &Machine, machine: &Machine, within: Duration) -> anyhow::Result<()> {
     let name = machine.name.clone();
     let admitted = leader
-        .ask(within, move |inside: MemberHandles| {
+        .call(within, move |inside: MemberHandles| {
             Box::pin(async move {
                 let (peer, admin) = (format!("{name}:7000"), format!("{name}:1"));
                 inside.node.add_learner(name, peer, admin).await

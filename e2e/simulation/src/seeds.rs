@@ -14,7 +14,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use wal::planted::{acted, plant};
 
-use crate::world::{Plan, events, run};
+use crate::phases::run;
+use crate::world::{Plan, events};
 use crate::{bugs, checks, elections, retention, suspicion};
 
 /// Simulates groups of key-value members under faults and checks what their clients saw.

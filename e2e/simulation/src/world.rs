@@ -1,26 +1,21 @@
-//! The shared state of one simulation, and its main loop.
+//! The shared state of one simulation.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
 use kv::server::simulated::Retention;
 use linearizability::Operation;
 use linearizability::revisions::{Call, Checked};
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
-use crate::faults::{FaultCounts, Faults};
+use crate::faults::FaultCounts;
 use crate::leases::Leases;
 use crate::local::Local;
 use crate::member::Machine;
 use crate::records::Records;
-use crate::serving::Serving;
 use crate::watchers::Watched;
-use crate::{clients, leases, local, membership, real_clock, records, retention};
 
 /// What is simulated.
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +61,8 @@ pub(crate) struct World {
     /// Members that must start again with an empty disk, because their node id was removed.
     pub(crate) resets: Mutex<BTreeSet<usize>>,
     pub(crate) snapshots: AtomicU64,
+    /// The members' statuses, as `membership` saw them last.
+    pub(crate) statuses: Mutex<Vec<Option<replication::NodeStatus>>>,
     last_ns: AtomicU64,
 }
 
@@ -182,6 +179,7 @@ impl World {
             node_ids: (0..plan.members).map(|_| AtomicU64::new(0)).collect(),
             resets: Mutex::default(),
             snapshots: AtomicU64::new(0),
+            statuses: Mutex::default(),
             last_ns: AtomicU64::new(0),
         }
     }
@@ -198,6 +196,29 @@ impl World {
     /// Notes that a member's clock jumps now.
     pub(crate) fn note_jump(&self) {
         self.jumped_ns.store(clock_ns(), Ordering::Relaxed);
+    }
+
+    /// The names of all pairs of members.
+    pub(crate) fn links(&self) -> impl Iterator<Item = (&str, &str)> {
+        let names = || self.machines.iter().map(|machine| machine.name.as_str());
+        names().flat_map(move |a| names().filter(move |b| a < *b).map(move |b| (a, b)))
+    }
+
+    /// One line for each member.
+    pub(crate) fn statuses(&self) -> String {
+        Vec::from_iter(lock(&self.statuses).iter().map(|status| format!("{status:?}"))).join("\n")
+    }
+
+    /// Makes clients send few requests, so that a long phase takes little CPU time.
+    pub(crate) fn throttle_clients(&self, is_throttled: bool) {
+        for machine in &self.machines {
+            machine.is_throttled.store(is_throttled, Ordering::Relaxed);
+        }
+    }
+
+    /// Tells the clients to end.
+    pub(crate) fn stop(&self) {
+        self.stop.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn stopped(&self) -> bool {
@@ -220,113 +241,4 @@ impl World {
     pub(crate) fn history(&self) -> Vec<Operation> {
         lock(&self.history).clone()
     }
-}
-
-/// How long a group may take to be healthy again after the last fault, in virtual time.
-const HEALS_WITHIN: Duration = Duration::from_secs(60);
-/// How long clients may take to end their last operations.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
-
-/// Runs one simulation, and then `check`. The error says what went wrong, and lists all events.
-pub(crate) fn run<T>(
-    plan: Plan,
-    check: impl FnOnce(&World, FaultCounts) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let root = tempfile::tempdir()?;
-    let mut rng = StdRng::seed_from_u64(plan.seed);
-    let snapshot_every = rng.random_range(20..200);
-    let world = Arc::new(World::new(plan, root.path(), snapshot_every));
-    let failed =
-        |error: anyhow::Error| anyhow!("{error:#}\n\nwhat happened (virtual seconds):\n{}", events());
-    real_clock::stopped(|| simulate(&world, &mut rng))
-        .and_then(|faults| check(&world, faults))
-        .map_err(failed)
-}
-
-fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<FaultCounts> {
-    let plan = world.plan;
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(rng.random())
-        .epoch(SystemTime::UNIX_EPOCH + Duration::from_secs(1_700_000_000))
-        .tick_duration(TICK)
-        .simulation_duration(Duration::from_secs(24 * 3600))
-        .min_message_latency(Duration::ZERO)
-        .max_message_latency(Duration::from_millis(rng.random_range(1..12)))
-        .tcp_capacity(4096)
-        .enable_random_order()
-        .build();
-    for machine in &world.machines {
-        let machine = machine.clone();
-        sim.host(machine.name.clone(), move || machine.clone().live());
-    }
-    let shared = world.clone();
-    sim.client("membership", async move { membership::keep(shared).await });
-    let shared = world.clone();
-    sim.client("clients", async move {
-        if let Some(limits) = plan.retention {
-            retention::run(&shared, limits).await;
-            return Ok(());
-        }
-        clients::run(&shared).await;
-        records::end(&shared).await;
-        local::run(&shared).await;
-        leases::end(&shared).await;
-        Ok(())
-    });
-    let mut faults = Faults::new(world.clone(), rng);
-    let mut serving = Serving::default();
-    let mut until = None;
-    let mut ends = None;
-    loop {
-        let finished = sim
-            .step()
-            .map_err(|error| anyhow!("a member or client ended: {error}"))?;
-        if finished {
-            break;
-        }
-        let now = sim.elapsed();
-        note_step(now);
-        serving.check(world, now);
-        let broken = world.broken();
-        ensure!(broken.is_empty(), "{}", broken.join("\n"));
-        let Some(ends) = ends else {
-            ensure!(
-                now < HEALS_WITHIN,
-                "the group was not formed within {HEALS_WITHIN:?}"
-            );
-            ends = world.whole.load(Ordering::Relaxed).then(|| now + plan.lasts);
-            continue;
-        };
-        if now < ends {
-            faults.step(&mut sim, now);
-            continue;
-        }
-        match until {
-            None => {
-                faults.end(&mut sim, now);
-                world.whole.store(false, Ordering::Relaxed);
-                event("the last fault is over");
-                until = Some(now + HEALS_WITHIN);
-            }
-            Some(latest) if !world.stopped() => {
-                faults.revive(&mut sim, now);
-                if world.whole.load(Ordering::Relaxed) {
-                    event("the group is whole");
-                    world.machines.iter().for_each(|machine| machine.check_states());
-                    world.stop.store(true, Ordering::Relaxed);
-                    until = Some(now + ENDS_WITHIN);
-                } else {
-                    ensure!(
-                        now < latest,
-                        "the group is not whole {HEALS_WITHIN:?} after the last fault"
-                    );
-                }
-            }
-            Some(latest) => {
-                faults.revive(&mut sim, now);
-                ensure!(now < latest, "some operation did not end within {ENDS_WITHIN:?}");
-            }
-        }
-    }
-    Ok(faults.count())
 }
