@@ -39,7 +39,7 @@ impl<S: State> Peers<S> {
     /// Where the leader is now.
     #[must_use]
     pub fn leader(&self) -> Leader {
-        match *self.replica.leadership().borrow() {
+        match *self.replica.office().borrow() {
             Leadership::Leader { .. } => Leader::Here,
             Leadership::Follower { leader: Some(peer) } => Leader::There(peer),
             Leadership::Follower { leader: None } => Leader::Unknown,
@@ -99,7 +99,7 @@ impl<S: State> Peers<S> {
 
     /// Sends a request to `leader`. Returns `None` if it fails, or as soon as this member learns of another leader.
     pub async fn ask_leader(&self, leader: NodeId, request: Bytes) -> Option<BytesMut> {
-        let mut leadership = self.replica.leadership();
+        let mut leadership = self.replica.office();
         let deposed = leadership.wait_for(|now| match now {
             Leadership::Leader { .. } => true,
             Leadership::Follower { leader: now } => now.is_some_and(|now| now != leader),

@@ -43,7 +43,8 @@ pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
 pub use contract::features::{Feature, LOG_FORMAT};
 pub use contract::group::{
-    Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, PeerOutage, Role, Succession,
+    Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, PeerOutage, Role, Slowness,
+    Succession,
 };
 pub use contract::health::Health;
 pub use contract::lineage::{replaces, same_lineage, successor_id};

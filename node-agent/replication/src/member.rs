@@ -113,6 +113,8 @@ pub(crate) struct Member {
 pub(crate) struct LeaderState {
     pub(crate) lease: Lease,
     pub(crate) leadership: watch::Sender<Leadership>,
+    /// Like `leadership`, but independent of the lease.
+    pub(crate) office: watch::Sender<Leadership>,
     /// The Raft term in which the service's listener is open to clients.
     pub(crate) listening: watch::Sender<Option<u64>>,
     /// The last leadership transfer to this member: the old leader's term and node id.
@@ -217,6 +219,7 @@ impl Member {
             leader: LeaderState {
                 lease: Lease::new(),
                 leadership: watch::channel(Leadership::Follower { leader: None }).0,
+                office: watch::channel(Leadership::Follower { leader: None }).0,
                 listening: watch::channel(None).0,
                 handed_over: Mutex::new(None),
                 history: Mutex::default(),
@@ -374,8 +377,17 @@ impl Member {
     /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds
     /// ago.
     pub(crate) fn is_caught_up(&self) -> bool {
-        let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
+        let follows = |running: &Running| {
+            let slack = running.delays.stretch(Duration::ZERO);
+            running.freshness().is_current(tokio::time::Instant::now(), slack)
+        };
         self.leader.lease.is_valid() || self.running().is_some_and(follows)
+    }
+
+    /// See [`Replica::stretch`](crate::Replica::stretch).
+    pub(crate) fn stretch(&self, timeout: Duration) -> Duration {
+        self.running()
+            .map_or(timeout, |running| running.delays.stretch(timeout))
     }
 
     pub(crate) fn own_node(&self) -> MemberNode {

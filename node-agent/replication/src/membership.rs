@@ -6,6 +6,7 @@ pub(crate) mod handover;
 pub(crate) mod initialize;
 pub(crate) mod join;
 pub(crate) mod joint;
+pub(crate) mod newest_log;
 pub(crate) mod recovery;
 pub(crate) mod repair;
 pub(crate) mod start;

@@ -3,6 +3,8 @@
 pub(crate) mod capabilities;
 pub(crate) mod catch_up;
 pub(crate) mod clock;
+pub(crate) mod delays;
+pub(crate) mod detector;
 pub(crate) mod elections;
 pub(crate) mod freshness;
 pub(crate) mod leadership;
@@ -15,3 +17,4 @@ pub(crate) mod running;
 pub(crate) mod state_machine;
 pub(crate) mod timers;
 pub(crate) mod volatile;
+pub(crate) mod votes;

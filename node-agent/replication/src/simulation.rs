@@ -13,7 +13,7 @@ use crate::contract::options::Timing;
 use crate::membership::transfer::transfer_now;
 use crate::node::Node;
 pub use crate::platform::simulated::{Platform, unix_ms, voting_messages, with_seed};
-use crate::raft::elections::FailureDetector;
+use crate::raft::detector::FailureDetector;
 use crate::raft::leadership::Lease;
 use crate::raft::timers::{Timers, timers};
 

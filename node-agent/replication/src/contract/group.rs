@@ -159,6 +159,15 @@ pub struct PeerOutage {
     pub why: String,
 }
 
+/// A lasting delay that the group's [`Timing`](crate::Timing) does not expect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slowness {
+    /// The member's disk takes this long to store a log entry.
+    Disk(Duration),
+    /// The member takes this long to respond to the leader's heartbeats.
+    Link(Duration),
+}
+
 /// How a member became the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Succession {

@@ -13,6 +13,9 @@ pub(crate) async fn commit<T: 'static>(
     running: &Running,
     proposal: Proposal,
 ) -> Result<T, ProposeError> {
+    if running.is_isolated() {
+        return Err(ProposeError::NotLeader { leader: None });
+    }
     let reserved = running.space.reserve_command(proposal.payload().len());
     let _reserved = reserved.ok_or(ProposeError::StorageFull)?;
     match running.raft.client_write(proposal).await {

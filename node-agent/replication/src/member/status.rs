@@ -2,23 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
-use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
 
 use crate::contract::group::{MemberInfo, NodeId, NodeStatus, Role, Succession};
 use crate::edge::identity::{as_cache, is_cache};
 use crate::member::Member;
-use crate::raft::timers::timers;
 use crate::storage::space::no_space_to_join;
 use crate::storage::types::{LogId, TypeConfig};
 use crate::transport::peers::Peers;
 use crate::transport::tls::Certificates;
-
-/// The status reports no leader after this many maximum election timeouts without contact. A group with a quorum has
-/// elected a new one by then. Raft itself reports the old leader until there is a new one.
-const ELECTIONS_WITHOUT_LEADER: u32 = 5;
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
 
@@ -36,12 +30,11 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let metrics = running.raft.metrics();
     let metrics = metrics.borrow_watched();
     let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-    let patience =
-        ELECTIONS_WITHOUT_LEADER * Duration::from_millis(timers(member.options.timing).election_max);
+    // Raft itself names the old leader until there is a new one.
+    let patience = running.delays.contact_timeout();
     let leader = metrics.current_leader.filter(|leader| {
         let silence = if *leader == metrics.id {
-            // If no quorum has responded to this leader yet, count from the previous leader's last RPC.
-            since_quorum_contact(&metrics).unwrap_or_else(|| running.since_leader_contact())
+            running.delays.unheard_for(&metrics)
         } else {
             running.since_leader_contact()
         };
@@ -126,16 +119,6 @@ const fn role(state: ServerState) -> Role {
 fn succession(member: &Member, metrics: &Metrics) -> Option<Succession> {
     let succession = member.leader_history().of(metrics.current_term);
     succession.filter(|_| metrics.state == ServerState::Leader)
-}
-
-/// Time since a quorum last responded to this leader; `None` before the first response. Zero for the only voter.
-fn since_quorum_contact(metrics: &Metrics) -> Option<Duration> {
-    let membership = metrics.membership_config.membership();
-    if membership.voter_ids().eq([metrics.id]) {
-        return Some(Duration::ZERO);
-    }
-    let acked = metrics.last_quorum_acked.as_ref();
-    acked.map(|acked| acked.elapsed())
 }
 
 fn members(metrics: &Metrics, peers: &Peers) -> Vec<MemberInfo> {

@@ -1,4 +1,5 @@
-//! Automatic leadership transfer: a leader hands over as soon as a voter with a better [`Rank`] is up to date.
+//! Automatic leadership transfer: a leader hands over as soon as a voter with a better [`Rank`] is up to date, and
+//! when it cannot commit although the other voters could.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use crate::contract::group::NodeId;
 use crate::member::Member;
 use crate::membership::transfer::{candidates, transfer};
 use crate::raft::running::Running;
+use crate::storage::progress::Stall;
+use crate::storage::types::is_quorum;
 
 /// How often a leader compares its rank with those of the other voters.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -23,6 +26,8 @@ const SERVING_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const PREEMPT_DELAY: Duration = Duration::from_secs(10);
 /// How long a leader may be unable to open a port. The former leader may still hold it, if both run on one machine.
 const DOWN_GRACE: Duration = Duration::from_secs(1);
+/// How long a leader may commit nothing while entries wait. Followers whose disks are the cause report that sooner.
+const STUCK_MAX: Duration = Duration::from_secs(6);
 /// How long a member counts as unable to lead after it has failed as the leader. Each further failure doubles the time.
 const HOLD_DOWN_MIN: Duration = Duration::from_secs(30);
 /// The longest hold-down. A member that has not failed for this long starts with [`HOLD_DOWN_MIN`] again.
@@ -32,7 +37,7 @@ const HEALTH_PART: &str = "leadership";
 
 /// Transfers leadership whenever this member leads and a better voter exists. Returns when Raft shuts down.
 pub(crate) async fn follow(member: Arc<Member>, running: Running) {
-    let mut role = running.raft.server_metrics();
+    let (mut role, mut commits) = (running.raft.server_metrics(), Stall::default());
     let (mut timer, mut hold_down) = (HandoverTimer::default(), HoldDown::default());
     loop {
         if hold_down
@@ -44,19 +49,31 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             member.health.well(HEALTH_PART);
         }
         if role.borrow_and_update().state != ServerState::Leader {
-            timer = HandoverTimer::default();
+            (timer, commits) = Default::default();
             let next = hold_down.until.unwrap_or_else(|| Instant::now() + HOLD_DOWN_MAX);
             if let Ok(Err(_)) = timeout_at(next, role.changed()).await {
                 return;
             }
             continue;
         }
-        let own = member.eligibility.rank();
-        let down = member
+        let mut own = member.eligibility.rank();
+        let mut down = member
             .health
             .why_down()
             .filter(|_| !member.health.is_ineligible());
-        let ranked = candidates(&running.raft.metrics().borrow_watched(), &running.capabilities);
+        let ranked = candidates(&running.raft.metrics().borrow_watched(), &running);
+        let interval = if own.is_able() {
+            SERVING_CHECK_INTERVAL
+        } else {
+            CHECK_INTERVAL
+        };
+        let (committed, could_commit) = commit_state(&running, &ranked);
+        if commits.sample(interval, committed, could_commit) >= member.stretch(STUCK_MAX) {
+            own = own.min(Rank::Unable);
+            down = Some(
+                "its log entries did not reach the other members: check its network and its MTU".to_owned(),
+            );
+        }
         let best = ranked.first().and_then(|(id, rank)| Some((*id, (*rank)?)));
         if let Some(to) = timer.due(own, down.is_some(), best, Instant::now()) {
             if let Some(why) = down {
@@ -71,13 +88,22 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             }
             timer = HandoverTimer::default();
         }
-        sleep(if own.is_able() {
-            SERVING_CHECK_INTERVAL
-        } else {
-            CHECK_INTERVAL
-        })
-        .await;
+        sleep(interval).await;
     }
+}
+
+/// The commit index, and whether entries wait although the other voters are a sound quorum by themselves.
+fn commit_state(running: &Running, ranked: &[(NodeId, Option<Rank>)]) -> (u64, bool) {
+    let metrics = running.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let committed = metrics.local_committed.map(|id| id.index);
+    let is_sound = |voter: &NodeId| {
+        ranked
+            .iter()
+            .any(|(id, rank)| id == voter && rank.is_some_and(|rank| rank != Rank::Unable))
+    };
+    let waits = metrics.last_log_index > committed && is_quorum(&metrics.membership_config, is_sound);
+    (committed.unwrap_or(0), waits)
 }
 
 /// Decides when a leader hands over.

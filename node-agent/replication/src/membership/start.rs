@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::error::Fatal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::info;
@@ -22,8 +20,11 @@ use crate::member::disk_checks::Checked;
 use crate::member::scrub::{keep_recording, keep_scrubbing};
 use crate::membership::handover;
 use crate::membership::joint::finish_changes;
+use crate::membership::newest_log;
 use crate::raft::capabilities::Capabilities;
-use crate::raft::elections::{self, FailureDetector};
+use crate::raft::delays::Delays;
+use crate::raft::detector::FailureDetector;
+use crate::raft::elections;
 use crate::raft::leadership;
 use crate::raft::log_floor::LogFloor;
 use crate::raft::network::Network;
@@ -31,7 +32,7 @@ use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
 use crate::raft::running::Running;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::timers::{Timers, config, timers};
+use crate::raft::timers::{config, timers};
 use crate::storage::compaction::Compaction;
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::log_store::LogStore;
@@ -77,14 +78,16 @@ async fn start(
     let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers, eligibility));
     let (node_id, observer) = (identity.node_id, member.hooks.observer.clone());
     let first_kept = FirstKept::default();
-    let network = Network::new(
-        peers.clone(),
-        capabilities.clone(),
-        node_id,
-        first_kept.clone(),
-        observer.clone(),
-        wal.clone(),
-    );
+    let delays = Arc::new(Delays::new(timers, member.faults.progress.clone()));
+    let network = Network {
+        peers: peers.clone(),
+        capabilities: capabilities.clone(),
+        delays: delays.clone(),
+        from: node_id,
+        first_kept: first_kept.clone(),
+        observer: observer.clone(),
+        wal: wal.clone(),
+    };
     wal.observe_syncs(Box::new(move |took| observer.record(Observation::Synced(took))));
     let mut log_store = LogStore::new(wal.clone());
     log_store.progress = member.faults.progress.clone();
@@ -94,7 +97,6 @@ async fn start(
     let (observer, repairs) = (member.hooks.observer.clone(), member.faults.repairs.clone());
     let state_machine = StateMachine::new(member.applied.clone(), snapshots.clone(), observer, repairs);
     let config = Arc::new(config(member.options.timing, &identity.group_id)?);
-    let promise = Promise::of_former_run();
     let failed = |error: &dyn std::fmt::Display| StartError(format!("Raft did not start: {error}"));
 
     let start = Raft::new(node_id, config, network, log_store, state_machine);
@@ -106,7 +108,7 @@ async fn start(
         .map_err(|error| member.unreadable(&error))?;
     snapshots.assume_intact(None);
     member.note_service();
-    let promise = promise.to_others(&raft).await.map_err(|error| failed(&error))?;
+    let promise = former_promise(member, node_id, &raft).await;
     refuse_copy(member, identity, &raft).await?;
     let running = Running {
         identity,
@@ -125,18 +127,20 @@ async fn start(
         heard_leader: Arc::new(Mutex::new(Instant::now())),
         detector: FailureDetector::new(&timers),
         promise,
+        lease: member.leader.lease.clone(),
+        delays,
         space,
     };
-    spawn_elections(member, &running, timers);
-    if stored.is_bootstrapping {
-        write_first_entry(member, &running).await?;
-    }
-    info!(node = identity.node_id, group = %identity.group_id, "joined");
-    publish(member, running)
+    publish(member, running, stored).await
 }
 
 /// Makes the member use a Raft that has started.
-fn publish(member: &Arc<Member>, running: Running) -> Result<(), StartError> {
+async fn publish(member: &Arc<Member>, running: Running, stored: StoredIdentity) -> Result<(), StartError> {
+    spawn_elections(member, &running);
+    if stored.is_bootstrapping {
+        write_first_entry(member, &running).await?;
+    }
+    info!(node = stored.identity.node_id, group = %stored.identity.group_id, "joined");
     announce(member, &running);
     member.trust_disk();
     member
@@ -178,55 +182,29 @@ async fn refuse_copy(
     Ok(())
 }
 
-fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
-    let (raft, detector) = (running.raft.clone(), running.detector.clone());
-    let (peers, is_confirmed) = (running.peers.clone(), running.is_log_confirmed.subscribe());
-    keep(
-        member,
-        running
-            .floor
-            .clone()
-            .follow(raft.clone(), peers, is_confirmed)
-            .map(Ok),
-    );
-    let campaign = elections::campaign(
-        raft.clone(),
-        (running.promise, running.floor.clone()),
-        detector.clone(),
-        timers,
-        member.eligibility.clone(),
-    );
-    keep(member, campaign);
-    let (peers, floor, promise) = (running.peers.clone(), running.floor.clone(), running.promise);
-    let early = elections::replace_dead_leader(
-        raft.clone(),
-        peers,
-        detector.clone(),
-        floor,
-        timers,
-        member.eligibility.clone(),
-    );
-    keep(member, async move {
-        promise.is_over().await;
-        early.await
-    });
-    keep(
-        member,
-        elections::lead(
-            raft,
-            detector,
-            timers,
-            running.capabilities.clone(),
-            member.applied.rests_when_idle(),
-        ),
-    );
+async fn former_promise(member: &Member, me: NodeId, raft: &Raft<TypeConfig, StateMachine>) -> Promise {
+    let has_others =
+        raft.with_raft_state(move |state| state.membership_state.effective().voter_ids().any(|id| id != me));
+    Promise::of_former_run(&member.data, has_others.await.unwrap_or(true))
 }
 
-/// Spawns a task on Raft's runtime that runs until the member stops. Its error is ignored, because Raft's metrics
-/// report fatal errors.
-fn keep(member: &Member, part: impl Future<Output = Result<(), Fatal<TypeConfig>>> + Send + 'static) {
-    let part = member.stop.clone().run_until_cancelled_owned(part);
-    member.tasks.spawn_on(part, &member.runtime);
+/// The tasks' errors are ignored, because Raft's metrics report fatal errors.
+fn spawn_elections(member: &Arc<Member>, running: &Running) {
+    spawn(member, running, |_, running| {
+        running
+            .floor
+            .follow(running.raft, running.peers, running.is_log_confirmed.subscribe())
+    });
+    spawn(member, running, |member, running| {
+        running.promise.store_limits(member.data.clone())
+    });
+    spawn(member, running, |_, running| elections::campaign(running));
+    spawn(member, running, |_, running| {
+        elections::replace_dead_leader(running)
+    });
+    spawn(member, running, |member, running| {
+        elections::lead(running, member.applied.rests_when_idle())
+    });
 }
 
 /// Writes the first entry of a new group, of which this member is the only voter.
@@ -256,14 +234,17 @@ async fn write_first_entry(member: &Member, running: &Running) -> Result<(), Sta
 }
 
 fn spawn_watchers(member: &Arc<Member>, running: &Running) {
-    let follow = leadership::follow(
-        running.raft.metrics(),
-        running.capabilities.clone(),
-        member.leader.lease.clone(),
-        member.leader.leadership.clone(),
-        member.stop.clone(),
-    );
-    member.tasks.spawn_on(follow, &member.runtime);
+    spawn(member, running, |member, running| {
+        let views = [member.leader.office.clone(), member.leader.leadership.clone()];
+        leadership::follow(
+            running.raft.metrics(),
+            running.capabilities,
+            running.delays,
+            running.lease,
+            views,
+        )
+    });
+    spawn(member, running, newest_log::follow);
     spawn(member, running, watch_for_original);
     spawn(member, running, handover::follow);
     spawn(member, running, finish_changes);
@@ -307,6 +288,7 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
                 let nodes = metrics.membership_config.membership().nodes();
                 let members: BTreeSet<NodeId> = nodes.map(|(id, _)| *id).collect();
                 running.peers.retain(|id| members.contains(&id));
+                running.delays.retain(|id| members.contains(&id));
                 running.capabilities.retain(|id| members.contains(&id));
             }
             if let Some(leader) = metrics.current_leader.filter(|leader| *leader != metrics.id) {

@@ -4,6 +4,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::LinearizerOption;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::timeout;
 
@@ -48,6 +50,14 @@ pub(crate) async fn committed<T>(
     member: &Member,
     change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
 ) -> Step<T> {
+    // A change takes effect when it is appended, so a leader without a quorum must not append one.
+    let running = running(member)?;
+    let confirm =
+        LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(running.delays.contact_timeout());
+    let confirmed = timeout(STEP_TIMEOUT, running.raft.get_read_linearizer(confirm)).await;
+    if let Err(_) | Ok(Err(RaftError::APIError(_))) = confirmed {
+        return Err(not_leader(&running.raft.metrics().borrow_watched()));
+    }
     match timeout(STEP_TIMEOUT, change).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {

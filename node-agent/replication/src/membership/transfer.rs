@@ -11,12 +11,11 @@ use tracing::{info, warn};
 
 use crate::contract::eligibility::Rank;
 use crate::contract::errors::MembershipError;
-use crate::contract::group::{Leadership, NodeId};
+use crate::contract::group::NodeId;
 use crate::member::Member;
 use crate::membership::step::{Metrics, STEP_TIMEOUT, Step, not_leader, running, take};
-use crate::raft::capabilities::Capabilities;
 use crate::raft::running::Running;
-use crate::storage::codec;
+use crate::raft::votes::hand_over;
 use crate::storage::types::TypeConfig;
 
 /// How long the leader waits for one voter to take over leadership before it tries the next voter.
@@ -26,7 +25,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(300);
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a transfer checks whether a quorum still responds.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum lag, in log entries, of a voter that can catch up within [`TRANSFER_TIMEOUT`].
+/// Maximum lag, in committed entries, of a voter that can catch up within [`TRANSFER_TIMEOUT`].
 const LAG_ENTRIES_MAX: u64 = 256;
 
 type MetricsReceiver = openraft::alias::WatchReceiverOf<TypeConfig, Metrics>;
@@ -48,7 +47,7 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
         if metrics.state != ServerState::Leader {
             return Err(not_leader(&metrics));
         }
-        let ranked = candidates(&metrics, &running.capabilities);
+        let ranked = candidates(&metrics, running);
         let all: Vec<_> = ranked.into_iter().map(|(id, _)| id).collect();
         match to {
             Some(to) if to == me => return Ok(()),
@@ -67,18 +66,21 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
         ));
     }
     member.notify_of_transfer().await;
-    let mut term = 0;
+    let term = running.vote().leader_id.term;
     for candidate in candidates {
         info!(to = candidate, "transferring leadership");
-        term = trigger_transfer(member, running, candidate).await?;
-        if is_over_within(TRANSFER_TIMEOUT, running, &mut metrics, term).await? {
-            return Ok(());
+        hand_over(running, term, candidate)
+            .await
+            .map_err(|_| MembershipError::Stopping)?;
+        if is_over_within(member.stretch(TRANSFER_TIMEOUT), running, &mut metrics, term).await? {
+            break;
         }
         warn!(to = candidate, "the leadership transfer timed out");
     }
-    // openraft cannot cancel a transfer. But this member has stopped sending heartbeats, so the others will hold an
-    // election.
-    if is_over_within(STEP_TIMEOUT, running, &mut metrics, term).await? {
+    // A transfer cannot be cancelled. After a failed one this member steps down, and takes part in the election.
+    if is_over_within(STEP_TIMEOUT, running, &mut metrics, term).await?
+        && metrics.borrow_watched().current_leader != Some(me)
+    {
         return Ok(());
     }
     Err(MembershipError::Timeout(
@@ -88,51 +90,21 @@ pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()
 
 /// The other voters, best first: by rank, and then the most up to date. A voter that does not respond or lags far behind
 /// has no rank, and comes last.
-pub(crate) fn candidates(metrics: &Metrics, capabilities: &Capabilities) -> Vec<(NodeId, Option<Rank>)> {
+pub(crate) fn candidates(metrics: &Metrics, running: &Running) -> Vec<(NodeId, Option<Rank>)> {
     let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
-    let last = metrics.last_log_index.unwrap_or(0);
+    let last = metrics.local_committed.map_or(0, |id| id.index);
     let replication = metrics.replication.iter().flatten();
     let others = replication.filter(|(id, _)| **id != metrics.id && voters.contains(id));
     let ranked = others.map(|(id, matched)| {
         let matched = matched.as_ref().map(|matched| matched.index);
         let is_close = matched.is_some_and(|matched| last.saturating_sub(matched) <= LAG_ENTRIES_MAX);
-        (capabilities.rank_of(*id).filter(|_| is_close), matched, *id)
+        let rank = running
+            .capabilities
+            .rank_of(*id, running.delays.pace(*id).promise);
+        (rank.filter(|_| is_close), matched, *id)
     });
     let ranked: BTreeSet<_> = ranked.collect();
     ranked.into_iter().rev().map(|(rank, _, id)| (id, rank)).collect()
-}
-
-/// Stops serving clients and triggers the transfer to `to`. Returns the term in which this member was the leader.
-async fn trigger_transfer(member: &Member, running: &Running, to: NodeId) -> Step<u64> {
-    // Stop serving first, so that two leaders never serve clients at the same time. Raft may be in a later term than
-    // its metrics show, so revoke the lease for all terms until the transferred term is known.
-    member.leader.lease.revoke(u64::MAX);
-    member
-        .leader
-        .leadership
-        .send_replace(Leadership::Follower { leader: None });
-    let stopping = |_| MembershipError::Stopping;
-    running
-        .raft
-        .trigger()
-        .transfer_leader(to)
-        .await
-        .map_err(stopping)?;
-    let me = running.identity.node_id;
-    let led = running.raft.with_raft_state(move |state| {
-        let vote = codec::stored_vote(state.vote_ref());
-        let leads = vote.committed && vote.node == me;
-        // Find the last term whose lease stays revoked. If this member does not lead its current term, it may still win
-        // that term, so only earlier terms are revoked.
-        if leads {
-            vote.term
-        } else {
-            vote.term.saturating_sub(1)
-        }
-    });
-    let term = led.await.map_err(stopping)?;
-    member.leader.lease.revoke(term);
-    Ok(term)
 }
 
 /// Waits up to `time` for a new leader after a leadership transfer, and returns whether there is one ([`is_over`]).
@@ -159,7 +131,7 @@ async fn is_alone(running: &Running) {
         let now = Instant::now();
         if reaches_quorum(running) {
             since = None;
-        } else if now.duration_since(*since.get_or_insert(now)) >= NO_QUORUM_TIMEOUT {
+        } else if now.duration_since(*since.get_or_insert(now)) >= running.delays.stretch(NO_QUORUM_TIMEOUT) {
             return;
         }
         sleep(QUORUM_CHECK_INTERVAL).await;

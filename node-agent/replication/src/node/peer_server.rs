@@ -1,11 +1,11 @@
 //! The `Peer` gRPC service: checks that an RPC is addressed to this member, and passes it to Raft or to the service.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::blocking;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,10 +20,12 @@ use crate::member::requests::{ReplyStreamOf, answer};
 use crate::member::state_check;
 use crate::membership::bootstrap::note_foreign_call;
 use crate::membership::changes::promote;
-use crate::raft::elections::{StreamGuard, caught_up};
+use crate::raft::delays::Pace;
+use crate::raft::detector::StreamGuard;
 use crate::raft::running::Running;
+use crate::raft::votes::{self, Round};
 use crate::storage::snapshot::{IncomingSnapshot, Snapshot, SnapshotFile};
-use crate::storage::types::Vote;
+use crate::storage::types::millis;
 use crate::transport::address_book::AddressSource;
 use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::{self, Appended, peer_server};
@@ -101,10 +103,11 @@ impl PeerServer {
         &self,
         running: &Running,
         request: proto::AppendRequest,
-    ) -> Result<proto::AppendReply, Status> {
-        running.hear_leader();
+        pace: Pace,
+    ) -> Result<proto::HeartbeatReply, Status> {
         running.detector.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request)?;
+        let promise = running.hear_leader(request.vote, pace.promise).await;
         running.hear_committed(&request);
         let _reserved = running
             .space
@@ -112,7 +115,10 @@ impl PeerServer {
             .ok_or_else(disk_full)?;
         let (acknowledged, leader) = (request.prev_log_id, request.vote.leader_id.node_id);
         let appended: Appended = match running.raft.append_entries(request).await.map_err(stopped)? {
-            Ok(_) => Ok(None),
+            Ok(_) => {
+                running.delays.follow(pace);
+                Ok(None)
+            }
             Err(higher @ AppendError::HigherVote(_)) => Err(higher),
             // A heartbeat names the last entry that this member has acknowledged to this leader. If the log lacks that
             // entry, the disk was rolled back.
@@ -128,7 +134,21 @@ impl PeerServer {
         if appended.is_ok() && running.confirm_log() {
             self.member.changed.send_replace(());
         }
-        Ok(appended.into())
+        Ok(proto::HeartbeatReply {
+            reply: Some(appended.into()),
+            rank: running.capabilities.eligibility.rank().to_string(),
+            promise_ms: millis(promise),
+            flush_ms: millis(running.delays.flush()),
+        })
+    }
+
+    async fn vote_in(&self, round: Round, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
+        let (running, _) = self.accept(&request)?;
+        let request = request.into_inner().for_voter(running.vote())?;
+        let response = votes::respond(running, request, round).await.map_err(stopped)?;
+        #[cfg(simulation)]
+        crate::platform::simulated::count_voting();
+        Ok(Response::new(response.into()))
     }
 
     fn own_report(&self) -> Result<proto::Message, Status> {
@@ -146,10 +166,6 @@ impl PeerServer {
 /// The error for a full disk. The leader retries until there is space.
 fn disk_full() -> Status {
     Status::resource_exhausted("the disk of this member is full")
-}
-
-fn own_vote(running: &Running) -> Vote {
-    running.raft.server_metrics().borrow_watched().vote
 }
 
 fn with_capabilities<T>(running: &Running, reply: T) -> Response<T> {
@@ -177,10 +193,10 @@ impl peer_server::Peer for PeerServer {
     async fn append(&self, request: Request<proto::AppendRequest>) -> Reply<proto::AppendReply> {
         let (running, leader) = self.accept(&request)?;
         running.capabilities.read_heartbeat(leader, request.metadata());
-        Ok(with_capabilities(
-            running,
-            self.heartbeat(running, request.into_inner()).await?,
-        ))
+        let response = self
+            .heartbeat(running, request.into_inner(), Pace::default())
+            .await?;
+        Ok(with_capabilities(running, response.reply.unwrap_or_default()))
     }
 
     type HeartbeatsStream = ReplyStreamOf<proto::HeartbeatReply>;
@@ -197,14 +213,14 @@ impl peer_server::Peer for PeerServer {
             let (server, running) = (server.clone(), shared.clone());
             async move {
                 running.capabilities.read_formats(leader, &heartbeat.formats);
-                Ok(proto::HeartbeatReply {
-                    reply: Some(
-                        server
-                            .heartbeat(&running, heartbeat.append.unwrap_or_default())
-                            .await?,
-                    ),
-                    rank: running.capabilities.eligibility.rank().to_string(),
-                })
+                let [promise, slack] = [heartbeat.promise_ms, heartbeat.slack_ms].map(Duration::from_millis);
+                server
+                    .heartbeat(
+                        &running,
+                        heartbeat.append.unwrap_or_default(),
+                        Pace { promise, slack },
+                    )
+                    .await
             }
         });
         Ok(with_capabilities(running, Box::pin(replies)))
@@ -229,7 +245,7 @@ impl peer_server::Peer for PeerServer {
             let (checked, reserve) = (checked.clone(), reserve.clone());
             async move {
                 let request = AppendEntriesRequest::try_from(requests.next().await?.ok()?).ok()?;
-                checked.hear_leader();
+                checked.hear_leader(request.vote, Duration::ZERO).await;
                 reserve
                     .send(checked.space.reserve_entries(&request.entries)?)
                     .ok()?;
@@ -257,32 +273,11 @@ impl peer_server::Peer for PeerServer {
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
-        let (running, _) = self.accept(&request)?;
-        let own = own_vote(running);
-        let mut request = request.into_inner().for_voter(own)?;
-        // A voter normally refuses to vote while its leader's lease may be valid. In a leadership transfer it may vote,
-        // if that leader itself has requested the election.
-        if request.leadership_transfer_from != Some(own) {
-            running.promise.is_over().await;
-            caught_up().await;
-            running.floor.enforce(&mut request);
-        }
-        let response = running.raft.vote(request).await.map_err(stopped)?;
-        #[cfg(simulation)]
-        crate::platform::simulated::count_voting();
-        Ok(Response::new(response.into()))
+        self.vote_in(Round::Vote, request).await
     }
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
-        let (running, _) = self.accept(&request)?;
-        let mut request = request.into_inner().for_voter(own_vote(running))?;
-        running.promise.is_over().await;
-        caught_up().await;
-        running.floor.enforce(&mut request);
-        let response = running.raft.pre_vote(request).await.map_err(stopped)?;
-        #[cfg(simulation)]
-        crate::platform::simulated::count_voting();
-        Ok(Response::new(response.into()))
+        self.vote_in(Round::PreVote, request).await
     }
 
     async fn snapshot(&self, request: Request<Streaming<proto::SnapshotPart>>) -> Reply<proto::VoteValue> {
@@ -327,6 +322,7 @@ impl peer_server::Peer for PeerServer {
             meta: snapshot.meta.clone(),
             snapshot,
         };
+        running.hear_leader(vote.into(), Duration::ZERO).await;
         let response = running
             .raft
             .install_full_snapshot(vote.into(), snapshot)
@@ -341,6 +337,7 @@ impl peer_server::Peer for PeerServer {
         let from = request
             .from
             .ok_or_else(|| Status::invalid_argument("the leadership transfer request has no vote field"))?;
+        running.promise.lock().await.release(from.into());
         // All voters are notified of a transfer, but only one of them is its target.
         if request.to == running.identity.node_id {
             self.member.note_handed_over(from.term, sender);

@@ -149,12 +149,11 @@ impl<S: State> Replica<S> {
         let running = self
             .member
             .running()
+            .filter(|running| !running.is_isolated())
             .ok_or(ReadError::NotLeader { leader: None })?;
-        let option = LinearizerOption::new(Some(age_max), true);
-        let option = match wait {
-            Some(wait) => option.with_wait_timeout(wait),
-            None => option,
-        };
+        let lease = running.delays.timers.promise();
+        let option = LinearizerOption::new(Some(age_max.min(lease)), true)
+            .with_wait_timeout(wait.unwrap_or_else(|| self.stretch(lease)));
         match running.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
@@ -190,7 +189,7 @@ impl<S: State> Replica<S> {
     pub async fn caught_up(&self) {
         let catch_up = &self.member.catch_up;
         let caught_up = async { self.applied_to(catch_up.index().await).await };
-        let mut leadership = self.leadership();
+        let mut leadership = self.office();
         tokio::select! {
             biased;
             () = caught_up => {}
@@ -266,7 +265,7 @@ impl<S: State> Replica<S> {
     /// Whether this member leads, and an entry has waited for 2 s in which none was committed.
     #[must_use]
     pub fn are_commits_slow(&self) -> bool {
-        self.member.faults.progress.commits.samples() >= crate::storage::progress::SLOW_SAMPLES
+        self.member.faults.progress.commits.lasts() >= self.stretch(crate::storage::progress::SLOW_AFTER)
     }
 
     /// The proof that this member may serve a client now. Read the service's settings after this call.
@@ -329,6 +328,28 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.member.leader.leadership.subscribe()
+    }
+
+    /// Like [`Replica::leadership`], but a leader needs no lease, only contact with a quorum. That suffices to propose and
+    /// to read linearizably, because a quorum confirms both. Two members may briefly hold office, in different terms.
+    #[must_use]
+    pub fn office(&self) -> watch::Receiver<Leadership> {
+        self.member.leader.office.subscribe()
+    }
+
+    /// Extends a timeout that suits a quiet LAN by the group's measured delays: about four round trips and four flushes,
+    /// and 20 s at most. Use it for every wait for another member or for a commit.
+    #[must_use]
+    pub fn stretch(&self, timeout: Duration) -> Duration {
+        self.member.stretch(timeout)
+    }
+
+    /// On the leader, the round trip to its nearest follower; zero elsewhere.
+    #[must_use]
+    pub fn round_trip(&self) -> Duration {
+        self.member
+            .running()
+            .map_or(Duration::ZERO, |running| running.delays.round_trip())
     }
 
     /// The newest format version of log entries and snapshots that every voter and learner is known to read. It is at

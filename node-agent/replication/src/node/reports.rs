@@ -20,7 +20,7 @@ pub enum ReportError {
     /// The member responds, but runs an older version that has no reports.
     #[error("the member runs an older version")]
     Unsupported,
-    /// The member did not respond within a second, or refused, for this reason.
+    /// The member did not respond in time, or refused, for this reason.
     #[error("{0}")]
     Unreachable(String),
 }
@@ -47,11 +47,12 @@ impl Node {
             let running = self.member.running();
             let found = running.and_then(|running| Some((running, running.node(peer)?)));
             let (running, node) = found.ok_or_else(|| unreachable(format!("node {peer} is not a member")))?;
-            match timeout(REPORT_TIMEOUT, running.peers.report(peer, &node.peer_address)).await {
+            let limit = self.stretch(REPORT_TIMEOUT);
+            match timeout(limit, running.peers.report(peer, &node.peer_address)).await {
                 Ok(Ok(report)) => Ok(report),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReportError::Unsupported),
                 Ok(Err(status)) => Err(unreachable(reason(&status))),
-                Err(_) => Err(unreachable("no response within 1 s".to_owned())),
+                Err(_) => Err(unreachable(format!("no response within {} s", limit.as_secs()))),
             }
         })
     }

@@ -77,7 +77,7 @@ impl VolatileTable {
                 return BTreeMap::new();
             };
             if shared.copy().term < term {
-                let rows = timeout(QUORUM_TIMEOUT, read_quorum(shared, running))
+                let rows = timeout(self.0.stretch(QUORUM_TIMEOUT), read_quorum(shared, running))
                     .await
                     .ok()
                     .flatten()
@@ -130,7 +130,7 @@ impl VolatileTable {
 
     async fn is_stored(&self, version: Version) -> bool {
         let mut stored = self.0.volatile.stored.subscribe();
-        matches!(timeout(QUORUM_TIMEOUT, stored.wait_for(|stored| *stored >= version)).await, Ok(Ok(stored)) if stored.0 == version.0)
+        matches!(timeout(self.0.stretch(QUORUM_TIMEOUT), stored.wait_for(|stored| *stored >= version)).await, Ok(Ok(stored)) if stored.0 == version.0)
     }
 }
 

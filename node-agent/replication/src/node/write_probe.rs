@@ -10,15 +10,16 @@ use tokio::time::{sleep, timeout};
 use super::Node;
 use crate::contract::config::{ConfigError, ConfigVersion};
 use crate::contract::features::Feature;
+use crate::contract::group::{NodeId, Slowness};
 use crate::member::commit::commit;
 use crate::storage::codec;
-use crate::storage::progress::{SLOW_SAMPLES, Stall};
+use crate::storage::progress::{SLOW_AFTER, Stall};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Samples after which a write has stalled: 4 s. A busy disk can take a second or two for one flush.
-const STALLED_SAMPLES: u32 = 8;
-/// Samples after which an idle leader writes a probe: a minute.
-const IDLE_SAMPLES: u32 = 120;
+/// How long a write may wait before it has stalled. A busy disk can take a second or two for one flush.
+const STALLED_AFTER: Duration = Duration::from_secs(4);
+/// How long an idle leader waits before it writes a probe.
+const IDLE_MAX: Duration = Duration::from_mins(1);
 
 const HEALTH_PART: &str = "stalled disk";
 
@@ -31,26 +32,35 @@ impl Node {
             loop {
                 sleep(SAMPLE_INTERVAL).await;
                 let (status, stored) = (self.status(), progress.stored.load(Relaxed));
-                match progress
-                    .disk
-                    .sample(stored, progress.appended.load(Relaxed) > stored)
-                {
-                    STALLED_SAMPLES.. => self.health().ineligible(
+                let waited =
+                    progress
+                        .disk
+                        .sample(SAMPLE_INTERVAL, stored, progress.appended.load(Relaxed) > stored);
+                if waited >= STALLED_AFTER + 2 * progress.flush_time() {
+                    self.health().ineligible(
                         HEALTH_PART,
                         "its disk has stalled: a write has waited for over 4 s",
-                    ),
-                    _ => self.health().well(HEALTH_PART),
+                    );
+                } else {
+                    self.health().well(HEALTH_PART);
                 }
                 let (applied, waits) = (status.applied_index, status.last_log_index > status.applied_index);
-                progress.commits.sample(applied, status.serving && waits);
+                progress
+                    .commits
+                    .sample(SAMPLE_INTERVAL, applied, status.serving && waits);
                 let is_idle = status.serving && !waits;
-                let is_expected = progress.is_commit_expected.load(Relaxed);
+                // Only a write shows that a slow disk has recovered.
+                let has_slow_disk = self
+                    .slow_parts()
+                    .iter()
+                    .any(|(_, part)| matches!(part, Slowness::Disk(_)));
+                let is_expected = has_slow_disk || progress.is_commit_expected.load(Relaxed);
                 let (idle, expected) = (
-                    idle.sample(applied, is_idle),
-                    expected.sample(applied, is_idle && is_expected),
+                    idle.sample(SAMPLE_INTERVAL, applied, is_idle),
+                    expected.sample(SAMPLE_INTERVAL, applied, is_idle && is_expected),
                 );
                 if let Some(running) = self.member.running()
-                    && (idle >= IDLE_SAMPLES || expected >= SLOW_SAMPLES)
+                    && (idle >= IDLE_MAX || expected >= SLOW_AFTER)
                     && self.supports(Feature::GroupConfig)
                 {
                     let probe = codec::config_proposal(codec::PROBE_FOLLOWS, &ConfigVersion::default());
@@ -66,9 +76,24 @@ impl Node {
         })
     }
 
-    /// Whether this member leads, and an entry has waited for 4 s in which none was committed and applied.
+    /// The members whose disks or links are slow. A follower knows only of its own disk.
+    #[must_use]
+    pub fn slow_parts(&self) -> Vec<(NodeId, Slowness)> {
+        let running = self.member.running();
+        running.map_or_else(Vec::new, |running| {
+            running.delays.slow_parts(running.identity.node_id)
+        })
+    }
+
+    /// See [`Replica::stretch`](crate::Replica::stretch).
+    #[must_use]
+    pub fn stretch(&self, timeout: Duration) -> Duration {
+        self.member.stretch(timeout)
+    }
+
+    /// Whether this member leads, and an entry has waited for 4 s (longer in a slow group) in which none was committed and applied.
     #[must_use]
     pub fn are_writes_stalled(&self) -> bool {
-        self.member.faults.progress.commits.samples() >= STALLED_SAMPLES
+        self.member.faults.progress.commits.lasts() >= self.member.stretch(STALLED_AFTER)
     }
 }

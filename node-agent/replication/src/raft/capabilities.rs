@@ -150,10 +150,10 @@ impl Capabilities {
             .min(stated.unwrap_or_else(Timers::shortest_promise))
     }
 
-    /// The rank of a follower; `None` if it has not responded within one promise, and so may be down.
-    pub(crate) fn rank_of(&self, follower: NodeId) -> Option<Rank> {
+    /// The rank of a follower; `None` if it has not responded `within` that time, and so may be down.
+    pub(crate) fn rank_of(&self, follower: NodeId, within: Duration) -> Option<Rank> {
         let (rank, at) = *self.peers().ranks.get(&follower)?;
-        (at.elapsed() <= self.own_promise).then_some(rank)
+        (at.elapsed() <= within).then_some(rank)
     }
 
     /// Forgets the members that have left.

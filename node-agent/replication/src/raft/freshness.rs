@@ -37,9 +37,9 @@ impl Freshness {
         self.complete_at.is_some()
     }
 
-    pub(crate) fn is_current(&self, now: Instant) -> bool {
+    pub(crate) fn is_current(&self, now: Instant, slack: Duration) -> bool {
         self.complete_at
-            .is_some_and(|at| now.duration_since(at) < LAG_MAX)
+            .is_some_and(|at| now.duration_since(at) < LAG_MAX + slack)
     }
 }
 
@@ -62,7 +62,11 @@ mod tests {
         ] {
             let now = start + Duration::from_secs(second);
             freshness.hear(committed, applied, now);
-            assert_eq!(freshness.is_current(now), is_current, "at {second} s");
+            assert_eq!(
+                freshness.is_current(now, Duration::ZERO),
+                is_current,
+                "at {second} s"
+            );
         }
     }
 }

@@ -1,26 +1,25 @@
 //! Decides which member may serve clients. Derives [`Leadership`] from Raft's metrics, and the [`Lease`] that fences a
 //! deposed leader.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::contract::group::{Leadership, NodeId};
 use crate::raft::capabilities::Capabilities;
-use crate::storage::types::TypeConfig;
+use crate::raft::delays::Delays;
+use crate::raft::timers::LEASE_MARGIN;
+use crate::storage::types::{TypeConfig, quorum_value};
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// The leader's lease is this fraction of the time for which voters promise to elect no other leader. The rest allows
-/// for clock drift.
-const LEASE_MARGIN: f64 = 0.9;
+/// How long the leader counts as bound itself, which only matters if it is the only voter.
+const OWN_PROMISE: Duration = Duration::from_hours(24);
 
 /// The leader's lease: whether this member may serve clients right now. Checking it is cheap, and necessary before each
 /// response, because a process that was paused still believes that it is the leader.
@@ -32,8 +31,8 @@ pub struct Lease {
     until_us: Arc<AtomicU64>,
     /// The term that this member leads, or led last.
     term: Arc<AtomicU64>,
-    /// The last term in which this member started a leadership transfer. It serves no more clients in that term, even
-    /// if the transfer fails, because Raft cannot cancel one.
+    /// The last term in which this member gave up its lease, as for a leadership transfer. It serves no more clients in
+    /// that term, even if the transfer fails, because the voters are released from their promises.
     revoked_term: Arc<AtomicU64>,
 }
 
@@ -58,14 +57,18 @@ impl Lease {
     pub fn is_valid(&self) -> bool {
         let until = self.until_us.load(Ordering::Acquire);
         until != 0
-            && self.revoked_term.load(Ordering::Acquire) < self.term.load(Ordering::Acquire)
+            && !self.is_revoked(self.term.load(Ordering::Acquire))
             && micros(self.epoch.elapsed()) < until
     }
 
     /// Revokes the lease for all terms up to and including `term`. Later terms are not affected, so this need not be
     /// undone.
     pub(crate) fn revoke(&self, term: u64) {
-        self.revoked_term.store(term, Ordering::Release);
+        self.revoked_term.fetch_max(term, Ordering::AcqRel);
+    }
+
+    pub(crate) fn is_revoked(&self, term: u64) -> bool {
+        self.revoked_term.load(Ordering::Acquire) >= term
     }
 
     /// Sets when the lease for `term` expires; `None` if this member may not serve.
@@ -86,77 +89,60 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// When this member's lease expires; `None` if it is not the leader.
-///
-/// Raft's `Leader` state is not enough. An entry of the member's own term must be applied, which implies that all
-/// writes acknowledged by earlier leaders are applied. And a quorum must have promised to elect no other leader.
-fn serves_until(metrics: &Metrics, capabilities: &Capabilities, now: Instant) -> Option<Instant> {
-    let own_term = metrics
-        .last_applied
-        .is_some_and(|id| id.leader_id.node_id == metrics.id && id.leader_id.term == metrics.current_term);
-    if metrics.state != ServerState::Leader || !own_term {
-        return None;
-    }
-    let alone = metrics
-        .membership_config
-        .membership()
-        .voter_ids()
-        .eq([metrics.id]);
-    if alone {
-        // The only voter is a quorum by itself.
-        return Some(now + Duration::from_secs(24 * 3600));
-    }
-    let acked = metrics.heartbeat.as_ref()?;
-    let bound_until = |voter: NodeId| {
-        let age = acked.get(&voter)?.as_ref()?.elapsed();
+/// Raft's `Leader` state is not enough to serve. An entry of the member's own term must be applied, which implies that all
+/// writes acknowledged by earlier leaders are applied.
+fn has_taken_office(metrics: &Metrics) -> bool {
+    let applied = metrics.last_applied.map(|id| id.leader_id);
+    metrics.state.is_leader() && applied == Some(metrics.vote.leader_id)
+}
+
+/// Until when a quorum has promised to elect no other leader than this member.
+fn promised_until(
+    metrics: &Metrics,
+    capabilities: &Capabilities,
+    delays: &Delays,
+    now: Instant,
+) -> Option<Instant> {
+    // Each response implies the promise of the voter's timing profile, in all versions.
+    let implied = |voter: NodeId| {
+        let age = metrics.heartbeat.as_ref()?.get(&voter)?.as_ref()?.elapsed();
         (now + capabilities.promise_of(voter).mul_f64(LEASE_MARGIN)).checked_sub(age)
     };
     let voter_sets = metrics.membership_config.membership().get_joint_config();
-    quorum_bound_until(voter_sets, bound_until)
+    quorum_value(voter_sets, |voter| match voter == metrics.id {
+        // A leader revokes its lease before it votes.
+        true => Some(now + OWN_PROMISE),
+        false => implied(voter).max(delays.bound_until(metrics.current_term, voter)),
+    })
 }
 
-/// The time until which a majority of the voters has promised to elect no other leader. During a membership change,
-/// this must hold for both the old and the new voters.
-fn quorum_bound_until<T: Ord>(
-    voter_sets: &[BTreeSet<NodeId>],
-    bound_until: impl Fn(NodeId) -> Option<T>,
-) -> Option<T> {
-    let majority = |voters: &BTreeSet<NodeId>| {
-        let mut ends: Vec<Option<T>> = voters.iter().map(|voter| bound_until(*voter)).collect();
-        ends.sort_unstable();
-        ends.into_iter().nth_back(voters.len() / 2)?
-    };
-    voter_sets.iter().map(majority).min()?
-}
-
-/// Updates `lease` and `leadership` from Raft's metrics, until `stop` is cancelled.
+/// Updates the lease and the two views of leadership from Raft's metrics: `office` needs contact with a quorum, and
+/// `leadership` needs the lease. Returns when Raft shuts down.
 pub(crate) async fn follow(
     mut metrics: openraft::alias::WatchReceiverOf<TypeConfig, Metrics>,
     capabilities: Arc<Capabilities>,
+    delays: Arc<Delays>,
     lease: Lease,
-    leadership: watch::Sender<Leadership>,
-    stop: CancellationToken,
+    [office, leadership]: [watch::Sender<Leadership>; 2],
 ) {
     loop {
         let now = Instant::now();
-        let (until, term, leader) = {
+        let (in_office, until, term, leader) = {
             let metrics = metrics.borrow_and_update();
-            let until = serves_until(&metrics, &capabilities, now);
-            let leader: Option<NodeId> = metrics.current_leader.filter(|leader| *leader != metrics.id);
-            lease.set_until(until, metrics.current_term);
-            (until, metrics.current_term, leader)
+            let in_office = has_taken_office(&metrics) && !delays.is_isolated(&metrics);
+            let until = in_office.then(|| promised_until(&metrics, &capabilities, &delays, now));
+            let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
+            (in_office, until.flatten(), metrics.current_term, leader)
         };
-        leadership.send_if_modified(|current| {
-            // Check the lease inside this closure. A transfer revokes the lease and then publishes `Follower`, which
-            // must not be overwritten here.
-            let state = match until {
-                Some(_) if lease.is_valid() && !capabilities.eligibility.is_witness() => {
-                    Leadership::Leader { term }
-                }
-                _ => Leadership::Follower { leader },
+        lease.set_until(until, term);
+        let may_serve = !lease.is_revoked(term) && !capabilities.eligibility.is_witness();
+        for (view, leads) in [(&office, in_office), (&leadership, lease.is_valid())] {
+            let state = match leads && may_serve {
+                true => Leadership::Leader { term },
+                false => Leadership::Follower { leader },
             };
-            std::mem::replace(current, state) != state
-        });
+            view.send_if_modified(|current| std::mem::replace(current, state) != state);
+        }
         let until = until.filter(|until| *until > now);
         let expiry = async {
             match until {
@@ -165,7 +151,6 @@ pub(crate) async fn follow(
             }
         };
         tokio::select! {
-            () = stop.cancelled() => return,
             changed = metrics.changed() => if changed.is_err() { return },
             () = expiry => {}
         }
@@ -181,7 +166,7 @@ mod tests {
         let until = |sets: &[&[NodeId]]| {
             let sets: Vec<_> = sets.iter().map(|set| set.iter().copied().collect()).collect();
             // Voter 9 has never responded; the others are bound until their id.
-            quorum_bound_until(&sets, |voter| (voter != 9).then_some(voter))
+            quorum_value(&sets, |voter| (voter != 9).then_some(voter))
         };
         assert_eq!(until(&[&[1, 2, 3]]), Some(2));
         assert_eq!(until(&[&[1, 2, 3, 4]]), Some(2));

@@ -13,21 +13,16 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::VoteRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
 
 use crate::contract::group::NodeId;
 use crate::raft::state_machine::StateMachine;
 use crate::storage::types::{LogId, TypeConfig, Vote};
-use crate::transport::dial::Lane;
+use crate::transport::dial::{Lane, ROUND_TRIP_MAX};
 use crate::transport::peers::Peers;
 use crate::transport::proto;
 
 /// How long a restarted member waits for voters that do not respond. They may be starting too.
-const SILENT_WAIT: Duration = Duration::from_secs(2);
-/// How long the voter with the newest log may fail to win before this member warns. Its disk may have stalled.
-const WARN_AFTER: Duration = Duration::from_secs(5);
-/// Longer than the [`Promise`](super::promise::Promise) for which a restarted voter delays its response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const SILENT_WAIT: Duration = ROUND_TRIP_MAX;
 const SURVEY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The oldest log that this member helps to elect. Clones share it.
@@ -38,13 +33,22 @@ pub(crate) struct LogFloor(watch::Sender<Floor>);
 enum Floor {
     #[default]
     Unknown,
-    At(Option<LogId>),
+    /// The newest log, and the voter that has it.
+    At(Option<(LogId, NodeId)>),
 }
 
 impl LogFloor {
     /// Whether a candidate whose log ends at `last` may get this member's vote.
     pub(crate) fn admits(&self, last: Option<LogId>) -> bool {
-        matches!(*self.0.borrow(), Floor::At(floor) if last >= floor)
+        matches!(*self.0.borrow(), Floor::At(floor) if last >= floor.map(|(newest, _)| newest))
+    }
+
+    /// The voter whose log keeps a candidate with this last entry from being elected.
+    pub(crate) fn voter_ahead_of(&self, last: Option<LogId>) -> Option<NodeId> {
+        match *self.0.borrow() {
+            Floor::At(Some((newest, voter))) if last < Some(newest) => Some(voter),
+            _ => None,
+        }
     }
 
     /// Makes Raft refuse a candidate below the floor, as it refuses any outdated one.
@@ -74,30 +78,16 @@ impl LogFloor {
             let others = members.voter_ids().filter(|id| *id != me);
             Vec::from_iter(others.filter_map(|id| Some((id, members.get_node(&id)?.peer_address.clone()))))
         });
-        let (others, mut has_warned) = (others.await.unwrap_or_default(), false);
+        let others = others.await.unwrap_or_default();
         if others.is_empty() {
             return;
         }
         loop {
             let replies = join_all(others.iter().map(|(id, address)| ask(peers, *id, address))).await;
-            let logs = replies.into_iter().zip(&others);
-            let logs = Vec::from_iter(
-                logs.filter_map(|(reply, (_, address))| Some((reply?.last.map(LogId::from), address))),
-            );
-            let newest = logs.iter().max();
-            if logs.len() == others.len() || began.elapsed() >= SILENT_WAIT {
-                self.0.send_replace(Floor::At(newest.and_then(|(last, _)| *last)));
-            }
-            if !has_warned
-                && began.elapsed() >= WARN_AFTER
-                && let Some((last, voter)) = newest
-                && raft
-                    .with_raft_state(|state| state.log_ids.last().copied())
-                    .await
-                    .is_ok_and(|own| own < *last)
-            {
-                has_warned = true;
-                warn!(%voter, "this voter has the newest log, and no member with an older one is elected while it runs");
+            if replies.iter().all(Option::is_some) || began.elapsed() >= SILENT_WAIT {
+                let logs = replies.into_iter().zip(&others);
+                let logs = logs.filter_map(|(reply, (id, _))| Some((LogId::from(reply?.last?), *id)));
+                self.0.send_replace(Floor::At(logs.max()));
             }
             sleep(SURVEY_INTERVAL).await;
         }
@@ -109,7 +99,7 @@ async fn ask(peers: &Peers, voter: NodeId, address: &str) -> Option<proto::VoteR
     let mut client = peers.client(voter, address, Lane::Heartbeat).ok()?;
     let request = proto::VoteRequest::from(VoteRequest::new(Vote::new(0, 0), None));
     Some(
-        timeout(RESPONSE_TIMEOUT, client.pre_vote(request))
+        timeout(SILENT_WAIT, client.pre_vote(request))
             .await
             .ok()?
             .ok()?

@@ -1,4 +1,4 @@
-//! openraft's calls to other members, over gRPC. Every call has a deadline.
+//! openraft's calls to other members, over gRPC. A late response counts, so openraft's own short deadlines are ignored.
 
 use std::future::{Future, ready};
 use std::pin::pin;
@@ -23,10 +23,11 @@ use wal::Wal;
 use crate::contract::group::NodeId;
 use crate::contract::observer::{Observation, ObserverSlot};
 use crate::raft::capabilities::Capabilities;
+use crate::raft::delays::{Acknowledged, Delays};
 use crate::raft::pacing::paced;
 use crate::raft::pipeline::{APPEND_STALL, FirstKept, InFlight, NoResponse};
 use crate::storage::snapshot::{Snapshot, SnapshotData};
-use crate::storage::types::{MemberNode, TypeConfig, Vote};
+use crate::storage::types::{MemberNode, TypeConfig, Vote, millis};
 use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
 use crate::transport::exchange::{Exchange, exchange};
 use crate::transport::peers::{Client, Peers};
@@ -36,46 +37,28 @@ use crate::transport::proto::{self, Appended};
 /// chunk, while the peer receives, verifies and stores the snapshot without reporting progress.
 const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
+/// The deadline of a heartbeat or a vote. Pings find a dead connection much sooner, so it only ends calls to a member
+/// whose disk hangs.
+const RESPONSE_MAX: Duration = Duration::from_secs(15);
+
 type RpcError = RPCError<TypeConfig>;
 
 /// Creates the connections that openraft requests.
 #[derive(Clone)]
 pub(crate) struct Network {
-    peers: Arc<Peers>,
-    capabilities: Arc<Capabilities>,
-    from: NodeId,
-    first_kept: FirstKept,
-    observer: ObserverSlot,
-    wal: Wal,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) capabilities: Arc<Capabilities>,
+    pub(crate) delays: Arc<Delays>,
+    pub(crate) from: NodeId,
+    pub(crate) first_kept: FirstKept,
+    pub(crate) observer: ObserverSlot,
+    pub(crate) wal: Wal,
 }
 
 impl Network {
-    pub(crate) fn new(
-        peers: Arc<Peers>,
-        capabilities: Arc<Capabilities>,
-        from: NodeId,
-        first_kept: FirstKept,
-        observer: ObserverSlot,
-        wal: Wal,
-    ) -> Self {
-        Self {
-            peers,
-            capabilities,
-            from,
-            first_kept,
-            observer,
-            wal,
-        }
-    }
-
     fn link(&self, target: NodeId, node: &MemberNode, lane: Lane) -> RaftConnection {
         RaftConnection {
-            peers: self.peers.clone(),
-            capabilities: self.capabilities.clone(),
-            from: self.from,
-            first_kept: self.first_kept.clone(),
-            observer: self.observer.clone(),
-            wal: self.wal.clone(),
+            network: self.clone(),
             target,
             address: node.peer_address.clone(),
             lane,
@@ -103,12 +86,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// One of openraft's connections to one member.
 pub(crate) struct RaftConnection {
-    peers: Arc<Peers>,
-    capabilities: Arc<Capabilities>,
-    from: NodeId,
-    first_kept: FirstKept,
-    observer: ObserverSlot,
-    wal: Wal,
+    network: Network,
     target: NodeId,
     address: String,
     lane: Lane,
@@ -118,17 +96,20 @@ pub(crate) struct RaftConnection {
 }
 
 impl RaftConnection {
-    async fn heartbeat(&mut self, append: proto::AppendRequest) -> Result<proto::AppendReply, Status> {
+    async fn heartbeat(&mut self, append: proto::AppendRequest) -> Result<proto::HeartbeatReply, Status> {
         let open = self.heartbeats.take();
         let was_older = std::mem::take(&mut self.is_older);
         let client = || {
-            self.client()
+            self.client(self.lane)
                 .map_err(|error| Status::unavailable(error.to_string()))
         };
         if !was_older {
+            let pace = self.network.delays.pace(self.target);
             let heartbeat = proto::Heartbeat {
+                promise_ms: millis(pace.promise),
+                slack_ms: millis(pace.slack),
                 append: Some(append.clone()),
-                formats: self.capabilities.formats(),
+                formats: self.network.capabilities.formats(),
             };
             match exchange(open, heartbeat, |requests| async move {
                 client()?.heartbeats(requests).await
@@ -136,49 +117,74 @@ impl RaftConnection {
             .await
             {
                 Ok((open, response)) => {
-                    self.capabilities
+                    self.network
+                        .capabilities
                         .read_streamed(self.target, &open.metadata, &response.rank);
                     self.heartbeats = Some(open);
-                    return Ok(response.reply.unwrap_or_default());
+                    return Ok(response);
                 }
                 Err(status) if status.code() == Code::Unimplemented => {}
                 Err(status) => return Err(status),
             }
         }
         let mut request = tonic::Request::new(append);
-        self.capabilities.write_heartbeat(request.metadata_mut());
+        self.network.capabilities.write_heartbeat(request.metadata_mut());
         let response = Box::pin(client()?.append(request)).await?;
-        self.capabilities.read_response(self.target, response.metadata());
+        self.network
+            .capabilities
+            .read_response(self.target, response.metadata());
         self.is_older = true;
-        Ok(response.into_inner())
+        Ok(proto::HeartbeatReply {
+            reply: Some(response.into_inner()),
+            ..proto::HeartbeatReply::default()
+        })
     }
 
-    fn client(&self) -> Result<Client, RpcError> {
-        self.peers
-            .client(self.target, &self.address, self.lane)
+    fn client(&self, lane: Lane) -> Result<Client, RpcError> {
+        self.network
+            .peers
+            .client(self.target, &self.address, lane)
             .map_err(|error| Unreachable::new(&error).into())
     }
 
-    /// Runs one call under its deadline and converts its errors for openraft.
+    /// Runs one call and converts its errors for openraft.
     async fn call<T>(
         &self,
         action: RPCTypes,
-        deadline: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
-        let outcome = tokio::time::timeout(deadline, call).await;
-        self.judge(outcome.ok(), &self.timed_out(action, deadline))
+        let delays = &self.network.delays;
+        let outcome = tokio::select! {
+            biased;
+            outcome = call => Some(outcome),
+            () = self.overdue(delays.stretch(delays.timers.promise() / 2)) => None,
+        };
+        self.judge(outcome, &self.timed_out(action, RESPONSE_MAX))
     }
 
-    /// Like [`RaftConnection::call`], for an append: its response states the follower's capabilities.
-    async fn call_append<T>(
-        &self,
-        deadline: Duration,
-        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-    ) -> Result<T, RpcError> {
-        let call =
-            call.inspect_ok(|response| self.capabilities.read_response(self.target, response.metadata()));
-        self.call(RPCTypes::AppendEntries, deadline, call).await
+    /// Reports the peer as away once a response takes longer than `expected`, and resolves at [`RESPONSE_MAX`].
+    fn overdue(&self, expected: Duration) -> impl Future<Output = ()> + use<> {
+        let (peers, observer, target) = (
+            self.network.peers.clone(),
+            self.network.observer.clone(),
+            self.target,
+        );
+        async move {
+            #[cfg(simulation)]
+            if wal::planted::is_planted("late-answers-lost") {
+                return tokio::time::sleep(Duration::from_millis(30)).await;
+            }
+            let began = Instant::now();
+            while began.elapsed() < RESPONSE_MAX {
+                tokio::time::sleep(expected).await;
+                observer.record(Observation::Failed(target));
+                peers.note_failure(
+                    target,
+                    true,
+                    &format!("no response within {} ms", expected.as_millis()),
+                );
+            }
+        }
     }
 
     /// Records whether the peer responded, and converts the error. `outcome` is `None` if the RPC timed out.
@@ -188,24 +194,26 @@ impl RaftConnection {
         timed_out: &Timeout<TypeConfig>,
     ) -> Result<T, RpcError> {
         if !matches!(outcome, Some(Ok(_))) {
-            self.observer.record(Observation::Failed(self.target));
+            self.network.observer.record(Observation::Failed(self.target));
         }
         match outcome {
             Some(Ok(response)) => {
-                self.peers.note_answer(self.target);
+                self.network.peers.note_answer(self.target);
                 Ok(response.into_inner())
             }
             Some(Err(status)) => {
                 let is_away = status.code() == Code::Unavailable;
-                self.peers.note_failure(self.target, is_away, &reason(&status));
+                self.network
+                    .peers
+                    .note_failure(self.target, is_away, &reason(&status));
                 if status.code() == Code::PermissionDenied {
-                    self.peers.reconnect(self.target);
+                    self.network.peers.reconnect(self.target);
                 }
                 Err(sort(&status))
             }
             None => {
                 let why = format!("no response within {:?}", timed_out.timeout);
-                self.peers.note_failure(self.target, true, &why);
+                self.network.peers.note_failure(self.target, true, &why);
                 Err(timed_out.clone().into())
             }
         }
@@ -213,14 +221,14 @@ impl RaftConnection {
 
     /// Returns a function that records bytes as sent to the peer.
     fn count_sent(&self) -> impl Fn(usize) + use<> {
-        let (observer, target) = (self.observer.clone(), self.target);
+        let (observer, target) = (self.network.observer.clone(), self.target);
         move |bytes| observer.record(Observation::Sent(target, bytes as u64))
     }
 
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
         Timeout {
             action,
-            id: self.from,
+            id: self.network.from,
             target: self.target,
             timeout,
         }
@@ -295,17 +303,33 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<Appended, RpcError> {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let (sent, deadline) = (Instant::now(), option.hard_ttl());
-        let outcome =
-            tokio::time::timeout(deadline, self.heartbeat(rpc.into()).map_ok(tonic::Response::new)).await;
-        let reply = self.judge(outcome.ok(), &self.timed_out(RPCTypes::AppendEntries, deadline))?;
-        self.observer
+        let (sent, term) = (Instant::now(), rpc.vote.leader_id.term);
+        let overdue = self.overdue(self.network.delays.pace(self.target).promise / 2);
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.heartbeat(rpc.into()) => Some(outcome.map(tonic::Response::new)),
+            () = overdue => None,
+        };
+        let response = self.judge(outcome, &self.timed_out(RPCTypes::AppendEntries, RESPONSE_MAX))?;
+        self.network
+            .observer
             .record(Observation::RoundTrip(self.target, sent.elapsed()));
+        let appended = converted(Appended::try_from(response.reply.unwrap_or_default()))?;
+        if appended.is_ok() {
+            let [promise, flush] = [response.promise_ms, response.flush_ms].map(Duration::from_millis);
+            let acknowledged = Acknowledged {
+                sent,
+                received: Instant::now(),
+                promise,
+                flush,
+            };
+            self.network.delays.record(term, self.target, acknowledged);
+        }
         // A success without a log id acknowledges the whole request.
-        Ok(converted(Appended::try_from(reply))?.map(|stored| stored.or(last)))
+        Ok(appended.map(|stored| stored.or(last)))
     }
 
     fn stream_append<'s, S>(
@@ -321,10 +345,15 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            let mut client = self.client()?;
+            let mut client = self.client(self.lane)?;
             let in_flight = Arc::new(InFlight::default());
-            let (sent, kept, count) = (in_flight.clone(), self.first_kept.clone(), self.count_sent());
-            let (peers, target, is_needed) = (self.peers.clone(), self.target, watch::Sender::new(true));
+            let (sent, kept, count) = (
+                in_flight.clone(),
+                self.network.first_kept.clone(),
+                self.count_sent(),
+            );
+            let (peers, target, is_needed) =
+                (self.network.peers.clone(), self.target, watch::Sender::new(true));
             let requests = paced(
                 input.map(proto::AppendRequest::from),
                 is_needed.subscribe(),
@@ -332,8 +361,12 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             )
             .take_while(move |request| ready(sent.admit(request, &kept)))
             .inspect(move |request| count(prost::Message::encoded_len(request)));
-            let call = client.append_stream(requests);
-            let replies = self.call_append(APPEND_STALL, call).await?;
+            let call = client.append_stream(requests).inspect_ok(|response| {
+                self.network
+                    .capabilities
+                    .read_response(self.target, response.metadata())
+            });
+            let replies = self.call(RPCTypes::AppendEntries, call).await?;
             let stalled = self.timed_out(RPCTypes::AppendEntries, APPEND_STALL);
             let replies = stream::unfold(Some((in_flight, replies)), move |under_way| {
                 let stalled = stalled.clone();
@@ -357,6 +390,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                     && std::mem::replace(&mut acknowledged, stored.index) < stored.index
                 {
                     let now = self
+                        .network
                         .wal
                         .committed()
                         .is_none_or(|committed| committed.index < stored.index);
@@ -370,17 +404,13 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         #[cfg(simulation)]
         crate::platform::simulated::count_voting();
-        let mut client = self.client()?;
+        let mut client = self.client(Lane::Heartbeat)?;
         let reply = self
-            .call(
-                RPCTypes::Vote,
-                option.hard_ttl(),
-                client.vote(proto::VoteRequest::from(rpc)),
-            )
+            .call(RPCTypes::Vote, client.vote(proto::VoteRequest::from(rpc)))
             .await?;
         converted(VoteResponse::try_from(reply))
     }
@@ -388,15 +418,13 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         #[cfg(simulation)]
         crate::platform::simulated::count_voting();
-        let mut client = self.client()?;
+        let mut client = self.client(Lane::Heartbeat)?;
         let call = client.pre_vote(proto::VoteRequest::from(rpc));
-        converted(VoteResponse::try_from(
-            self.call(RPCTypes::Vote, option.hard_ttl(), call).await?,
-        ))
+        converted(VoteResponse::try_from(self.call(RPCTypes::Vote, call).await?))
     }
 
     async fn full_snapshot(
@@ -407,7 +435,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         // Ignore openraft's timeout: it covers the whole transfer, and no fixed time suits snapshots of every size.
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client()?;
+        let mut client = self.client(self.lane)?;
         let data = snapshot.snapshot;
         let length = data.length().unwrap_or_default();
         let installing = Duration::from_secs(length / SNAPSHOT_BYTES_PER_SECOND_MIN);
@@ -430,17 +458,15 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, RpcError> {
-        let mut client = self.client()?;
+        let mut client = self.client(Lane::Heartbeat)?;
         let call = client.transfer_leader(proto::TransferRequest {
             from: Some(request.from_leader().into()),
             to: *request.to_node_id(),
             last: request.last_log_id().map(Into::into),
         });
-        let reply = self
-            .call(RPCTypes::TransferLeader, option.hard_ttl(), call)
-            .await?;
+        let reply = self.call(RPCTypes::TransferLeader, call).await?;
         if reply.refused.is_empty() {
             Ok(Ok(()))
         } else {

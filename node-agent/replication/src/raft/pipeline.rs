@@ -12,7 +12,7 @@ use crate::transport::proto::{self, Appended};
 
 /// The stream is reopened when an append gets no response for this long. It is generous, because a follower responds
 /// only after its fsync. Heartbeats have their own connection and timeout.
-pub(super) const APPEND_STALL: Duration = Duration::from_secs(1);
+pub(super) const APPEND_STALL: Duration = Duration::from_secs(5);
 /// The lowest assumed throughput of a link, in bytes per second. It extends the timeout for large entries.
 const APPEND_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 

@@ -14,8 +14,10 @@ use wal::Wal;
 use crate::contract::group::{Identity, NodeId};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::catch_up::CatchUp;
-use crate::raft::elections::FailureDetector;
+use crate::raft::delays::Delays;
+use crate::raft::detector::FailureDetector;
 use crate::raft::freshness::Freshness;
+use crate::raft::leadership::Lease;
 use crate::raft::log_floor::LogFloor;
 use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
@@ -24,7 +26,7 @@ use crate::storage::compaction::{CompactionStep, LogProgress};
 use crate::storage::inventory::Roster;
 use crate::storage::snapshot::SnapshotFile;
 use crate::storage::space::DiskSpace;
-use crate::storage::types::{LogId, MemberNode, TypeConfig};
+use crate::storage::types::{LogId, MemberNode, TypeConfig, Vote};
 use crate::transport::peers::Peers;
 
 /// The Raft instance and related state of a member that has joined a group.
@@ -51,8 +53,10 @@ pub(crate) struct Running {
     pub(crate) heard_leader: Arc<Mutex<Instant>>,
     /// Adapts the election timeout to the regularity of heartbeats.
     pub(crate) detector: FailureDetector,
-    /// Keeps this member from voting while the leader's lease from before its restart may be valid.
+    /// Keeps this member from voting while a leader's lease may rely on it.
     pub(crate) promise: Promise,
+    pub(crate) lease: Lease,
+    pub(crate) delays: Arc<Delays>,
     pub(crate) space: DiskSpace,
 }
 
@@ -81,9 +85,26 @@ impl Running {
         !(is_voter && has_state)
     }
 
-    /// Records that an RPC from a leader has just arrived.
-    pub(crate) fn hear_leader(&self) {
+    /// Whether this member leads, and has lost contact with its quorum. It then takes no requests.
+    pub(crate) fn is_isolated(&self) -> bool {
+        !self.lease.is_valid() && self.delays.is_isolated(&self.raft.metrics().borrow_watched())
+    }
+
+    /// Raft's vote, as its metrics last showed it.
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// Renews the promise to a leader, for `asked` or at least the profile's time, and returns what it may rely on.
+    /// Call it before Raft gets any message of a leader.
+    pub(crate) async fn hear_leader(&self, leader: Vote, asked: Duration) -> Duration {
+        if leader < self.vote() {
+            return Duration::ZERO;
+        }
         *self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.promise
+            .renew(leader, asked.max(self.delays.timers.promise()))
+            .await
     }
 
     /// Records the commit index in a heartbeat.

@@ -16,12 +16,22 @@ const APPEND_ENTRIES_MAX: u64 = 64;
 /// stops responding to heartbeats. A busy leader commits a few thousand times a second.
 const UNAPPLIED_COMMITS_MAX: u64 = 65_536;
 
+/// The longest promise: that of `edge`, doubled four times. It bounds how long a dead leader delays a failover.
+pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(9600);
+/// The leader's lease is this fraction of the time for which voters promise to elect no other leader. The rest allows
+/// for clock drift.
+pub(crate) const LEASE_MARGIN: f64 = 0.9;
+/// How long the target of a leadership transfer waits for the leader's last entries to reach its disk, in milliseconds.
+const TRANSFER_FLUSH_WAIT_MS: u64 = 10_000;
+/// The length of openraft's own lease, in milliseconds: longer than any contact timeout. See `raft/votes.rs`.
+const OPENRAFT_LEASE_MS: u64 = 60_000;
+
 /// The timers of a [`Timing`] profile, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timers {
     /// The interval between heartbeats.
     heartbeat: u64,
-    /// How long after each response a voter promises not to elect another leader.
+    /// How long after each response a voter promises not to elect another leader, at least.
     promise: u64,
     /// After the promise has expired, a member waits a random time between these two values before it campaigns.
     pub(crate) election_min: u64,
@@ -139,21 +149,12 @@ impl Timers {
 }
 
 pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError> {
-    let promise = timers(timing).promise;
-    let answer_within = promise / 2 - 1;
-    #[cfg(simulation)]
-    let answer_within = if wal::planted::is_planted("late-answers-lost") {
-        timers(timing).heartbeat
-    } else {
-        answer_within
-    };
     let config = Config {
         cluster_name: group.to_string(),
-        // `raft/elections.rs` sends the heartbeats and starts the elections. So these three values only set the timeout
-        // of a heartbeat, the timeout of a vote request, and how long a voter refuses to elect another leader.
-        heartbeat_interval: answer_within,
-        election_timeout_min: promise / 2,
-        election_timeout_max: promise,
+        // `raft/elections.rs` sends the heartbeats and starts the elections, and `raft/network.rs` sets the deadlines.
+        heartbeat_interval: timers(timing).promise / 2,
+        election_timeout_min: TRANSFER_FLUSH_WAIT_MS,
+        election_timeout_max: OPENRAFT_LEASE_MS,
         enable_heartbeat: false,
         enable_elect: false,
         // With both disabled, a tick would only wake an idle member 50 times a second.

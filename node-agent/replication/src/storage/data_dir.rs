@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base::atomic::{self, FileMode, Fsync};
 use base::is_disk_full;
@@ -14,6 +15,7 @@ use wal::Durability;
 use crate::contract::group::Identity;
 use crate::storage::bootstrap_plan::BootstrapPlan;
 use crate::storage::inventory::Roster;
+use crate::storage::types::millis;
 
 /// The content of `identity.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,13 @@ pub(crate) struct MemberRecord {
     pub(crate) roster: Roster,
     /// The index of a committed entry that the log has fsynced. It reveals a log that has lost its end.
     pub(crate) log_reaches: Option<u64>,
+}
+
+/// The content of `promise.json`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PromiseLimit {
+    limit_ms: u64,
 }
 
 /// A JSON object with a checksum, because a flipped digit is still valid JSON.
@@ -88,6 +97,7 @@ pub fn has_trace_of_group(data_dir: &Path) -> bool {
 /// member.json     copies of the identity and the membership
 /// quarantined/, set-aside/   former data directories; see `replacement.rs`
 /// quarantine.*    the identity must not be used; see `member/quarantine.rs`
+/// promise.json    how long to withhold votes after a restart; only while the group is slow
 /// followed.json   the group that an edge cache follows
 /// founding.json   the bootstrap plan; removed once the group exists
 /// recovery.json   a disaster recovery step to run at the next start
@@ -146,6 +156,20 @@ impl DataDir {
 
     pub(crate) fn set_service(&self, service: &str) -> io::Result<()> {
         self.write("service.json", &service)
+    }
+
+    /// The longest promise that this member may have given; `None` if that of the timing profiles applies.
+    pub(crate) fn promise_limit(&self) -> io::Result<Option<Duration>> {
+        let stored = self.read_checked::<PromiseLimit>("promise.json")?;
+        Ok(stored.map(|stored| Duration::from_millis(stored.limit_ms)))
+    }
+
+    /// Stores or removes the limit durably.
+    pub(crate) fn set_promise_limit(&self, limit: Option<Duration>) -> io::Result<()> {
+        match limit.map(millis) {
+            Some(limit_ms) => self.write_checked("promise.json", &PromiseLimit { limit_ms }),
+            None => self.forget("promise.json"),
+        }
     }
 
     /// The group that an edge cache follows; `None` until a member has reported it.

@@ -40,6 +40,16 @@ impl LogStore {
         }
     }
 
+    /// Counts and times the write that ends with `done`.
+    fn tracked(&self, done: impl FnOnce(io::Result<()>) + Send + 'static) -> wal::Done {
+        let (progress, submitted) = (self.progress.clone(), tokio::time::Instant::now());
+        progress.appended.fetch_add(1, Ordering::Relaxed);
+        Box::new(move |result| {
+            progress.note_stored(submitted);
+            done(result);
+        })
+    }
+
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if self.wal.is_in_memory(range.start) {
             return decoded(&self.wal, range, bytes_max);
@@ -68,7 +78,7 @@ pub(crate) async fn stored(
     })
 }
 
-fn decode(entry: &wal::Entry) -> io::Result<Entry> {
+pub(crate) fn decode(entry: &wal::Entry) -> io::Result<Entry> {
     let payload = codec::decode(&entry.payload).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
@@ -137,7 +147,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = codec::stored_vote(vote);
-        stored(&self.wal, |wal, done| wal.save_vote(vote, done)).await
+        if self.wal.vote()
+            == Some(wal::Vote {
+                committed: false,
+                ..vote
+            })
+        {
+            // The stored vote already binds this member. That its candidate has won need not survive a crash, and
+            // waiting for the flush would hold up the new leader's first heartbeats.
+            return self.wal.save_vote(vote, Box::new(drop));
+        }
+        stored(&self.wal, |wal, done| wal.save_vote(vote, self.tracked(done))).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -161,16 +181,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 payload: codec::encode(&entry.payload),
             })
             .collect();
-        let progress = self.progress.clone();
-        progress.appended.fetch_add(1, Ordering::Relaxed);
-        progress.is_commit_expected.store(false, Ordering::Relaxed);
-        self.wal.append(
-            entries,
-            Box::new(move |result| {
-                progress.stored.fetch_add(1, Ordering::Relaxed);
-                callback.io_completed(result);
-            }),
-        )
+        self.progress.is_commit_expected.store(false, Ordering::Relaxed);
+        self.wal
+            .append(entries, self.tracked(|result| callback.io_completed(result)))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
@@ -179,7 +192,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let upto = codec::position(&upto);
-        stored(&self.wal, |wal, done| wal.purge(upto, done)).await
+        // Raft handles no heartbeat during this call, so it does not wait for the flush. After a crash the log merely has
+        // the entries again, and an error fails the next write too.
+        self.wal.purge(codec::position(&upto), Box::new(drop))
     }
 }

@@ -2,7 +2,9 @@
 //! opaque bytes here and typed only at `Replica<S>`.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -90,4 +92,23 @@ pub(crate) fn is_quorum(members: &StoredMembership, counts: impl Fn(&NodeId) -> 
         && sets
             .iter()
             .all(|voters| 2 * voters.iter().filter(|id| counts(id)).count() > voters.len())
+}
+
+/// The greatest value that a majority of the voters reaches. During a membership change, this must hold for both the old
+/// and the new voters.
+pub(crate) fn quorum_value<T: Ord>(
+    voter_sets: &[BTreeSet<NodeId>],
+    of: impl Fn(NodeId) -> Option<T>,
+) -> Option<T> {
+    let majority = |voters: &BTreeSet<NodeId>| {
+        let mut values: Vec<Option<T>> = voters.iter().map(|voter| of(*voter)).collect();
+        values.sort_unstable();
+        values.into_iter().nth_back(voters.len() / 2)?
+    };
+    voter_sets.iter().map(majority).min()?
+}
+
+/// Whole milliseconds, as files and messages hold them.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -21,8 +21,8 @@ use crate::platform::TcpStream;
 
 /// How long a cached address is used. After that DNS is up to date, and the address may belong to another host.
 const RECENT: Duration = Duration::from_secs(30);
-/// Timeout for connecting to a cached address. It leaves time to try the DNS name within the overall connect timeout.
-const RECENT_CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a cached address is tried alone, before the recorded one is tried beside it.
+const RECENT_HEAD_START: Duration = Duration::from_millis(200);
 
 /// Maximum number of cached peers: more than a group's current and former members. Further peers are found by DNS only.
 const PEERS_MAX: usize = 64;
@@ -82,14 +82,17 @@ impl AddressBook {
         let port = to.port_u16().unwrap_or_default();
         let recorded = host.parse::<IpAddr>().ok();
         let recent = self.recent(peer, recorded.is_none(), Instant::now());
-        let mut stream = None;
-        if let Some(address) = recent.filter(|recent| Some(*recent) != recorded) {
-            let connecting = timeout(RECENT_CONNECT_TIMEOUT, TcpStream::connect((address, port)));
-            stream = connecting.await.ok().and_then(Result::ok);
-        }
-        let stream = match stream {
-            Some(stream) => stream,
-            None => TcpStream::connect((host, port)).await?,
+        let cached = async {
+            let address = recent.filter(|recent| Some(*recent) != recorded)?;
+            TcpStream::connect((address, port)).await.ok()
+        };
+        let mut cached = std::pin::pin!(futures::FutureExt::fuse(cached));
+        let stream = match timeout(RECENT_HEAD_START, &mut cached).await {
+            Ok(Some(stream)) => stream,
+            _ => tokio::select! {
+                Some(stream) = cached => stream,
+                stream = TcpStream::connect((host, port)) => stream?,
+            },
         };
         // An error is ignored: without the option only latency suffers.
         stream.set_nodelay(true).ok();

@@ -17,18 +17,16 @@ use crate::transport::tls::Certificates;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 << 20;
 /// The HTTP/2 flow control window of each stream between members, in bytes.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
-/// How long a connection may take to open.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Extra time for the TLS handshake, in which both sides have to sign.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A member whose machine takes longer to accept a connection, to finish a handshake or to acknowledge a ping is unreachable.
+/// A longer wait would leave connections in TCP's retransmission backoff after a partition has healed.
+pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 /// Connect timeout over a WAN link, including the TLS handshake. It allows for two lost packets.
 const WAN_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// An edge cache that waits for a response sends an HTTP/2 ping after this much idle time, and waits as long for its
 /// acknowledgement.
 const WAN_KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// The interval and the timeout of HTTP/2 pings between members.
+/// The interval of HTTP/2 pings between members.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot transfer is aborted after this long without progress. The transfer as a whole has no timeout.
 pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
@@ -39,8 +37,8 @@ pub(crate) const UNKNOWN_NODE: NodeId = 0;
 /// Selects one of the connections to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Log entries and votes.
     Log,
+    /// Heartbeats, votes and health reports.
     Heartbeat,
     /// Messages and requests of services.
     Bulk,
@@ -55,7 +53,7 @@ impl Lane {
     const fn keep_alive_timeout(self) -> Duration {
         match self {
             Self::Snapshot => SNAPSHOT_STALL,
-            Self::Log | Self::Heartbeat | Self::Bulk => KEEP_ALIVE_TIMEOUT,
+            Self::Log | Self::Heartbeat | Self::Bulk => ROUND_TRIP_MAX,
         }
     }
 }
@@ -86,7 +84,13 @@ pub(crate) fn dial_wan(
         .initial_connection_window_size(connection_window)
         .http2_keep_alive_interval(WAN_KEEP_ALIVE)
         .keep_alive_timeout(WAN_KEEP_ALIVE);
-    Ok(lazily(&endpoint, UNKNOWN_NODE, Arc::default(), tls))
+    Ok(lazily(
+        &endpoint,
+        WAN_CONNECT_TIMEOUT,
+        UNKNOWN_NODE,
+        Arc::default(),
+        tls,
+    ))
 }
 
 pub(crate) fn channel(
@@ -96,25 +100,22 @@ pub(crate) fn channel(
     address_book: Arc<AddressBook>,
     tls: Option<Certificates>,
 ) -> Result<Channel, tonic::transport::Error> {
-    let connect_timeout = match tls {
-        None => CONNECT_TIMEOUT,
-        Some(_) => CONNECT_TIMEOUT + HANDSHAKE_TIMEOUT,
-    };
     // Use `http` even with TLS. With `https`, tonic would do the handshake itself, and never reload the certificates.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(connect_timeout)
+        .connect_timeout(2 * ROUND_TRIP_MAX)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(connection_window(STREAM_WINDOW))
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(lane.keep_alive_timeout());
     #[cfg(simulation)]
     let endpoint = crate::platform::simulated::adapted(endpoint);
-    Ok(lazily(&endpoint, to, address_book, tls))
+    Ok(lazily(&endpoint, ROUND_TRIP_MAX, to, address_book, tls))
 }
 
 /// Creates a channel that connects on the first RPC.
 fn lazily(
     endpoint: &Endpoint,
+    tcp_timeout: Duration,
     to: NodeId,
     address_book: Arc<AddressBook>,
     tls: Option<Certificates>,
@@ -122,7 +123,7 @@ fn lazily(
     let connector = tower::service_fn(move |uri: Uri| {
         let (address_book, tls) = (address_book.clone(), tls.clone());
         async move {
-            let stream = address_book.connect(to, &uri).await?;
+            let stream = tokio::time::timeout(tcp_timeout, address_book.connect(to, &uri)).await??;
             let stream = match tls {
                 None => Either::Left(stream),
                 Some(tls) => match tls.connect(stream).await {

@@ -1,0 +1,76 @@
+//! Keeps the voter with the newest log from blocking elections that it cannot win itself.
+//!
+//! Restarted members elect no older log than that ([`LogFloor`](crate::raft::log_floor::LogFloor)), because its last
+//! entries may have been acknowledged. So they copy those entries. A log is a prefix of the log of the leader that wrote
+//! its last entry, and Raft gets the copy as a late message of that leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::raft::AppendEntriesRequest;
+use tokio::time::sleep;
+use wal::Run;
+
+use crate::member::Member;
+use crate::membership::repair::source::Source;
+use crate::raft::running::Running;
+use crate::storage::codec;
+use crate::storage::log_store::decode;
+use crate::storage::types::Vote;
+
+/// How long the voter with the newest log has to win by itself, and the pause between attempts to copy its log.
+const PAUSE: Duration = Duration::from_secs(3);
+const HEALTH_PART: &str = "election";
+
+/// Copies newer logs until a leader has confirmed this member's. Names the voter whose log it cannot copy.
+pub(crate) async fn follow(member: Arc<Member>, running: Running) {
+    let copying = async {
+        loop {
+            sleep(PAUSE).await;
+            let own = running.wal.last().map(codec::log_id);
+            match running.floor.voter_ahead_of(own).and_then(|id| running.node(id)) {
+                Some(voter) if copy(&member, &running, &voter.peer_address).await.is_none() => {
+                    let alarm = format!(
+                        "the election waits for {}, which has the newest log: check its disk and its firewall",
+                        voter.name
+                    );
+                    member.health.trouble(HEALTH_PART, alarm);
+                }
+                _ => member.health.well(HEALTH_PART),
+            }
+        }
+    };
+    let mut is_confirmed = running.is_log_confirmed.subscribe();
+    tokio::select! {
+        () = copying => {}
+        _ = is_confirmed.wait_for(|is_confirmed| *is_confirmed) => member.health.well(HEALTH_PART),
+    }
+}
+
+/// `None` if the entries cannot be read or stored, or Raft takes no more messages of their leader.
+async fn copy(member: &Member, running: &Running, address: &str) -> Option<()> {
+    let (source, inventory) =
+        Source::survey(member, address.to_owned(), running.identity.group_id, false).await?;
+    let (Some(last), [runs]) = (inventory.log.last, &inventory.log.stretches[..]) else {
+        return None;
+    };
+    if last.node == running.identity.node_id || runs.last()?.last != last {
+        return None;
+    }
+    let mut previous = running.wal.committed();
+    while previous != Some(last) {
+        let first = previous.map_or(0, |position| position.index + 1);
+        let run = runs.iter().find(|run| run.contains(run.at(first)))?;
+        let entries = source.entries(Run { first, ..*run }).await.ok()?;
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(last.term, last.node),
+            prev_log_id: previous.map(codec::log_id),
+            entries: entries.iter().map(decode).collect::<Result<_, _>>().ok()?,
+            leader_commit: None,
+        };
+        let _reserved = running.space.reserve_entries(&request.entries)?;
+        running.raft.append_entries(request).await.ok()?.ok()?;
+        previous = Some(entries.last()?.position);
+    }
+    Some(())
+}
