@@ -12,6 +12,7 @@ mod report;
 mod tests;
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +91,40 @@ impl Finding {
             unreachable: None,
         }
     }
+
+    /// The disk of `member` keeps taking `time` for a write.
+    #[must_use]
+    pub fn slow_disk(member: &str, time: Duration) -> Self {
+        let problem = format!(
+            "the disk of {member} takes over {} ms for a write",
+            magnitude(time)
+        );
+        Self::new(
+            "SlowDisk",
+            problem,
+            "writes and failovers that need it are slower: give it a faster disk",
+        )
+    }
+
+    /// `member` keeps taking `time` to respond to the leader.
+    #[must_use]
+    pub fn slow_link(member: &str, time: Duration) -> Self {
+        let problem = format!(
+            "a round trip from the leader to {member} takes over {} ms",
+            magnitude(time)
+        );
+        Self::new(
+            "SlowLink",
+            problem,
+            "check the link and both machines' CPU load; `timing: edge` expects up to 300 ms",
+        )
+    }
+}
+
+/// Milliseconds, rounded down to one significant digit, so that a condition does not change with each measurement.
+fn magnitude(time: Duration) -> u128 {
+    let unit = 10_u128.pow(time.as_millis().checked_ilog10().unwrap_or(0));
+    time.as_millis() / unit * unit
 }
 
 impl fmt::Display for Finding {
@@ -175,7 +210,11 @@ impl Verdict {
         let problem = "no write has been committed for over 4 s";
         self.findings.insert(
             0,
-            Finding::new(WRITES_STALLED, problem, "check the members' disks"),
+            Finding::new(
+                WRITES_STALLED,
+                problem,
+                "check the members' disks, and the MTU between them",
+            ),
         );
         (self.health, self.failures_tolerated) = (GroupHealth::Down, 0);
     }

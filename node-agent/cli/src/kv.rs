@@ -67,7 +67,8 @@ pub struct Args {
     /// Wait for the response without a timeout.
     #[arg(long, global = true)]
     blocking: bool,
-    /// The timeout in milliseconds; by default 1000. A request that times out never takes effect. With --local, a write
+    /// The timeout in milliseconds; by default 1000, or more in a slow group.
+    /// A request that times out never takes effect. With --local, a write
     /// is queued instead, by default after 50 ms.
     #[arg(long, value_name = "MS", conflicts_with = "blocking", global = true)]
     timeout_ms: Option<u32>,

@@ -19,8 +19,8 @@ use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
 use member_config::{Digests, LiveConfig};
 use operator_api::config::Deployment;
-use operator_api::verdict::{ContinuousStatus, MemberReport, Verdict};
-use replication::{Node, NodeId, ReportError};
+use operator_api::verdict::{ContinuousStatus, Finding, MemberReport, Verdict};
+use replication::{Node, NodeId, ReportError, Slowness};
 use tokio::sync::watch;
 
 use crate::discovery::Discovery;
@@ -120,6 +120,15 @@ impl Monitor {
         if own.leads {
             if self.0.ports.are_reads_failing() {
                 verdict.add_failing_reads();
+            }
+            for (id, part) in self.0.observed.node.slow_parts() {
+                let Some(member) = own.members.iter().find(|member| member.node_id == id) else {
+                    continue;
+                };
+                verdict.add(match part {
+                    Slowness::Disk(time) => Finding::slow_disk(&member.name, time),
+                    Slowness::Link(time) => Finding::slow_link(&member.name, time),
+                });
             }
             let continuous = self.backups().continuous().borrow().clone();
             self.caches()
@@ -233,7 +242,7 @@ impl Monitor {
                 .adopt(others.iter().filter_map(|report| report.backup))
                 .await;
             compared.update(&own, &others, &observed.node.health());
-            peer_port.update(&own, &others, &observed.node.health());
+            peer_port.update(&own, &others, &observed.node);
             let is_same_everywhere = observed.config.is_of_group()
                 || observed.config.effective().config.deployment() != Deployment::Machine;
             are_sources_agreed

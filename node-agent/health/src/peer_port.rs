@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use operator_api::verdict::MemberReport;
-use replication::Health;
+use replication::Node;
 use tokio::time::Instant;
 
 /// The others' reports on a member that has just started are outdated for about a second.
@@ -19,13 +19,14 @@ pub(super) struct PeerPort {
 }
 
 impl PeerPort {
-    pub(super) fn update(&mut self, own: &MemberReport, others: &[MemberReport], health: &Health) {
+    pub(super) fn update(&mut self, own: &MemberReport, others: &[MemberReport], node: &Node) {
+        let health = node.health();
         // A new pod's address reaches the others' DNS caches late, which is no fault.
         let is_blocked = !own.is_pod && is_blocked(own, others);
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or_else(Instant::now));
         match self
             .blocked_since
-            .filter(|since| since.elapsed() >= BLOCKED_AFTER)
+            .filter(|since| since.elapsed() >= node.stretch(BLOCKED_AFTER))
         {
             Some(_) => health.ineligible(
                 HEALTH_PART,

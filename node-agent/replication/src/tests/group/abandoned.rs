@@ -68,7 +68,7 @@ async fn a_join_completes_when_its_caller_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transfer_ends_when_no_member_is_left_to_take_over() {
+async fn a_leader_whose_transfer_fails_steps_down_and_serves_when_a_quorum_is_back() {
     let mut group = Group::new().of_three().await;
     let leader = group.leader().await;
     let (id, node) = (leader.replica.id(), leader.node.clone());
@@ -78,14 +78,19 @@ async fn a_transfer_ends_when_no_member_is_left_to_take_over() {
         .filter(|(_, member)| member.replica.id() != id)
         .map(|(number, _)| *number)
         .collect();
-    for number in others {
-        group.stop(number).await;
-    }
+    let behind = group.stop(others[0]).await;
+    group.propose("missed").await;
+    group.step(async |leader| leader.transfer(Some(id)).await).await;
+    group.stop(others[1]).await;
     let error = node.transfer(None).await.unwrap_err();
     assert!(
         error.to_string().contains("too few members are reachable"),
         "{error}"
     );
+    until("the end of the leadership", || node.status().role != Role::Leader).await;
+    group.start_with(others[0], behind).await;
+    group.propose("served").await;
+    group.everyone_has("missed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -154,7 +154,9 @@ impl PeerClient {
             Leader::There(peer) => {
                 let request = PeerRequest::Order(command);
                 let asked = self.peers.ask_leader(peer, peer::encode(&request).into());
-                let reply = tokio::time::timeout(ORDER_WAIT, asked).await.ok()??;
+                let reply = tokio::time::timeout(self.replica.stretch(ORDER_WAIT), asked)
+                    .await
+                    .ok()??;
                 match peer::decode(&reply) {
                     Ok(Reply::Ordered(front)) => Some(front),
                     _ => None,
@@ -220,21 +222,21 @@ impl PeerClient {
     pub(super) async fn ping(&self, peer: NodeId) -> bool {
         let answer = async { self.ask_once(peer, &PeerRequest::Ping).await };
         matches!(
-            tokio::time::timeout(PING_WAIT, answer).await,
+            tokio::time::timeout(self.replica.stretch(PING_WAIT), answer).await,
             Ok(Some(Reply::Here))
         )
     }
 
     /// Sends a best-effort notification.
     pub(super) async fn tell(&self, peer: NodeId, request: &PeerRequest) {
-        tokio::time::timeout(PING_WAIT, self.ask_once(peer, request))
+        tokio::time::timeout(self.replica.stretch(PING_WAIT), self.ask_once(peer, request))
             .await
             .ok();
     }
 
     /// Relays lines to another member. Returns the next sequence number that it expects.
     pub(super) async fn relay(&self, peer: NodeId, request: &PeerRequest) -> Option<u64> {
-        match tokio::time::timeout(RELAY_WAIT, self.ask_once(peer, request)).await {
+        match tokio::time::timeout(self.replica.stretch(RELAY_WAIT), self.ask_once(peer, request)).await {
             Ok(Some(Reply::Relayed { next })) => Some(next),
             _ => None,
         }
@@ -244,7 +246,7 @@ impl PeerClient {
     pub(super) async fn prove(&self, peer: NodeId, proof: Proof) -> Result<(), Unproved> {
         let request = PeerRequest::Prove(proof);
         let answer = self.ask_once(peer, &request);
-        match tokio::time::timeout(PROOF_WAIT, answer).await {
+        match tokio::time::timeout(self.replica.stretch(PROOF_WAIT), answer).await {
             Ok(Some(Reply::Proved(true))) => Ok(()),
             Ok(Some(Reply::Banned { reason, left_s })) => Err(Unproved::Banned { reason, left_s }),
             _ => Err(Unproved::Unknown),

@@ -283,7 +283,8 @@ impl Deadlines {
         kv_api::RequestOptions {
             local: terms.is_local,
             blocking: self.end.is_none(),
-            timeout: self.left(),
+            // The store's default grows with the delays of a slow group.
+            timeout: self.left().filter(|_| terms.timeout.is_some() || terms.is_local),
             ..kv_api::RequestOptions::default()
         }
     }

@@ -30,7 +30,7 @@ impl Maintenance for EtcdService {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.caller(request.metadata())?;
         let replica = self.replica();
-        let leader = match *replica.leadership().borrow() {
+        let leader = match *replica.office().borrow() {
             Leadership::Leader { .. } => Some(replica.id()),
             Leadership::Follower { leader } => leader,
         };

@@ -18,7 +18,7 @@ use replication::Shutdown;
 
 use crate::outcomes;
 
-/// Timeout of a request that names none and is not blocking.
+/// Timeout of a request that names none and is not blocking. It grows with the delays of a slow group.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of queued writes that [`Operation::Outbox`] lists.
 const OUTBOX_ROWS_MAX: usize = 200;
@@ -55,6 +55,10 @@ pub struct NativeApi {
 }
 
 impl NativeApi {
+    fn timeout(&self, named: Option<Duration>) -> Duration {
+        named.unwrap_or_else(|| self.handles.cluster.replica().stretch(DEFAULT_TIMEOUT))
+    }
+
     /// Creates the API. `edge` is the router of an edge cache, and `None` on a member.
     #[must_use]
     pub fn new(handles: Arc<Handles>, edge: Option<Box<dyn EdgeRouter>>) -> Self {
@@ -102,7 +106,7 @@ impl NativeApi {
         let mut has_room = claim.covers(self.expected_bytes(&operation));
         loop {
             if !has_room {
-                let deadline = (!terms.blocking).then(|| now() + terms.timeout.unwrap_or(DEFAULT_TIMEOUT));
+                let deadline = (!terms.blocking).then(|| now() + self.timeout(terms.timeout));
                 claim.wait(deadline).await?;
                 // The token may have been revoked during the wait.
                 let present = self.handles.authenticator.renew(grant)?;
@@ -140,7 +144,7 @@ impl NativeApi {
             return Ok(None);
         }
         let (users, authenticator) = (&self.handles.users, &self.handles.authenticator);
-        let timeout = terms.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let timeout = self.timeout(terms.timeout);
         let deadline = || Deadline::new(timeout, Duration::ZERO);
         if terms.local && matches!(operation, Operation::Set { .. } | Operation::Delete { .. }) {
             let waited = Box::pin(users.await_first_copy(deadline())).await;
@@ -186,7 +190,7 @@ impl NativeApi {
         let (authenticator, replica) = (&self.handles.authenticator, self.handles.cluster.replica());
         if replica.id() != 0 && !replica.has_recovered() && !is_read(&operation) {
             // The rest of the log may enable authentication or revoke rights.
-            let deadline = Deadline::new(terms.timeout.unwrap_or(DEFAULT_TIMEOUT), Duration::ZERO);
+            let deadline = Deadline::new(self.timeout(terms.timeout), Duration::ZERO);
             self.handles.reads.barrier().recovered(deadline).await;
             authenticator.confirm(grant, |grant| grant.check_operation(&operation))?;
         }
@@ -264,10 +268,7 @@ impl NativeApi {
     ) -> Result<NativeResponse, Refusal> {
         let deadline = match terms.blocking {
             true => Deadline::NONE,
-            false => Deadline::new(
-                terms.timeout.unwrap_or(DEFAULT_TIMEOUT),
-                self.handles.limits.doubt(),
-            ),
+            false => Deadline::new(self.timeout(terms.timeout), self.handles.limits.doubt()),
         };
         let requester = Requester {
             terms,

@@ -249,7 +249,7 @@ impl Bus {
     async fn request_peer(&self, peer: NodeId, request: BusRequest) -> Option<u64> {
         let request = PeerRequest::Bus(request);
         let asked = self.leader.ask_member(peer, &request);
-        match tokio::time::timeout(PEER_TIMEOUT, asked).await {
+        match tokio::time::timeout(self.replica.stretch(PEER_TIMEOUT), asked).await {
             Ok(Some(PeerResponse::Delivered(count))) => Some(count),
             _ => None,
         }

@@ -82,7 +82,7 @@ impl Cluster {
     /// The leader, if this member leads or is in contact with the one that does.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        match *self.replica.leadership().borrow() {
+        match *self.replica.office().borrow() {
             Leadership::Leader { .. } => Some(self.replica.id()),
             Leadership::Follower { leader } => leader.filter(|_| self.replica.is_current()),
         }
@@ -134,7 +134,7 @@ impl Cluster {
             let mut parts = self.replica.ask(member.id, request).await.ok()?;
             peer::decode(&parts.next().await?.ok()?).ok()
         };
-        match timeout(ENDPOINT_TIMEOUT, response).await {
+        match timeout(self.replica.stretch(ENDPOINT_TIMEOUT), response).await {
             Ok(Some(PeerResponse::About { port, tls })) => Some(ClientEndpoint { port, tls }),
             _ => None,
         }

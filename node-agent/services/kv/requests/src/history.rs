@@ -112,7 +112,9 @@ impl MvccHistory {
             return Err(RequestError::Recovering);
         }
         if !self.is_enabled() && self.replica.is_current() {
-            self.enable(Deadline::new(ENABLE_WAIT, doubt)).await.ok();
+            self.enable(Deadline::new(self.replica.stretch(ENABLE_WAIT), doubt))
+                .await
+                .ok();
         }
         Ok(())
     }
@@ -171,7 +173,7 @@ impl MvccHistory {
         let asked = self.replica.peers().into_iter().map(|peer| async move {
             let request = peer::encode(&PeerRequest::About);
             let answer = async { self.replica.ask(peer.id, request).await?.next().await.transpose() };
-            match timeout(SUPPORT_TIMEOUT, answer).await {
+            match timeout(self.replica.stretch(SUPPORT_TIMEOUT), answer).await {
                 Ok(Ok(Some(_))) => Ok(Some(peer.id)),
                 // Older members respond with this text to a request that they cannot decode.
                 Ok(Err(error)) if error.0.contains("no question: ") => Err(HistoryError::Outdated(peer.name)),
@@ -190,7 +192,7 @@ impl MvccHistory {
     ///
     /// Followers sample their revisions too. Otherwise no revision would age in a group with frequent leader changes.
     pub(crate) async fn compact_periodically(&self) {
-        let (mut leadership, mut settings) = (self.replica.leadership(), self.limits.changes());
+        let (mut leadership, mut settings) = (self.replica.office(), self.limits.changes());
         let mut samples: VecDeque<(Instant, u64)> = VecDeque::new();
         let (mut old, mut sample_at) = (0, now());
         loop {

@@ -301,7 +301,7 @@ impl Outbox {
     /// Merges the queued writes in order, one log entry at a time.
     async fn merge(&self, merger: &Merger) {
         let mut changed = self.shared.changed.subscribe();
-        let mut leadership = self.replica.leadership();
+        let mut leadership = self.replica.office();
         loop {
             changed.mark_unchanged();
             let batch = {

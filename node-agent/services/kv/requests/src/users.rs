@@ -161,7 +161,9 @@ impl Users {
             let others = join_all(peers.iter().map(|peer| self.leader.ask_member(peer.id, &request)));
             Some(tokio::join!(replica.applied_to(index), others))
         };
-        timeout(SPREAD_WAIT, spreading).await.ok();
+        timeout(self.leader.replica.stretch(SPREAD_WAIT), spreading)
+            .await
+            .ok();
     }
 
     /// Hashes a new password.
@@ -278,7 +280,9 @@ impl Users {
         if self.leader.replica.is_current() {
             // A client logs in right after another member has ended its stream. A token of the former password, or the
             // news that it needs none, would end its watches for good.
-            timeout(CATCH_UP_WAIT, self.current(deadline)).await.ok();
+            timeout(self.leader.replica.stretch(CATCH_UP_WAIT), self.current(deadline))
+                .await
+                .ok();
         }
         let auth = self.leader.replica.local(|state| state.auth().clone());
         if !auth.is_enabled {

@@ -324,7 +324,7 @@ impl Writes {
             biased;
             () = caught_up => {}
             () = reached(deadline.at) => {}
-            () = reached(Some(now() + APPLY_WAIT_MAX)) => {}
+            () = reached(Some(now() + self.replica.stretch(APPLY_WAIT_MAX))) => {}
         }
     }
 }

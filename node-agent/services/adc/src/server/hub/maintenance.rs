@@ -186,7 +186,7 @@ impl Maintenance {
         match self.peers.get(&front) {
             // The member was removed from the group.
             None => true,
-            Some(pulse) => pulse.is_lost(Instant::now()),
+            Some(pulse) => pulse.is_lost(Instant::now() - self.link.replica.stretch(Duration::ZERO)),
         }
     }
 

@@ -40,7 +40,7 @@ pub(super) struct Outage {
 impl Hub {
     pub(super) fn follow_quorum(&mut self) {
         self.follow_lease();
-        if self.replica.since_leader_contact() < CUT_OFF_AFTER {
+        if self.replica.since_leader_contact() < self.replica.stretch(CUT_OFF_AFTER) {
             self.outage.cut_off_since = None;
             if std::mem::take(&mut self.outage.are_all_told) {
                 self.all(render::notice(BACK).as_bytes());
@@ -55,7 +55,10 @@ impl Hub {
         {
             self.all(render::notice(NO_QUORUM).as_bytes());
         }
-        let delayed: BTreeSet<Sid> = self.batcher.unheard(DELAYED_AFTER).collect();
+        let delayed: BTreeSet<Sid> = self
+            .batcher
+            .unheard(self.replica.stretch(DELAYED_AFTER))
+            .collect();
         for sid in &delayed - &self.outage.delayed {
             self.say_to(sid, DELAYED);
         }

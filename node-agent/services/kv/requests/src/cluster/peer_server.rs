@@ -9,7 +9,7 @@ use replication::AskError;
 
 use crate::access::Authenticator;
 use crate::bus::local::LocalBus;
-use crate::consensus::leader::{CONFIRMED_AGE_MAX, LeaderClient, NoOutcome};
+use crate::consensus::leader::{LeaderClient, NoOutcome};
 use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
 use crate::users::Users;
 
@@ -55,7 +55,12 @@ impl PeerServer {
             peer::decode_question(request).map_err(|error| AskError(format!("no question: {error}")))?;
         let reply = match request {
             PeerRequest::ReadIndex => index_reply(self.leader.index_here(Duration::ZERO).await),
-            PeerRequest::Confirm => index_reply(self.leader.index_here(CONFIRMED_AGE_MAX).await),
+            PeerRequest::Confirm => index_reply(
+                self.leader
+                    .confirm_here()
+                    .await
+                    .map(|()| self.leader.replica.committed()),
+            ),
             PeerRequest::Bus(request) => {
                 let delivered = self.bus.answer(request).await;
                 PeerResponse::Delivered(delivered.map_err(|busy| AskError(busy.to_string()))?)
@@ -90,7 +95,7 @@ impl PeerServer {
             }
             PeerRequest::AwaitApplied(index) => {
                 let replica = &self.leader.replica;
-                tokio::time::timeout(APPLY_WAIT_MAX, replica.applied_to(index))
+                tokio::time::timeout(replica.stretch(APPLY_WAIT_MAX), replica.applied_to(index))
                     .await
                     .ok();
                 PeerResponse::Index(*replica.applied().borrow())

@@ -19,7 +19,7 @@ use crate::peer::{self, LeaseQuery, LeaseStatus, NotOrdered, PeerRequest, PeerRe
 
 /// How recently a quorum must have confirmed the leader for a `confirmed` request to be sent. If the quorum is lost
 /// within this window, the request is sent anyway, and its outcome may be unknown.
-pub(crate) const CONFIRMED_AGE_MAX: Duration = Duration::from_millis(5);
+const CONFIRMED_AGE_MAX: Duration = Duration::from_millis(5);
 /// Timeout for a quorum's confirmation. It is longer than a TCP retransmission and than most process pauses.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);
 /// How long a `Change::Expire` proposal waits for a new leader to finish renewing all leases. The renewal takes longer
@@ -117,7 +117,11 @@ impl LeaderClient {
     }
 
     pub(crate) async fn confirm_here(&self) -> Result<(), NotOrdered> {
-        if self.replica.is_confirmed(CONFIRMED_AGE_MAX) {
+        // A confirmation is a round trip old when it arrives, and the next one takes as long.
+        if self
+            .replica
+            .is_confirmed(CONFIRMED_AGE_MAX + 2 * self.replica.round_trip())
+        {
             return Ok(());
         }
         self.index_here(CONFIRMED_AGE_MAX).await.map(drop)
@@ -130,7 +134,7 @@ impl LeaderClient {
             return Ok(());
         }
         let answer = tokio::time::timeout(
-            2 * CONFIRM_WAIT,
+            2 * self.replica.stretch(CONFIRM_WAIT),
             self.ask(peer, peer::encode(&PeerRequest::Confirm)),
         );
         match answer.await {
@@ -144,7 +148,10 @@ impl LeaderClient {
     }
 
     pub(crate) async fn index_here(&self, age_max: Duration) -> Result<u64, NotOrdered> {
-        let index = self.replica.read_index(age_max, Some(CONFIRM_WAIT)).await;
+        let index = self
+            .replica
+            .read_index(age_max, Some(self.replica.stretch(CONFIRM_WAIT)))
+            .await;
         index.map_err(|error| match error {
             ReadError::NotLeader { leader } => NotOrdered::NoLeader { leader },
             ReadError::Stopping => NotOrdered::Stopping,
@@ -189,7 +196,7 @@ impl LeaderClient {
         &self,
         work: impl FnOnce(&mut LeaseTimers, &KvState, u64) -> T,
     ) -> Option<T> {
-        let Leadership::Leader { term } = *self.replica.leadership().borrow() else {
+        let Leadership::Leader { term } = *self.replica.office().borrow() else {
             return None;
         };
         // The state is locked first. Otherwise Raft's thread could wait for the timers while a long entry is applied.
@@ -303,7 +310,7 @@ impl LeaderClient {
 
 /// Waits before a retry: for [`RETRY_AFTER`], until the leadership changes, or until `deadline`.
 pub(crate) async fn wait_before_retry(replica: &Replica<KvState>, deadline: Option<Instant>) {
-    let mut leadership = replica.leadership();
+    let mut leadership = replica.office();
     leadership.mark_unchanged();
     tokio::select! {
         () = tokio::time::sleep(RETRY_AFTER) => {}

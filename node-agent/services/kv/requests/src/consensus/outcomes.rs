@@ -110,7 +110,7 @@ impl ExpectedOutcome<'_> {
         tokio::select! {
             biased;
             () = replica.applied_to(index) => {}
-            () = reached(deadline.at.map(|at| at.max(now() + APPLY_WAIT_MIN))) => {}
+            () = reached(deadline.at.map(|at| at.max(now() + replica.stretch(APPLY_WAIT_MIN)))) => {}
         }
         self.take(index)
     }

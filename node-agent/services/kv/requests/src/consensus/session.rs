@@ -37,7 +37,7 @@ async fn await_formats(replica: &Replica<KvState>) {
         && !replica.supports(Feature::SessionRanges)
     {
         checks += u32::from(!matches!(
-            *replica.leadership().borrow(),
+            *replica.office().borrow(),
             Leadership::Follower { leader: None }
         ));
         tokio::time::sleep(FORMAT_CHECK_INTERVAL).await;
