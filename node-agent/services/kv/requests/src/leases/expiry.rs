@@ -50,7 +50,7 @@ impl Expiry {
     /// Runs the expiry checks whenever this member is the leader. Never returns.
     pub(crate) async fn run(&self) {
         let replica = &self.replica;
-        let mut office = replica.leadership();
+        let mut office = replica.office();
         loop {
             let leads = matches!(*office.borrow_and_update(), Leadership::Leader { .. });
             if !leads {
