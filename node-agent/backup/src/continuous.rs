@@ -12,6 +12,7 @@
 pub(crate) mod access;
 pub(crate) mod archiver;
 pub(crate) mod changes;
+mod dates;
 mod heads;
 mod latest_access;
 pub(crate) mod recovery;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use jiff::Timestamp;
 use operator_api::admin::BackupDone;
 use operator_api::config::ContinuousBackup;
 use replication::{Backup, BackupHeader};
@@ -70,7 +69,7 @@ impl CreateArgs {
         let write = async |lock: &Lock| {
             catalog.refresh(archive).await?;
             admit(&catalog)?;
-            let name = BackupName::new(Timestamp::now(), self.name.clone());
+            let name = BackupName::new(members.now(), self.name.clone());
             let (header, bytes) = self.take(archive, lock, members, &name).await?;
             catalog.add(name.clone(), BackupOrigin::new(&header, archive.key()));
             catalog.save(archive).await;
@@ -220,7 +219,7 @@ mod tests {
 
     #[test]
     fn largest_report_fits_a_termination_message() {
-        let name = |given| BackupName::new(Timestamp::MAX, given).to_string();
+        let name = |given| BackupName::new(jiff::Timestamp::MAX, given).to_string();
         let done = fit_report(BackupDone {
             name: name(Some("n".repeat(253))),
             index: u64::MAX,

@@ -8,6 +8,7 @@ use anyhow::Context;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use jiff::Timestamp;
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
@@ -65,6 +66,16 @@ impl SourceMembers {
             local: Some(member),
             at_least: 0,
         }
+    }
+
+    /// The time for a backup's name. A base backup has the group's wall time, like the entries that follow it.
+    pub(super) fn now(&self) -> Timestamp {
+        let of_group =
+            |local: &LocalMember| Timestamp::from_millisecond(local.node.wall_ms().cast_signed()).ok();
+        self.local
+            .as_ref()
+            .and_then(of_group)
+            .unwrap_or_else(Timestamp::now)
     }
 
     /// Finds the members. If there is a leader, the backup will include every write that was acknowledged before this

@@ -1,10 +1,12 @@
 //! Layer 7: the state that all tasks of one member share, and the checks and reports that are based on it.
 
 pub(crate) mod caught_up;
+pub(crate) mod clocks;
 pub(crate) mod clones;
 pub(crate) mod commit;
 pub(crate) mod discovery;
 pub(crate) mod disk_checks;
+pub(crate) mod facts;
 pub(crate) mod options;
 pub(crate) mod quarantine;
 pub(crate) mod readiness;

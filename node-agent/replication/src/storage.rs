@@ -6,6 +6,7 @@ pub(crate) mod codec;
 pub(crate) mod compaction;
 pub(crate) mod data_dir;
 pub(crate) mod envelope;
+pub(crate) mod facts;
 pub(crate) mod inventory;
 pub(crate) mod log_store;
 pub(crate) mod progress;

@@ -11,6 +11,7 @@ use operator_api::ServiceKind;
 use replication::{ArchivedEntry, Replay, StateChange};
 use uuid::Uuid;
 
+use super::dates::Dates;
 use super::recovery::Recovery;
 use super::replay::{End, Replayed};
 use super::timeline::{RecoveryTarget, unix_ms};
@@ -91,6 +92,7 @@ impl ChangesArgs {
             }
             let mut state = Replayed::open(recovery.archive, &base.name, recovery.scratch).await?;
             state.replay.describe_changes();
+            state.dates = Some(Dates::after(&state.replay, recovery.archive).await?);
             let noun = if state.replay.header().service == ServiceKind::Tftp.name() {
                 ensure!(
                     !self.names.prefix().starts_with('/'),
@@ -105,20 +107,19 @@ impl ChangesArgs {
                 open: Vec::new(),
                 out,
             };
-            let mut take = |replay: &mut Replay, entry: ArchivedEntry| {
+            let mut take = |replay: &mut Replay, entry: ArchivedEntry, now: u64| {
                 // A rotation of keys has no timestamp, and changes no data.
                 if entry.unix_ms == 0 {
                     return Ok(Continue(()));
                 }
                 let changes = replay.apply(&entry)?;
-                let now = entry.unix_ms.max(replay.header().unix_ms);
                 for change in changes
                     .into_iter()
                     .filter(|change| (since..=until).contains(&now) && self.shows(change))
                 {
                     lines.add(now, entry.index, change, self.names.prefix().len())?;
                 }
-                Ok(if replay.header().unix_ms > until {
+                Ok(if now > until && entry.wall_offset_ms().is_some() {
                     Break(())
                 } else {
                     Continue(())

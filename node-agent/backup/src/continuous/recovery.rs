@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail, ensure};
 use uuid::Uuid;
 
+use super::dates::Dates;
 use super::replay::{End, Replayed};
 use super::timeline::{Base, Period, RecoveryTarget, periods, unix_ms};
 use crate::archive::Archive;
@@ -30,6 +31,11 @@ impl Recovery<'_> {
             return self.latest(self.group_of(backup)?).await;
         }
         let mut groups = self.timelines(backup)?;
+        if let (RecoveryTarget::Time(wanted), [only]) = (to, &groups[..])
+            && let Some(state) = self.base_dated_too_late(*only, wanted).await
+        {
+            return self.play(state, to, &[]).await;
+        }
         if !matches!(to, RecoveryTarget::Revision(_)) {
             groups = vec![self.timeline_with(to, &groups).await?];
         }
@@ -185,6 +191,28 @@ impl Recovery<'_> {
         }
     }
 
+    /// The first base backup, if all are dated after `wanted`, but it is earlier by the clocks that were set back since.
+    async fn base_dated_too_late(self, group: Uuid, wanted: u64) -> Option<Replayed> {
+        let bases = self.history.bases(group);
+        let first = bases
+            .first()
+            .filter(|_| bases.iter().all(|base| base.unix_ms > wanted))?;
+        let mut state = Replayed::open(self.archive, &first.name, self.scratch)
+            .await
+            .ok()?;
+        let dates = Dates::after(&state.replay, self.archive).await.ok()?;
+        state.unix_ms = state.unix_ms.saturating_add_signed(dates.step_ms());
+        state.dates = Some(dates.by_newest());
+        (state.unix_ms <= wanted).then_some(state)
+    }
+
+    async fn play(self, mut state: Replayed, to: RecoveryTarget, bases: &[Base]) -> anyhow::Result<Replayed> {
+        let lost_before = services::unreadable_passwords(&state.replay)?;
+        let end = state.play_to(self.archive, to).await?;
+        expect_reached(&state, end, to, bases)?;
+        state.expect_readable(lost_before).map(|()| state)
+    }
+
     /// Replays from the newest of `bases` that can be read and is not past `to`.
     async fn replay(self, bases: &[Base], to: RecoveryTarget) -> anyhow::Result<Replayed> {
         let (mut unreadable, mut nearest) = (None, None);
@@ -196,6 +224,19 @@ impl Recovery<'_> {
                     continue;
                 }
             };
+            if let RecoveryTarget::Time(wanted) = to {
+                let dates = Dates::after(&state.replay, self.archive).await?;
+                // If the clocks were behind, the backup is later than its date.
+                let may_be_later = state.unix_ms.saturating_add_signed(dates.step_ms()) > wanted;
+                if may_be_later
+                    && bases
+                        .iter()
+                        .any(|other| other.index < base.index && other.precedes(to))
+                {
+                    continue;
+                }
+                state.dates = Some(dates);
+            }
             match (to, state.replay.revision()) {
                 (RecoveryTarget::Revision(_), None) => {
                     bail!("only a key-value store has revisions: name a time or index:N")
@@ -212,10 +253,7 @@ impl Recovery<'_> {
                             "replaying from an earlier base backup, after an error in {error:#}"
                         ));
                     }
-                    let lost_before = services::unreadable_passwords(&state.replay)?;
-                    let end = state.play_to(self.archive, to).await?;
-                    expect_reached(&state, end, to, bases)?;
-                    return state.expect_readable(lost_before).map(|()| state);
+                    return self.play(state, to, bases).await;
                 }
             }
         }

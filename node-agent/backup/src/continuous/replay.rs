@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use base::atomic::StagedFile;
 use futures::StreamExt;
-use replication::{ArchivedChange, ArchivedEntry, Backup, Replay};
+use replication::{ArchivedEntry, Backup, Replay};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 
+use super::dates::Dates;
 use super::segment::SegmentName;
 use super::timeline::{RecoveryTarget, unix_ms};
 use crate::archive::{Archive, KeyId};
@@ -30,7 +31,12 @@ pub(crate) struct Replayed {
     pub(crate) unix_ms: u64,
     /// Which segment has each content that was added after the backup.
     added: BTreeMap<ContentDigest, SegmentName>,
+    /// Corrects the times of the entries, for a replay that goes by them.
+    pub(super) dates: Option<Dates>,
 }
+
+/// Takes an entry, and its time in milliseconds since the Unix epoch.
+type Take<'a> = dyn FnMut(&mut Replay, ArchivedEntry, u64) -> anyhow::Result<ControlFlow<()>> + 'a;
 
 /// Why a replay has ended.
 pub(crate) enum End {
@@ -64,15 +70,12 @@ impl Replayed {
             base: name.clone(),
             key,
             added: BTreeMap::new(),
+            dates: None,
         })
     }
 
     /// Passes each later entry to `take`, once and in order. A replay that `take` has stopped must not be continued.
-    pub(crate) async fn play(
-        &mut self,
-        archive: &Archive,
-        take: &mut dyn FnMut(&mut Replay, ArchivedEntry) -> anyhow::Result<ControlFlow<()>>,
-    ) -> anyhow::Result<End> {
+    pub(crate) async fn play(&mut self, archive: &Archive, take: &mut Take<'_>) -> anyhow::Result<End> {
         let group = self.replay.header().group_id;
         let names = archive.segments(group, self.index).await?;
         let last = names.iter().map(|name| name.last).max().unwrap_or_default();
@@ -105,8 +108,12 @@ impl Replayed {
                 .into_iter()
                 .filter(|entry| entry.index > self.index)
             {
-                self.unix_ms = self.unix_ms.max(entry.unix_ms);
-                if take(&mut self.replay, entry)?.is_break() {
+                let time = self
+                    .dates
+                    .as_ref()
+                    .map_or(entry.unix_ms, |dates| dates.of(&entry));
+                self.unix_ms = self.unix_ms.max(time);
+                if take(&mut self.replay, entry, time)?.is_break() {
                     return Ok(End::Stopped);
                 }
             }
@@ -125,11 +132,11 @@ impl Replayed {
             self.replay.stop_at_revision(revision);
         }
         // Only commands follow the log's clock. A configuration with a wrong timestamp must not end the replay early.
-        let mut deferred = Vec::new();
-        let mut take = |replay: &mut Replay, entry: ArchivedEntry| {
+        let (mut deferred, mut stopped_at) = (Vec::new(), 0);
+        let mut take = |replay: &mut Replay, entry: ArchivedEntry, time: u64| {
             let is_later = match to {
                 RecoveryTarget::Latest => false,
-                RecoveryTarget::Time(unix_ms) => entry.unix_ms > unix_ms || entry.unix_ms == 0,
+                RecoveryTarget::Time(unix_ms) => time > unix_ms || entry.unix_ms == 0,
                 RecoveryTarget::Index(index) => entry.index > index,
                 RecoveryTarget::Revision(revision) => replay.revision() >= Some(revision),
             };
@@ -137,14 +144,23 @@ impl Replayed {
                 for entry in deferred.drain(..).chain([entry]) {
                     replay.apply(&entry)?;
                 }
-            } else if matches!(entry.change, ArchivedChange::Command(_)) || deferred.len() == DEFERRED_MAX {
+            } else if entry.wall_offset_ms().is_some() || deferred.len() == DEFERRED_MAX {
+                stopped_at = entry.index;
                 return Ok(Break(()));
             } else {
                 deferred.push(entry);
             }
             Ok(Continue(()))
         };
-        self.play(archive, &mut take).await
+        let (end, index) = (self.play(archive, &mut take).await?, self.replay.header().index);
+        if let (RecoveryTarget::Time(unix_ms), End::Stopped, Some(dates)) = (to, &end, &self.dates)
+            && let Some(again) = dates.recurrence(stopped_at, unix_ms)
+        {
+            bail!(
+                "the group's clocks were set back, so {to} occurred at index:{index} and near index:{again}: name an index, which `changes` lists"
+            );
+        }
+        Ok(end)
     }
 
     /// Verifies this file content, and stores it in `dir` if given.

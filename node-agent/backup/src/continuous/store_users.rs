@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use kv::state::auth::{Auth, AuthChange};
 use kv::state::{Change, Command, KvState, Request};
-use replication::{ArchivedChange, ArchivedEntry, Credentials, Replay};
+use replication::{Credentials, Replay};
 
 /// The users and roles of a store that requires authentication.
 pub(super) struct StoreUsers {
@@ -36,11 +36,7 @@ impl StoreUsers {
             change: Change::Auth(Box::new(change)),
         });
         let command = postcard::to_allocvec(&Command::Batch(requests.collect()))?;
-        open.apply(&ArchivedEntry {
-            index: open.header().index,
-            unix_ms: open.header().unix_ms,
-            change: ArchivedChange::Command(command.into()),
-        })?;
+        open.amend(command.into())?;
         ensure!(
             open.credentials() == self.credentials,
             "the store was open at this moment, and declines the latest users: choose a moment after `auth enable`, or use `kv restore`"

@@ -1,6 +1,7 @@
 //! Recovery from archives that are written here entry by entry, with the traps that other systems have reported.
 
 mod access;
+mod clocks;
 
 use std::ops::RangeInclusive;
 

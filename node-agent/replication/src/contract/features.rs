@@ -63,6 +63,8 @@ features! {
     EtcdAlarms = 12, "etcd's alarms; leases of users who may write no key", "refused";
     HubBots = 12, "a hub's bots, and renaming accounts", "refused";
     DeclaredRecords = 12, "devices and profiles that a Kubernetes resource owns", "their resources wait";
+    GroupFacts = 13, "the group's format in its log; wall time apart from the clock of TTLs",
+        "features wait after a restart until all members have responded; a leader's wrong clock can end TTLs early";
 }
 
 #[cfg(test)]

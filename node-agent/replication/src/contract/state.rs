@@ -12,7 +12,8 @@ use crate::contract::summary::EntrySummary;
 /// must use no other clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogTime {
-    /// Milliseconds since the Unix epoch.
+    /// The log's clock in milliseconds, for TTLs. It starts at the Unix time, and then counts elapsed time. For a date that
+    /// people see, add the offset of [`State::set_wall_offset`].
     pub unix_ms: u64,
     /// The index of the log entry; unique, so it can serve as an id or a version.
     pub index: u64,
@@ -36,6 +37,16 @@ pub trait State: Default + Send + Sync + 'static {
 
     /// Applies one command. Must not fail or panic, and must not use clocks, randomness, I/O or hash-ordered iteration.
     fn apply(&mut self, at: LogTime, command: Self::Command) -> Self::Outcome;
+
+    /// Tells the state by how many milliseconds the group's wall time is ahead of [`LogTime::unix_ms`]. The value comes from
+    /// the log, so [`State::apply`] may use it. It is set before each command, and does not belong in a snapshot.
+    fn set_wall_offset(&mut self, _offset_ms: i64) {}
+
+    /// The log format that a member must read to hold this state. It stands in for the group's format in a log from before
+    /// format 13, which does not record it. It is called after each entry, so it must be cheap.
+    fn format(&self) -> u32 {
+        0
+    }
 
     /// Whether [`State::apply`] may need more than a few milliseconds for this command. It then runs on a separate
     /// thread, so that heartbeats continue. A needless `true` costs two thread switches.

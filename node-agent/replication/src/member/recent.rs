@@ -73,6 +73,11 @@ fn read(
                     EntrySummary::of([("change of encryption keys", None::<&str>)]),
                 )
             }
+            EntryPayload::Normal(proposal)
+                if codec::decode_facts(&proposal).map_err(unreadable)?.is_some() =>
+            {
+                (None, EntrySummary::of([("format and clocks", None::<&str>)]))
+            }
             EntryPayload::Normal(proposal) => match codec::decode_config(&proposal).map_err(unreadable)? {
                 Some((codec::PROBE_FOLLOWS, _)) => {
                     (None, EntrySummary::of([("write probe", None::<String>)]))
@@ -82,8 +87,8 @@ fn read(
                     (Some(next.unix_ms), EntrySummary::of([("configuration", version)]))
                 }
                 None => {
-                    let (unix_ms, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
-                    (Some(unix_ms), machine.describe(&command))
+                    let (stamp, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
+                    (Some(stamp.wall_ms), machine.describe(&command))
                 }
             },
         };

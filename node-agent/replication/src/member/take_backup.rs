@@ -11,6 +11,7 @@ use crate::contract::errors::MembershipError;
 use crate::member::Member;
 use crate::storage::backup::{BackupHeader, TakenBackup};
 use crate::storage::envelope::STATE_BYTES_MAX;
+use crate::storage::facts::Stamp;
 
 /// How long a backup waits for this member to apply the requested index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,16 +71,17 @@ pub(crate) async fn backup(
             Some(hook) => hook.export(view.state).map_err(std::io::Error::other)?,
             None => (view.state, None),
         };
+        let stamp = Stamp::new(view.clock_ms, view.facts.wall_offset_ms);
         let header = BackupHeader {
             format: BackupHeader::FORMAT,
             service,
             group_id,
             member: member.options.name.clone(),
             index: view.meta.last_log_id.map_or(0, |id| id.index),
-            unix_ms: view.clock_ms,
+            unix_ms: stamp.wall_ms,
             secret,
         };
-        TakenBackup::with_config(header, config, state)
+        TakenBackup::with_config(header, stamp.wall_offset_ms(), config, state)
     };
     let taken = blocking(take)
         .await

@@ -63,6 +63,17 @@ enum Suffrage {
     Voter,
 }
 
+/// Refuses a learner of an older version. It would count towards the quorum, but could not store the log.
+fn expect_format(running: &Running, id: NodeId) -> Step<()> {
+    let needed = running.applied.format();
+    match running.capabilities.format_of(id) {
+        Some(stated) if stated < needed => Err(MembershipError::Invalid(format!(
+            "node {id} reads log formats up to {stated}, but the group uses {needed}: upgrade it"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Waits until a member's log is close to the leader's. Returns whether the member is a voter already.
 async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
     // RPCs to the learner failed before it had joined, so replication to it may be backing off.
@@ -89,6 +100,7 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
                 let Some(replication) = &now.replication else {
                     return Err(not_leader(&now));
                 };
+                expect_format(running, id)?;
                 let matched = replication
                     .get(&id)
                     .and_then(|id| id.as_ref())

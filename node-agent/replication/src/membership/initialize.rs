@@ -17,7 +17,7 @@ use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::membership::join::become_member;
 use crate::raft::state_machine::Machine;
-use crate::storage::backup::{Backup, BackupHeader, BackupHook, Fetched, RestoreFrom};
+use crate::storage::backup::{Backup, BackupHook, Fetched, RestoreFrom};
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::snapshot::StateView;
 
@@ -34,9 +34,12 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
         None => (group_id, FIRST_NODE_ID, None),
         Some(from) => {
             let now = member.platform.unix_ms();
-            let (header, config, state) =
+            let (backup, state) =
                 read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
-            let state = (kept_config(member, config)?, state);
+            let (header, state) = (
+                &backup.header,
+                (kept_config(member, backup.state.config.clone())?, state),
+            );
             info!(
                 file = %from.file.display(),
                 from_group = %header.group_id,
@@ -44,8 +47,9 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
                 "restoring a group from a backup"
             );
             let voters = BTreeMap::from([(header.first_node_id(), member.own_node())]);
-            let snapshot = StateView::of_new_group(header.index, header.unix_ms, state, voters)
+            let mut snapshot = StateView::of_new_group(header.index, backup.clock_ms(), state, voters)
                 .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
+            snapshot.facts.wall_offset_ms = backup.state.wall_offset_ms;
             let group_id = in_lineage_of(header.group_id, group_id);
             (group_id, header.first_node_id(), Some(snapshot))
         }
@@ -91,7 +95,7 @@ async fn read(
     backup_hook: Option<Arc<dyn BackupHook>>,
     from: RestoreFrom,
     now_ms: u64,
-) -> Result<(BackupHeader, ConfigHistory, Frozen), MembershipError> {
+) -> Result<(Backup, Frozen), MembershipError> {
     let checked = move || {
         let unusable = |why: &dyn Display| format!("the backup cannot be used: {why}");
         let Backup { mut header, state } =
@@ -100,18 +104,18 @@ async fn read(
             .check_service(&from.service)
             .map_err(|error| error.to_string())?;
         header.index = header.next_index(now_ms);
-        let config = state.config.clone();
-        let state = machine.renumber(&state, header.index);
+        let backup = Backup { header, state };
+        let state = machine.renumber(&backup.state, backup.header.index);
         let state = state.map_err(|error| unusable(&error))?;
         let Some(backup_hook) = backup_hook else {
-            return Ok((header, config, state));
+            return Ok((backup, state));
         };
         let mut bytes = Vec::new();
         state(&mut bytes).map_err(|error| unusable(&error))?;
-        let adopted = backup_hook.adopt(bytes.into(), header.secret.as_deref());
+        let adopted = backup_hook.adopt(bytes.into(), backup.header.secret.as_deref());
         let adopted = adopted.map_err(|why| unusable(&why))?;
         let state: Frozen = Box::new(move |to| to.write_all(&adopted));
-        Ok((header, config, state))
+        Ok((backup, state))
     };
     blocking(checked)
         .await

@@ -15,8 +15,10 @@ use crate::contract::group::{Identity, NodeId};
 use crate::contract::observer::Observation;
 use crate::member::Member;
 use crate::member::caught_up::release_former_data;
+use crate::member::clocks::follow_clocks;
 use crate::member::clones::watch_for_original;
 use crate::member::disk_checks::Checked;
+use crate::member::facts::keep_facts;
 use crate::member::scrub::{keep_recording, keep_scrubbing};
 use crate::membership::handover;
 use crate::membership::joint::finish_changes;
@@ -111,6 +113,7 @@ async fn start(
     let promise = former_promise(member, node_id, &raft).await;
     refuse_copy(member, identity, &raft).await?;
     let running = Running {
+        applied: member.applied.clone(),
         identity,
         raft,
         peers,
@@ -247,6 +250,8 @@ fn spawn_watchers(member: &Arc<Member>, running: &Running) {
     spawn(member, running, newest_log::follow);
     spawn(member, running, watch_for_original);
     spawn(member, running, handover::follow);
+    spawn(member, running, follow_clocks);
+    spawn(member, running, keep_facts);
     spawn(member, running, finish_changes);
     spawn(member, running, release_former_data);
     spawn(member, running, keep_recording);

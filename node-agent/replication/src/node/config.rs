@@ -20,6 +20,7 @@ use crate::contract::rules::{NoRules, RulesInForce};
 use crate::edge::upstream::UpstreamLink;
 use crate::member::commit::commit;
 use crate::member::rules::stamp;
+use crate::raft::clock::Clock;
 use crate::storage::codec;
 
 /// Initial and maximum delay before an edge cache watches its group's configuration again. The delay doubles while
@@ -77,7 +78,7 @@ impl Node {
         Box::pin(async move {
             let next = ConfigVersion {
                 version: follows.saturating_add(1),
-                unix_ms: self.member.platform.unix_ms(),
+                unix_ms: self.member.clock(Clock::wall_ms),
                 bytes,
             };
             self.store_config(follows, &next).await.map(|()| next.version)
@@ -90,8 +91,7 @@ impl Node {
         if next.bytes.len() > CONFIG_BYTES_MAX {
             return Err(ConfigError::TooLarge(next.bytes.len()));
         }
-        // Once the log has a configuration, every member has to read it anyway.
-        if follows == 0 && running.group_format() < Feature::GroupConfig.format() {
+        if !self.supports(Feature::GroupConfig) {
             return Err(ConfigError::Unsupported);
         }
         let stored = commit(&self.member, running, codec::config_proposal(follows, next)).await;
@@ -107,8 +107,7 @@ impl Node {
         Box::pin(async move {
             let not_joined = ConfigError::Propose(ProposeError::NotLeader { leader: None });
             let running = self.member.running().ok_or(not_joined)?;
-            let has_keys = !self.config().borrow().keys().is_empty();
-            if !has_keys && running.group_format() < Feature::DataKeys.format() {
+            if !self.supports(Feature::DataKeys) {
                 return Err(ConfigError::Unsupported);
             }
             commit(&self.member, running, codec::keys_proposal(change))

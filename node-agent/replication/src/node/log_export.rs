@@ -117,6 +117,9 @@ fn export(member: &Member, entry: &wal::Entry) -> Result<Option<ArchivedEntry>, 
     let EntryPayload::Normal(proposal) = codec::decode(&entry.payload).map_err(unreadable)? else {
         return Ok(None);
     };
+    if codec::decode_facts(&proposal).map_err(unreadable)?.is_some() {
+        return Ok(None);
+    }
     let index = entry.position.index;
     let (unix_ms, change) = match (
         codec::decode_config(&proposal).map_err(unreadable)?,
@@ -133,8 +136,8 @@ fn export(member: &Member, entry: &wal::Entry) -> Result<Option<ArchivedEntry>, 
             (0, ArchivedChange::Reencrypted(history.versions().to_vec()))
         }
         (None, None) => {
-            let (unix_ms, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
-            (unix_ms, ArchivedChange::Command(command))
+            let (stamp, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
+            return Ok(Some(ArchivedEntry::of_command(index, stamp, command)));
         }
     };
     Ok(Some(ArchivedEntry {

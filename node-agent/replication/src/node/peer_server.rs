@@ -453,6 +453,8 @@ impl peer_server::Peer for PeerServer {
     async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {
         self.member.refuse_own_probe(&request)?;
         self.accept(&request)?;
-        Ok(Response::new(proto::Empty {}))
+        let mut response = Response::new(proto::Empty {});
+        self.member.write_clocks(response.metadata_mut());
+        Ok(response)
     }
 }

@@ -28,8 +28,8 @@ use crate::member::rules::stamp;
 use crate::member::status::status;
 use crate::membership::transfer::transfer;
 use crate::node::volatile::VolatileTable;
-use crate::platform::uptime;
 use crate::raft::capabilities::UNSTATED_FORMAT;
+use crate::raft::clock::Clock;
 use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
 use crate::raft::state_machine::{Applied, Machine as _};
@@ -59,11 +59,7 @@ impl<S: State> Clone for Replica<S> {
 
 impl<S: State> Replica<S> {
     pub(crate) fn new(member: Arc<Member>, state: Arc<Applied<S>>) -> Self {
-        let replica = Self { member, state };
-        // Start the clock that timestamps log entries. This first call reads the wall clock; from then on the clock
-        // advances with the machine's uptime.
-        let _: u64 = replica.unix_ms();
-        replica
+        Self { member, state }
     }
 
     /// This member's node id; 0 before it has joined.
@@ -113,16 +109,25 @@ impl<S: State> Replica<S> {
             "a command of {} bytes",
             command.len()
         );
-        let proposal = codec::proposal(self.unix_ms().min(latest_ms), &command);
+        self.member.settle_clock(running);
+        let stamp = self.member.clock(|clock, now| clock.stamp(now, latest_ms));
+        let proposal = codec::command_proposal(stamp, &command);
         commit(&self.member, running, proposal).await
     }
 
-    /// The timestamp that an entry would get if it were proposed here now, in milliseconds since the Unix epoch. It
-    /// advances with real time, even when the wall clock jumps. Compare it with deadlines derived from
+    /// The timestamp that an entry would get if it were proposed here now: the log's clock, in milliseconds. It starts
+    /// at the Unix time, and counts elapsed time, whatever the wall clocks say. Compare it with deadlines derived from
     /// [`LogTime`](crate::LogTime).
     #[must_use]
     pub fn unix_ms(&self) -> u64 {
-        self.state.unix_ms(uptime(), self.member.platform.unix_ms())
+        self.member.clock(Clock::log_ms)
+    }
+
+    /// The wall time on which a majority of the voters agrees, in milliseconds since the Unix epoch. It can go back. Use it
+    /// for dates, and for times that an edge cache compares, which does not share the log's clock.
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.member.clock(Clock::wall_ms)
     }
 
     /// Reads linearizably (ReadIndex): sees every command that was acknowledged before the call. Only the
@@ -352,9 +357,9 @@ impl<S: State> Replica<S> {
             .map_or(Duration::ZERO, |running| running.delays.round_trip())
     }
 
-    /// The newest format version of log entries and snapshots that every voter and learner is known to read. It is at
-    /// most [`LOG_FORMAT`](crate::LOG_FORMAT), and is 2 while any member has not reported its version. A service must
-    /// not propose a command that was introduced by a later format version.
+    /// The group's format of log entries and snapshots, from 2 to [`LOG_FORMAT`](crate::LOG_FORMAT). It rises when every
+    /// member reads a newer one. The log records it, so a member that is away does not lower it. A service must not propose
+    /// a command of a later format.
     #[must_use]
     pub fn group_format(&self) -> u32 {
         self.member

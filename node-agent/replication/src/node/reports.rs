@@ -9,6 +9,7 @@ use tonic::Code;
 
 use super::Node;
 use crate::contract::group::NodeId;
+use crate::raft::clock::Clock;
 use crate::transport::dial::reason;
 
 /// Timeout for fetching a report.
@@ -55,6 +56,18 @@ impl Node {
                 Err(_) => Err(unreachable(format!("no response within {} s", limit.as_secs()))),
             }
         })
+    }
+
+    /// See [`Replica::wall_ms`](crate::Replica::wall_ms).
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.member.clock(Clock::wall_ms)
+    }
+
+    /// The members whose wall clocks are over 5 s from the group's, each with the milliseconds by which it is ahead.
+    #[must_use]
+    pub fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
+        self.member.clock(Clock::wrong_clocks)
     }
 
     /// Whether the data disk is too full for this member to store further entries for long. While it is, the member

@@ -1,8 +1,8 @@
 //! The log format, timing and rank that members advertise in the metadata of appends.
 //!
 //! Members of one group differ during a rolling upgrade, and while `timing` is being changed. A follower states its
-//! capabilities in each response to its leader. The leader forwards the log formats with each heartbeat, so that the
-//! next leader also knows those of members that are down.
+//! capabilities in each response to its leader. The leader forwards the log formats with each heartbeat, for groups
+//! with a member before format 13, whose log cannot record the group's format.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -129,6 +129,11 @@ impl Capabilities {
         let mut formats: BTreeMap<NodeId, u32> = pairs.filter(|(id, _)| *id != self.own_id).collect();
         formats.entry(leader).or_insert(UNSTATED_FORMAT);
         self.peers().formats = formats;
+    }
+
+    /// The format that `peer` has stated; `None` if it has not responded.
+    pub(crate) fn format_of(&self, peer: NodeId) -> Option<u32> {
+        self.peers().formats.get(&peer).copied()
     }
 
     /// The newest format that all of these members are known to read.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use wal::Wal;
 
+use crate::contract::features::LOG_FORMAT;
 use crate::contract::group::{Identity, NodeId};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::catch_up::CatchUp;
@@ -21,7 +22,7 @@ use crate::raft::leadership::Lease;
 use crate::raft::log_floor::LogFloor;
 use crate::raft::pipeline::FirstKept;
 use crate::raft::promise::Promise;
-use crate::raft::state_machine::StateMachine;
+use crate::raft::state_machine::{Machine, StateMachine};
 use crate::storage::compaction::{CompactionStep, LogProgress};
 use crate::storage::inventory::Roster;
 use crate::storage::snapshot::SnapshotFile;
@@ -36,6 +37,7 @@ pub(crate) struct Running {
     pub(crate) raft: Raft<TypeConfig, StateMachine>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) capabilities: Arc<Capabilities>,
+    pub(crate) applied: Arc<dyn Machine>,
     pub(crate) wal: Wal,
     pub(crate) snapshots: SnapshotFile,
     /// Notified when a read finds damage on the disk. It starts a scrub.
@@ -61,12 +63,18 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// The newest log format that every member is known to read.
+    /// The group's log format: that of its log, or a newer one that every member has stated.
     pub(crate) fn group_format(&self) -> u32 {
+        let logged = self.applied.format();
+        if logged >= LOG_FORMAT {
+            return LOG_FORMAT;
+        }
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership().nodes();
-        self.capabilities.common_format(members.map(|(id, _)| *id))
+        self.capabilities
+            .common_format(members.map(|(id, _)| *id))
+            .max(logged)
     }
 
     /// Whether this member is still receiving its first copy of the state.

@@ -1,5 +1,6 @@
 //! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, mem};
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::contract::config::{ConfigHistory, ConfigVersion, KeyChange};
+use crate::contract::features::Feature;
 use crate::contract::observer::{Observation, ObserverSlot};
 use crate::contract::repairs::{Repaired, Repairs};
 use crate::contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
@@ -20,6 +22,7 @@ use crate::contract::summary::EntrySummary;
 use crate::raft::clock::Clock;
 use crate::storage::codec;
 use crate::storage::envelope::StateBytes;
+use crate::storage::facts::Facts;
 use crate::storage::snapshot::{
     InstallState, Snapshot, SnapshotData, SnapshotFile, StateView, describe_damage,
 };
@@ -51,6 +54,10 @@ pub(crate) enum Deferred {
 pub(crate) trait Machine: Send + Sync {
     /// See [`State::RESTS_WHEN_IDLE`].
     fn rests_when_idle(&self) -> bool;
+    /// The log format that the applied entries demand of every member. It does not wait for the state's lock.
+    fn format(&self) -> u32;
+    /// The group's clocks, which follow the applied entries. It does not wait for the state's lock.
+    fn clock(&self) -> MutexGuard<'_, Clock>;
     /// The last applied log id, and the membership as of then.
     fn position(&self) -> (Option<LogId>, StoredMembership);
     /// Applies the next entry, unless that would block or take long.
@@ -89,7 +96,8 @@ pub(crate) trait Machine: Send + Sync {
 /// The applied state of one member, shared with its readers.
 pub(crate) struct Applied<S> {
     held: RwLock<VersionedState<S>>,
-    clock: Clock,
+    clock: Mutex<Clock>,
+    format: AtomicU32,
     index: watch::Sender<u64>,
     config: watch::Sender<ConfigHistory>,
     is_busy: watch::Sender<bool>,
@@ -102,6 +110,7 @@ struct VersionedState<S> {
     last: Option<LogId>,
     membership: StoredMembership,
     clock_ms: u64,
+    facts: Facts,
     /// Changed only under the state's write lock, so that a snapshot has the configuration as of its log index.
     config: watch::Sender<ConfigHistory>,
 }
@@ -110,7 +119,9 @@ struct VersionedState<S> {
 enum Change<C> {
     /// One of Raft's own entries.
     Raft,
-    Command(LogTime, C),
+    /// A service's command, with the offset of the wall time in milliseconds.
+    Command(LogTime, i64, C),
+    Facts(Facts),
     /// A version of the group's configuration, and the version that it replaces.
     Config(u64, ConfigVersion),
     Keys(KeyChange),
@@ -125,10 +136,12 @@ impl<S: State> Applied<S> {
             last: None,
             membership: StoredMembership::default(),
             clock_ms: 0,
+            facts: Facts::default(),
         };
         Arc::new(Self {
             held: RwLock::new(held),
-            clock: Clock::default(),
+            clock: Mutex::default(),
+            format: AtomicU32::default(),
             index: watch::channel(0).0,
             config,
             is_busy: watch::channel(false).0,
@@ -145,6 +158,7 @@ impl<S: State> Applied<S> {
         change: Change<S::Command>,
     ) -> Reply {
         let reply = held.apply(id, payload, change);
+        self.publish_facts(held);
         if let Some(garbage) = held.state.take_garbage() {
             self.garbage
                 .lock()
@@ -159,16 +173,23 @@ impl<S: State> Applied<S> {
         read(&self.held.read().state)
     }
 
-    /// The timestamp for an entry that is proposed now; see [`Clock::unix_ms`].
-    pub(crate) fn unix_ms(&self, uptime: Duration, wall_ms: u64) -> u64 {
-        let log_ms = self.held.read().clock_ms;
-        self.clock.unix_ms(uptime, wall_ms, log_ms)
+    fn publish_facts(&self, held: &VersionedState<S>) {
+        self.format.store(held.format(), Ordering::Relaxed);
+        self.clock().set_applied(held.clock_ms, held.facts);
     }
 }
 
 impl<S: State> Machine for Applied<S> {
     fn rests_when_idle(&self) -> bool {
         S::RESTS_WHEN_IDLE
+    }
+
+    fn format(&self) -> u32 {
+        self.format.load(Ordering::Relaxed)
+    }
+
+    fn clock(&self) -> MutexGuard<'_, Clock> {
+        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn position(&self) -> (Option<LogId>, StoredMembership) {
@@ -179,7 +200,9 @@ impl<S: State> Machine for Applied<S> {
     fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred> {
         let mut held = self.held.try_write_for(SHORT_READ_MAX).ok_or(Deferred::Read)?;
         match held.decode(id, payload) {
-            Ok(Change::Command(at, command)) if held.state.may_take_long(at, &command) => Err(Deferred::Long),
+            Ok(Change::Command(at, _, command)) if held.state.may_take_long(at, &command) => {
+                Err(Deferred::Long)
+            }
             decoded => Ok(decoded.map(|command| self.apply_decoded(&mut held, id, payload, command))),
         }
     }
@@ -214,6 +237,7 @@ impl<S: State> Machine for Applied<S> {
                 last_membership: held.membership.clone(),
             },
             clock_ms: held.clock_ms,
+            facts: held.facts,
             config: held.config.borrow().clone(),
             state: held.state.freeze(),
         }
@@ -232,18 +256,21 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<InstallState, RestoreError> {
-        let held = VersionedState {
+        let mut held = VersionedState {
             state: S::read(&mut *snapshot.state.open())?,
             last: snapshot.meta.last_log_id,
             membership: snapshot.meta.last_membership.clone(),
             clock_ms: snapshot.clock_ms,
+            facts: snapshot.facts,
             config: self.config.clone(),
         };
+        held.set_wall_offset(snapshot.facts.wall_offset_ms);
         let config = snapshot.state.config.clone();
         Ok(Box::new(move || {
             let mut locked = self.held.write();
             let former = mem::replace(&mut *locked, held);
             self.config.send_replace(config);
+            self.publish_facts(&locked);
             drop(locked);
             // Free the old state only after releasing the lock, because freeing a large state takes a while.
             drop(former);
@@ -278,6 +305,22 @@ impl<S: State> Machine for Applied<S> {
 }
 
 impl<S: State> VersionedState<S> {
+    /// The group's format. A log from before format 13 does not state it, but proves the formats of what it holds.
+    fn format(&self) -> u32 {
+        let config = self.config.borrow();
+        let of_config = match (config.versions(), config.keys()) {
+            ([], []) => 0,
+            (_, []) => Feature::GroupConfig.format(),
+            _ => Feature::DataKeys.format(),
+        };
+        self.facts.format.max(of_config).max(self.state.format())
+    }
+
+    fn set_wall_offset(&mut self, offset_ms: i64) {
+        self.facts.wall_offset_ms = offset_ms;
+        self.state.set_wall_offset(offset_ms);
+    }
+
     /// Decodes the next entry.
     fn decode(&self, id: LogId, payload: &EntryPayload) -> io::Result<Change<S::Command>> {
         let EntryPayload::Normal(proposal) = payload else {
@@ -297,15 +340,18 @@ impl<S: State> VersionedState<S> {
         if let Some(change) = codec::decode_keys(proposal).map_err(|error| unreadable(error.to_string()))? {
             return Ok(Change::Keys(change));
         }
+        if let Some(facts) = codec::decode_facts(proposal).map_err(|error| unreadable(error.to_string()))? {
+            return Ok(Change::Facts(facts));
+        }
         let (stamp, command) =
             codec::decode_command(proposal.payload()).map_err(|error| unreadable(error.to_string()))?;
         let command = postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
         let at = LogTime {
             // Successive leaders' clocks may differ slightly, but the log's time never goes backwards.
-            unix_ms: self.clock_ms.max(stamp),
+            unix_ms: self.clock_ms.max(stamp.clock_ms),
             index: id.index,
         };
-        Ok(Change::Command(at, command))
+        Ok(Change::Command(at, stamp.wall_offset_ms(), command))
     }
 
     /// Applies an entry. `change` is the result of [`VersionedState::decode`] for its payload.
@@ -316,7 +362,13 @@ impl<S: State> VersionedState<S> {
         }
         match change {
             Change::Raft => Reply(None),
-            Change::Command(at, command) => {
+            Change::Facts(facts) => {
+                (self.facts.format, self.facts.boot) = (self.facts.format.max(facts.format), facts.boot);
+                self.set_wall_offset(facts.wall_offset_ms);
+                Reply(Some(Box::new(())))
+            }
+            Change::Command(at, wall_offset_ms, command) => {
+                self.set_wall_offset(wall_offset_ms);
                 self.clock_ms = at.unix_ms;
                 Reply(Some(Box::new(self.state.apply(at, command))))
             }

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! Numbers are little-endian. In format 2, the state starts with the group's configuration; see `envelope.rs`.
+//! Formats 3 and 4 are 1 and 2 with `wallOffsetMs` in the header. Only a group whose wall clocks were set writes them.
 //!
 //! A group that is restored from a backup never reuses a number of the old group, even one issued after the backup was
 //! taken. Its log indexes, and thus its node ids and versions, start at the time of the restore in microseconds since
@@ -43,12 +44,26 @@ pub struct BackupHeader {
     pub member: String,
     /// Index of the last log entry that is applied in the state.
     pub index: u64,
-    /// The newest time stamp that was applied, in milliseconds since the Unix epoch.
+    /// The wall time of the last applied command, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
     /// The secret that members need to read the state, from [`BackupHook::secret`]; `None` if the service has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
+
+/// A header as the file has it.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredHeader<H> {
+    #[serde(flatten)]
+    header: H,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    wall_offset_ms: Option<i64>,
+}
+
+/// What a wall offset adds to the format in the file.
+const FORMAT_STEP_OFFSET: u32 = 2;
+const FORMAT_MAX: u32 = BackupHeader::FORMAT_WITH_CONFIG + FORMAT_STEP_OFFSET;
 
 /// Lets a service include data from outside the replicated state in backups and restores. An example is a shared secret
 /// without which a part of the state is unreadable.
@@ -137,19 +152,25 @@ impl TakenBackup {
     /// # Errors
     /// When serialising `state` fails.
     pub fn new(header: &BackupHeader, state: Frozen) -> io::Result<Self> {
-        Self::with_config(header.clone(), ConfigHistory::default(), state)
+        Self::with_config(header.clone(), 0, ConfigHistory::default(), state)
     }
 
     pub(crate) fn with_config(
         mut header: BackupHeader,
+        wall_offset_ms: i64,
         config: ConfigHistory,
         state: Frozen,
     ) -> io::Result<Self> {
         if !config.versions().is_empty() {
             header.format = BackupHeader::FORMAT_WITH_CONFIG;
         }
+        let wall_offset_ms = (wall_offset_ms != 0).then_some(wall_offset_ms);
+        header.format += wall_offset_ms.map_or(0, |_| FORMAT_STEP_OFFSET);
         let mut taken = Self {
-            header: serde_json::to_vec(&header)?,
+            header: serde_json::to_vec(&StoredHeader {
+                header,
+                wall_offset_ms,
+            })?,
             config,
             state,
             crc: 0,
@@ -198,7 +219,7 @@ impl BackupCheck {
     /// # Errors
     /// When the backup is corrupt, truncated, or in an unsupported format.
     pub fn end(&self) -> Result<BackupHeader, BackupError> {
-        self.read().map(|(header, _)| header)
+        self.read().map(|(stored, _)| stored.header)
     }
 
     /// Returns the header without verifying the checksum. The first chunks are enough for this.
@@ -206,11 +227,11 @@ impl BackupCheck {
     /// # Errors
     /// When the bytes so far do not start with a complete header in a supported format.
     pub fn unverified_header(&self) -> Result<BackupHeader, BackupError> {
-        self.header().map(|(header, _)| header)
+        self.header().map(|(stored, _)| stored.header)
     }
 
     /// Verifies the checksum, and returns the header and the offset of the state.
-    fn read(&self) -> Result<(BackupHeader, u64), BackupError> {
+    fn read(&self) -> Result<(StoredHeader<BackupHeader>, u64), BackupError> {
         if self.0.begins_with(&Backup::MARK) && !self.0.is_whole() {
             let what = "its checksum does not match, so it is corrupt or truncated";
             return Err(BackupError::Damaged(what.to_owned()));
@@ -218,7 +239,7 @@ impl BackupCheck {
         self.header()
     }
 
-    fn header(&self) -> Result<(BackupHeader, u64), BackupError> {
+    fn header(&self) -> Result<(StoredHeader<BackupHeader>, u64), BackupError> {
         let damaged = |what: &str| BackupError::Damaged(what.to_owned());
         if !self.0.begins_with(&Backup::MARK) {
             return Err(damaged(
@@ -232,11 +253,26 @@ impl BackupCheck {
         // Check the version first: a newer header may have unknown fields.
         let Format { format } =
             serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
-        if !(BackupHeader::FORMAT..=BackupHeader::FORMAT_WITH_CONFIG).contains(&format) {
+        if !(BackupHeader::FORMAT..=FORMAT_MAX).contains(&format) {
             return Err(BackupError::Format(format));
         }
-        let header = serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
-        Ok((header, state_at))
+        // Two steps, because a flattened struct would accept unknown fields.
+        let StoredHeader {
+            header,
+            wall_offset_ms,
+        } = serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
+        let mut header: BackupHeader =
+            serde_json::from_value(header).map_err(|error| damaged(&error.to_string()))?;
+        if format > BackupHeader::FORMAT_WITH_CONFIG {
+            header.format -= FORMAT_STEP_OFFSET;
+        }
+        Ok((
+            StoredHeader {
+                header,
+                wall_offset_ms,
+            },
+            state_at,
+        ))
     }
 }
 
@@ -293,7 +329,7 @@ pub enum BackupError {
     Damaged(String),
     /// The backup has this format version, which this build cannot read.
     #[error("the backup has format {0}: this version reads formats up to {expected}; restore it with the Quorate \
-         version that wrote it", expected = BackupHeader::FORMAT_WITH_CONFIG)]
+         version that wrote it", expected = FORMAT_MAX)]
     Format(u32),
     /// The backup belongs to another service than the group.
     #[error("the backup is from a {found} group: it cannot be restored into a {wanted} group")]
@@ -321,7 +357,16 @@ impl Backup {
         Self::of(header, bytes.slice(state_at..).into())
     }
 
-    fn of(header: BackupHeader, mut state: StateBytes) -> Result<Self, BackupError> {
+    /// The log's clock at the last applied command.
+    pub(crate) const fn clock_ms(&self) -> u64 {
+        self.header
+            .unix_ms
+            .saturating_sub_signed(self.state.wall_offset_ms)
+    }
+
+    fn of(stored: StoredHeader<BackupHeader>, mut state: StateBytes) -> Result<Self, BackupError> {
+        let header = stored.header;
+        state.wall_offset_ms = stored.wall_offset_ms.unwrap_or_default();
         if header.format == BackupHeader::FORMAT_WITH_CONFIG {
             let split = state.split_config();
             state = split.map_err(|error| BackupError::Damaged(error.to_string()))?;
@@ -437,14 +482,25 @@ mod tests {
     #[test]
     fn a_backup_of_a_newer_format_or_another_service_says_so() {
         let mut newer = header();
-        newer.format = 3;
+        newer.format = 5;
         let error = Backup::decode(&encode(&newer)).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the backup has format 3: this version reads formats up to 2; restore it with the Quorate version that \
+            "the backup has format 5: this version reads formats up to 4; restore it with the Quorate version that \
              wrote it"
         );
         let error = header().check_service("tftp").unwrap_err();
         assert!(error.to_string().contains("from a kv group"), "{error}");
+    }
+
+    #[test]
+    fn backup_with_a_wall_offset_has_this_header() {
+        let (state, mut bytes): (Frozen, _) = (Box::new(|_| Ok(())), Vec::new());
+        let taken = TakenBackup::with_config(header(), -2, ConfigHistory::default(), state);
+        taken.unwrap().write(&mut bytes).unwrap();
+        let text = r#"{"format":3,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5,"wallOffsetMs":-2}"#;
+        assert_eq!(&bytes[16..], text.as_bytes());
+        let backup = Backup::decode(&bytes.into()).unwrap();
+        assert_eq!((backup.clock_ms(), backup.header), (7, header()));
     }
 }

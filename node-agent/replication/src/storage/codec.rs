@@ -8,17 +8,20 @@
 //! | 0x02 | membership (postcard, MembershipV1)          voters and addresses
 //! | 0x03 | (replaced version, ConfigVersion) (postcard)  the group's configuration; since log format 4
 //! | 0x04 | KeyChange (postcard)                          the group's data keys; since log format 7
+//! | 0x05 | Facts (postcard)                              the group's format and clocks; since log format 13
+//! | 0x06 | stamp u64 LE | wall time u64 LE | command     a command whose two times differ; since log format 13
 //! ```
 //! The first byte is the kind. A kind is never reused; a new format gets a new one. The golden bytes are in the tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
 use crate::contract::config::{ConfigVersion, KeyChange};
 use crate::contract::group::NodeId;
+use crate::storage::facts::{Facts, Stamp};
 use crate::storage::types::{LeaderId, LogId, MemberNode, Membership, Proposal, Vote};
 
 const KIND_BLANK: u8 = 0;
@@ -26,8 +29,12 @@ const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 const KIND_CONFIG: u8 = 3;
 const KIND_KEYS: u8 = 4;
+const KIND_FACTS: u8 = 5;
+const KIND_DATED_COMMAND: u8 = 6;
 /// Length of the kind and the time stamp.
 const COMMAND_HEADER_BYTES: usize = 9;
+/// The same with the wall time.
+const DATED_HEADER_BYTES: usize = 17;
 
 /// A write probe is a configuration that replaces this version. None has that number, so every member ignores it.
 pub(crate) const PROBE_FOLLOWS: u64 = u64::MAX;
@@ -52,31 +59,68 @@ struct NodeV1 {
     admin_address: String,
 }
 
-/// Encodes a command with its time stamp in milliseconds since the Unix epoch.
-pub(crate) fn encode_command(unix_ms: u64, command: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(COMMAND_HEADER_BYTES + command.len());
-    bytes.put_u8(KIND_COMMAND);
-    bytes.put_u64_le(unix_ms);
+/// Encodes a serialised command with its times.
+pub(crate) fn command_proposal(stamp: Stamp, command: &[u8]) -> Proposal {
+    let is_dated = stamp.wall_ms != stamp.clock_ms;
+    let mut bytes = BytesMut::with_capacity(DATED_HEADER_BYTES + command.len());
+    bytes.put_u8(if is_dated {
+        KIND_DATED_COMMAND
+    } else {
+        KIND_COMMAND
+    });
+    bytes.put_u64_le(stamp.clock_ms);
+    if is_dated {
+        bytes.put_u64_le(stamp.wall_ms);
+    }
     bytes.put_slice(command);
-    bytes.freeze()
+    Proposal::from_payload(bytes.freeze())
 }
 
-/// Encodes a serialised command and its timestamp as a proposal.
+/// A command whose two times are equal.
+#[cfg(test)]
 pub(crate) fn proposal(unix_ms: u64, command: &[u8]) -> Proposal {
-    Proposal::from_payload(encode_command(unix_ms, command))
+    command_proposal(Stamp::new(unix_ms, 0), command)
 }
 
-/// Splits a command payload into its timestamp and the serialised command.
-pub(crate) fn decode_command(payload: &Bytes) -> Result<(u64, Bytes), PayloadUnreadable> {
-    if payload.first() != Some(&KIND_COMMAND) || payload.len() < COMMAND_HEADER_BYTES {
+/// The inverse of [`command_proposal`].
+pub(crate) fn decode_command(payload: &Bytes) -> Result<(Stamp, Bytes), PayloadUnreadable> {
+    if !is_command(payload) {
         return Err(PayloadUnreadable(format!(
             "{} bytes that are not a command",
             payload.len()
         )));
     }
-    let mut stamp = [0; 8];
-    stamp.copy_from_slice(&payload[1..COMMAND_HEADER_BYTES]);
-    Ok((u64::from_le_bytes(stamp), payload.slice(COMMAND_HEADER_BYTES..)))
+    let mut rest = payload.clone();
+    let (kind, clock_ms) = (rest.get_u8(), rest.get_u64_le());
+    let wall_ms = if kind == KIND_COMMAND {
+        clock_ms
+    } else {
+        rest.get_u64_le()
+    };
+    Ok((Stamp { clock_ms, wall_ms }, rest))
+}
+
+fn is_command(payload: &[u8]) -> bool {
+    matches!(
+        (payload.first(), payload.len()),
+        (Some(&KIND_COMMAND), COMMAND_HEADER_BYTES..) | (Some(&KIND_DATED_COMMAND), DATED_HEADER_BYTES..)
+    )
+}
+
+pub(crate) fn facts_proposal(facts: &Facts) -> Proposal {
+    let bytes = postcard::to_extend(facts, vec![KIND_FACTS]);
+    Proposal::from_payload(bytes.expect("numbers in memory always serialise").into())
+}
+
+/// The inverse of [`facts_proposal`]; `None` for another kind of entry.
+pub(crate) fn decode_facts(proposal: &Proposal) -> Result<Option<Facts>, PayloadUnreadable> {
+    let facts = proposal
+        .payload()
+        .strip_prefix(&[KIND_FACTS])
+        .map(postcard::from_bytes);
+    facts
+        .transpose()
+        .map_err(|error| PayloadUnreadable(format!("format and clocks: {error}")))
 }
 
 /// Encodes a version of the group's configuration that replaces the version `follows`.
@@ -135,10 +179,10 @@ pub(crate) fn encode(payload: &Payload) -> Bytes {
 pub(crate) fn decode(payload: &Bytes) -> Result<Payload, PayloadUnreadable> {
     match payload.first() {
         Some(&KIND_BLANK) if payload.len() == 1 => Ok(EntryPayload::Blank),
-        Some(&KIND_COMMAND) if payload.len() >= COMMAND_HEADER_BYTES => {
+        _ if is_command(payload) => Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone()))),
+        Some(&(KIND_CONFIG | KIND_KEYS | KIND_FACTS)) => {
             Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone())))
         }
-        Some(&(KIND_CONFIG | KIND_KEYS)) => Ok(EntryPayload::Normal(Proposal::from_payload(payload.clone()))),
         Some(&KIND_MEMBERSHIP) => Ok(EntryPayload::Membership(decode_membership(&payload[1..])?)),
         kind => Err(PayloadUnreadable(format!(
             "{} bytes of kind {kind:?}",
@@ -271,7 +315,7 @@ mod tests {
 
     #[test]
     fn unknown_kinds_and_short_payloads_are_refused() {
-        for bytes in [&[][..], &[9], &[1, 2], &[2, 255], &[0, 1]] {
+        for bytes in [&[][..], &[9], &[1, 2], &[2, 255], &[0, 1], &[6; 16]] {
             assert!(decode(&Bytes::copy_from_slice(bytes)).is_err(), "{bytes:?}");
         }
     }
@@ -297,5 +341,29 @@ mod tests {
         let proposal = config_proposal(1, &next);
         assert_eq!(&proposal.payload()[..], b"\x03\x01\x02\x05\x02ab");
         assert_eq!(decode_config(&proposal), Ok(Some((1, next))));
+    }
+
+    #[test]
+    fn entries_of_format_13_have_these_bytes() {
+        let facts = Facts {
+            format: 13,
+            wall_offset_ms: -2,
+            boot: Some((*b"0123456789abcdef", 3)),
+        };
+        let entry = facts_proposal(&facts);
+        assert_eq!(&entry.payload()[..], b"\x05\x0d\x03\x010123456789abcdef\x06");
+        assert_eq!(decode_facts(&entry), Ok(Some(facts)));
+        let command = command_proposal(Stamp::new(9, -2), b"hi");
+        assert_eq!(
+            &command.payload()[..],
+            b"\x06\x09\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0hi"
+        );
+        assert_eq!(
+            decode_command(command.payload()),
+            Ok((Stamp::new(9, -2), "hi".into()))
+        );
+        for entry in [entry, command] {
+            assert_eq!(decode(entry.payload()), Ok(EntryPayload::Normal(entry)));
+        }
     }
 }

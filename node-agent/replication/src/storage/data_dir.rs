@@ -309,7 +309,7 @@ impl DataDir {
 }
 
 /// The kernel's id of this boot. It is empty on systems without one, where a reboot is then never noticed.
-fn current_boot_id() -> String {
+pub(crate) fn current_boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .map(|id| id.trim().to_owned())
         .unwrap_or_default()

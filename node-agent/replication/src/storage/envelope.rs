@@ -45,6 +45,8 @@ pub struct StateBytes {
     location: StateLocation,
     /// The group's configuration, which is stored with the service's state.
     pub(crate) config: ConfigHistory,
+    /// In a backup: the header's wall time minus the log's clock, to which the state's deadlines refer.
+    pub(crate) wall_offset_ms: i64,
 }
 
 #[derive(Debug, Clone)]
@@ -59,6 +61,7 @@ impl StateBytes {
         Self {
             location: StateLocation::File { file, from },
             config: ConfigHistory::default(),
+            wall_offset_ms: 0,
         }
     }
 
@@ -109,6 +112,7 @@ impl<T: Into<Bytes>> From<T> for StateBytes {
         Self {
             location: StateLocation::Memory(bytes.into()),
             config: ConfigHistory::default(),
+            wall_offset_ms: 0,
         }
     }
 }

@@ -11,13 +11,14 @@ use crate::contract::config::{ConfigHistory, ConfigVersion};
 use crate::contract::recoverable::{Credentials, Recoverable, StateChange};
 use crate::contract::state::{Frozen, LogTime, RestoreError, State};
 use crate::storage::backup::{Backup, BackupHeader, TakenBackup};
+use crate::storage::facts::Stamp;
 
 /// A committed log entry that matters to a restore. Archives store it with postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedEntry {
     /// The entry's log index.
     pub index: u64,
-    /// The leader's timestamp in milliseconds since the Unix epoch; 0 if the entry has none.
+    /// The group's wall time in milliseconds since the Unix epoch; 0 if the entry has none.
     pub unix_ms: u64,
     /// What the entry does.
     pub change: ArchivedChange,
@@ -33,15 +34,47 @@ pub enum ArchivedChange {
     Config(ConfigVersion),
     /// Versions of the configuration, encrypted with a rotated secret.
     Reencrypted(Vec<ConfigVersion>),
+    /// The log's clock in milliseconds, where it differs from the wall time, and a service's encoded command.
+    DatedCommand(u64, Bytes),
 }
 
 impl ArchivedEntry {
+    pub(crate) const fn of_command(index: u64, stamp: Stamp, command: Bytes) -> Self {
+        Self {
+            index,
+            unix_ms: stamp.wall_ms,
+            change: match stamp.wall_offset_ms() {
+                0 => ArchivedChange::Command(command),
+                _ => ArchivedChange::DatedCommand(stamp.clock_ms, command),
+            },
+        }
+    }
+
+    /// A command's wall time minus the log's clock, in milliseconds; `None` for another kind of entry.
+    #[must_use]
+    pub const fn wall_offset_ms(&self) -> Option<i64> {
+        match self.change {
+            ArchivedChange::Command(_) | ArchivedChange::DatedCommand(..) => {
+                Some(self.stamp().wall_offset_ms())
+            }
+            _ => None,
+        }
+    }
+
+    const fn stamp(&self) -> Stamp {
+        let wall_ms = self.unix_ms;
+        match self.change {
+            ArchivedChange::DatedCommand(clock_ms, _) => Stamp { clock_ms, wall_ms },
+            _ => Stamp::new(wall_ms, 0),
+        }
+    }
+
     /// Decodes the entry's command; `None` for another kind of entry.
     ///
     /// # Errors
     /// When the command belongs to another service or a newer version.
     pub fn command<S: State>(&self) -> Result<Option<S::Command>, RestoreError> {
-        let ArchivedChange::Command(bytes) = &self.change else {
+        let (ArchivedChange::Command(bytes) | ArchivedChange::DatedCommand(_, bytes)) = &self.change else {
             return Ok(None);
         };
         postcard::from_bytes(bytes)
@@ -58,6 +91,8 @@ impl ArchivedEntry {
 /// The state of a backup, with later entries applied. The caller supplies each entry once, in log order.
 pub struct Replay {
     header: BackupHeader,
+    /// The times of the last command.
+    stamp: Stamp,
     config: ConfigHistory,
     state: Box<dyn AnyState>,
     mode: Mode,
@@ -78,6 +113,7 @@ impl Replay {
     pub fn of<S: Recoverable>(backup: &Backup) -> Result<Self, RestoreError> {
         Ok(Self {
             header: backup.header.clone(),
+            stamp: Stamp::new(backup.clock_ms(), backup.state.wall_offset_ms),
             config: backup.state.config.clone(),
             state: Box::new(S::read(&mut *backup.state.open())?),
             mode: Mode::Apply,
@@ -100,13 +136,14 @@ impl Replay {
     /// When its command cannot be decoded. The state is then unchanged.
     pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<Vec<StateChange>, RestoreError> {
         let words = match &entry.change {
-            ArchivedChange::Command(_) => {
+            ArchivedChange::Command(_) | ArchivedChange::DatedCommand(..) => {
                 let at = LogTime {
-                    unix_ms: self.header.unix_ms.max(entry.unix_ms),
+                    unix_ms: self.stamp.clock_ms.max(entry.stamp().clock_ms),
                     index: entry.index,
                 };
                 let changes = self.state.replay(at, entry, self.mode)?;
-                (self.header.unix_ms, self.header.index) = (at.unix_ms, at.index);
+                self.stamp = Stamp::new(at.unix_ms, entry.stamp().wall_offset_ms());
+                (self.header.unix_ms, self.header.index) = (self.stamp.wall_ms, at.index);
                 return Ok(changes);
             }
             ArchivedChange::Config(next) => {
@@ -121,6 +158,21 @@ impl Replay {
         };
         self.header.index = entry.index;
         Ok(vec![StateChange::Other(words.to_owned())])
+    }
+
+    /// Applies an encoded command that no log has, at the index and the time of the last entry.
+    ///
+    /// # Errors
+    /// As [`Replay::apply`].
+    pub fn amend(&mut self, command: Bytes) -> Result<(), RestoreError> {
+        self.apply(&ArchivedEntry::of_command(self.header.index, self.stamp, command))
+            .map(drop)
+    }
+
+    /// The wall time minus the log's clock at the last command, in milliseconds.
+    #[must_use]
+    pub const fn wall_offset_ms(&self) -> i64 {
+        self.stamp.wall_offset_ms()
     }
 
     /// Replaces each version of the configuration by the one in `versions` with the same number and time, if there is one.
@@ -189,7 +241,7 @@ impl Replay {
             format: BackupHeader::FORMAT,
             ..self.header.clone()
         };
-        TakenBackup::with_config(header, self.config.clone(), self.freeze())
+        TakenBackup::with_config(header, self.wall_offset_ms(), self.config.clone(), self.freeze())
     }
 }
 
@@ -214,6 +266,7 @@ impl<S: Recoverable> AnyState for S {
         mode: Mode,
     ) -> Result<Vec<StateChange>, RestoreError> {
         let mut changes = Vec::new();
+        self.set_wall_offset(entry.stamp().wall_offset_ms());
         match (entry.command::<S>()?, mode) {
             (None, _) => {}
             (Some(command), Mode::Apply) => drop(self.apply(at, command)),

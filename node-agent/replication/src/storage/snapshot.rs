@@ -8,7 +8,8 @@
 //! ```
 //!
 //! With the mark `QRSNAP02`, the state starts with the group's configuration, and with `QRSNAP03` also with its data
-//! keys; see `envelope.rs`.
+//! keys; see `envelope.rs`. With `QRSNAP04`, the header continues with the group's `Facts`, and with a byte that says
+//! whether the state starts with a configuration.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,6 +31,7 @@ use crate::storage::codec;
 use crate::storage::envelope::{
     ChecksumVerifier, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, SyncingFile,
 };
+use crate::storage::facts::Facts;
 use crate::storage::types::{
     LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -37,6 +39,7 @@ use crate::storage::types::{
 const MAGIC: &[u8; 8] = b"QRSNAP01";
 const MAGIC_WITH_CONFIG: &[u8; 8] = b"QRSNAP02";
 const MAGIC_WITH_KEYS: &[u8; 8] = b"QRSNAP03";
+const MAGIC_WITH_FACTS: &[u8; 8] = b"QRSNAP04";
 const PREFIX_BYTES: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -52,6 +55,7 @@ struct HeaderV1 {
 pub(crate) struct StateView {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
+    pub(crate) facts: Facts,
     pub(crate) config: ConfigHistory,
     pub(crate) state: Frozen,
 }
@@ -67,6 +71,7 @@ pub(crate) type InstallState = Box<dyn FnOnce() + Send>;
 pub(crate) struct SnapshotData {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
+    pub(crate) facts: Facts,
     pub(crate) state: StateBytes,
     file: Arc<File>,
     /// The temporary file, until it is renamed to `snapshot`.
@@ -102,6 +107,7 @@ impl StateView {
         Ok(Self {
             meta,
             clock_ms,
+            facts: Facts::default(),
             config,
             state,
         })
@@ -114,7 +120,11 @@ impl StateView {
             membership: codec::encode_membership(self.meta.last_membership.membership()),
             clock_ms: self.clock_ms,
         };
-        postcard::to_allocvec(&header).expect("numbers and bytes in memory always serialise")
+        let bytes = match self.facts == Facts::default() {
+            true => postcard::to_allocvec(&header),
+            false => postcard::to_allocvec(&(header, self.facts, self.config != ConfigHistory::default())),
+        };
+        bytes.expect("numbers and bytes in memory always serialise")
     }
 }
 
@@ -122,14 +132,19 @@ impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
     pub(crate) fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
         let has_config = check.begins_with(MAGIC_WITH_CONFIG) || check.begins_with(MAGIC_WITH_KEYS);
-        if !has_config && !check.begins_with(MAGIC) {
+        let has_facts = check.begins_with(MAGIC_WITH_FACTS);
+        if !has_facts && !has_config && !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
         if !check.is_whole() {
             return Err(bad("its checksum does not match"));
         }
         let (header, state_at) = check.header().ok_or_else(|| bad("its header is truncated"))?;
-        let header: HeaderV1 = postcard::from_bytes(header).map_err(|error| bad(&error.to_string()))?;
+        let header: Result<(HeaderV1, Facts, bool), _> = match has_facts {
+            true => postcard::from_bytes(header),
+            false => postcard::from_bytes(header).map(|header| (header, Facts::default(), has_config)),
+        };
+        let (header, facts, has_config) = header.map_err(|error| bad(&error.to_string()))?;
         let membership =
             codec::decode_membership(&header.membership).map_err(|error| bad(&error.to_string()))?;
         let file = Arc::new(file);
@@ -139,6 +154,7 @@ impl SnapshotData {
                 last_membership: StoredMembership::new(header.membership_at.map(to_log_id), membership),
             },
             clock_ms: header.clock_ms,
+            facts,
             state: state_in(&file, state_at, has_config)?,
             file,
             staged: Arc::new(Mutex::new(staged)),
@@ -376,6 +392,7 @@ impl SnapshotFile {
         let (header, has_config) = (view.header(), view.config != ConfigHistory::default());
         let content = Content {
             mark: match (view.config.versions(), view.config.keys()) {
+                _ if view.facts != Facts::default() => MAGIC_WITH_FACTS,
                 ([], []) => MAGIC,
                 (_, []) => MAGIC_WITH_CONFIG,
                 _ => MAGIC_WITH_KEYS,
@@ -388,6 +405,7 @@ impl SnapshotFile {
         Ok(SnapshotData {
             meta: view.meta.clone(),
             clock_ms: view.clock_ms,
+            facts: view.facts,
             state: state_in(&file, (PREFIX_BYTES + header.len()) as u64, has_config)?,
             file,
             staged: Arc::new(Mutex::new(Some(staged))),
@@ -445,6 +463,7 @@ mod tests {
                 last_membership: StoredMembership::default(),
             },
             clock_ms: 5,
+            facts: Facts::default(),
             state: Box::new(|to| to.write_all(b"state")),
         }
     }
@@ -557,5 +576,23 @@ mod tests {
         file.assume_intact(Some(file.write(&view(1)).unwrap()));
         file.write(&view(2)).unwrap();
         assert_eq!(file.open().unwrap().unwrap().last_index(), 2);
+    }
+
+    #[test]
+    fn snapshot_with_facts_has_these_bytes() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, mut view) = (SnapshotFile::new(directory.path()), view(9));
+        (view.facts.format, view.facts.wall_offset_ms) = (13, -2);
+        file.write(&view).unwrap();
+        let bytes = bytes(directory.path());
+        assert_eq!(&bytes[..8], b"QRSNAP04");
+        assert_eq!(
+            &bytes[12..],
+            b"\x0d\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05\x0d\x03\0\0state"
+        );
+        view.config = ConfigHistory::new(Vec::new(), b"keys");
+        file.write(&view).unwrap();
+        let read = file.open().unwrap().unwrap();
+        assert_eq!((read.facts, read.state.config), (view.facts, view.config));
     }
 }

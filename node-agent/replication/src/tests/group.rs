@@ -157,10 +157,16 @@ impl Group {
             self.start(number).await;
         }
         self.members[&0].node.initialize(self.group_id).await.unwrap();
+        self.await_format().await;
         for number in 1..3 {
             self.admit(number).await;
         }
         self
+    }
+
+    /// Waits until the only member has applied its third entry, which has the format. Later entries then have fixed indexes.
+    async fn await_format(&self) {
+        within("the group's format", self.members[&0].replica.applied_to(2)).await;
     }
 
     async fn admit(&self, number: usize) -> Identity {

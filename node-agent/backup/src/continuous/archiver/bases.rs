@@ -5,13 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::{Loop, Session, TICK};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
-use crate::continuous::timeline::{RecoveryTarget, periods, unix_ms};
+use crate::continuous::timeline::{RecoveryTarget, periods};
 use crate::create::CreateArgs;
 use crate::history::{History, Unreadable};
 use crate::members::SourceMembers;
@@ -114,7 +113,7 @@ impl Session {
             base.index < self.base_needed.get()
                 || count >= SEGMENTS_MAX
                 || bytes >= LOG_BYTES_MIN.max(2 * self.of.member.node.snapshot_bytes())
-                || count > 1 && unix_ms(Timestamp::now()).saturating_sub(base.unix_ms) >= BASE_AGE_MS_MAX
+                || count > 1 && self.of.member.node.wall_ms().saturating_sub(base.unix_ms) >= BASE_AGE_MS_MAX
         })
     }
 

@@ -125,7 +125,10 @@ pub(crate) fn write_successor(
     let (last, term) = (applied.position().0.map_or(0, |id| id.index), term + TERM_MARGIN);
     // The new group's log indexes start at the current time in microseconds, as after a restore. The lost members may
     // have used indexes beyond this member's last one, and those must not be reused.
-    let start_ms = now_ms.max(applied.view().clock_ms).max(last / 1000 + 1);
+    let StateView { clock_ms, facts, .. } = applied.view();
+    let start_ms = now_ms
+        .max(clock_ms.saturating_add_signed(facts.wall_offset_ms))
+        .max(last / 1000 + 1);
     let index = start_ms * 1000;
     applied.count_from(index);
     let identity = Identity {
@@ -133,12 +136,8 @@ pub(crate) fn write_successor(
         node_id: index + 1,
     };
     let (old_view, voters) = (applied.view(), BTreeMap::from([(identity.node_id, own)]));
-    let view = StateView::of_new_group(
-        index,
-        old_view.clock_ms,
-        (old_view.config, old_view.state),
-        voters,
-    )?;
+    let mut view = StateView::of_new_group(index, clock_ms, (old_view.config, old_view.state), voters)?;
+    view.facts = facts;
 
     SnapshotFile::new(new.path()).replace(&view)?;
     let (log, _) = Wal::open(&new.log(), wal::Options::default()).map_err(io::Error::other)?;

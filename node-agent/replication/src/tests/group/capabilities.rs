@@ -36,22 +36,14 @@ async fn a_lease_is_no_longer_than_the_promises_of_the_followers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_leader_knows_the_format_of_a_member_that_is_down() {
+async fn format_stays_when_all_restart_without_one_member_and_a_new_one_is_unreachable() {
     let mut group = Group::new().of_three().await;
-    within("the format at all members", async {
-        while !group
-            .members
-            .values()
-            .all(|member| member.replica.group_format() == LOG_FORMAT)
-        {
-            group.propose("passes the time").await;
-        }
-    })
-    .await;
-    let leader = group.leader().await.replica.id();
-    let mut members = group.members.iter();
-    let (&number, _) = members.find(|(_, member)| member.replica.id() == leader).unwrap();
-    group.stop(number).await;
+    group.propose("follows the format").await;
+    group.everyone_has("follows the format").await;
+    let stopped = [group.stop(0).await, group.stop(1).await, group.stop(2).await];
+    for (number, options) in stopped.into_iter().enumerate().skip(1) {
+        group.start_with(number, options).await;
+    }
     assert_eq!(group.leader().await.replica.group_format(), LOG_FORMAT);
 
     let absent = group.options(3);
@@ -62,5 +54,5 @@ async fn the_next_leader_knows_the_format_of_a_member_that_is_down() {
             .await
     };
     group.step(add).await;
-    assert_eq!(group.leader().await.replica.group_format(), 2);
+    assert_eq!(group.leader().await.replica.group_format(), LOG_FORMAT);
 }

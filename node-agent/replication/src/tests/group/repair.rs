@@ -34,6 +34,7 @@ impl Group {
         let mut group = Self::new();
         group.start(0).await;
         group.members[&0].node.initialize(group.group_id).await.unwrap();
+        group.await_format().await;
         for number in 1..size {
             group.start(number).await;
             group.admit(number).await;
@@ -115,13 +116,13 @@ async fn damaged_member_is_repaired_by_the_only_other_one_that_runs() {
 async fn only_member_with_a_damaged_entry_stays_down_and_recovery_salvages_the_rest() {
     let mut group = Group::with_lines(1).await;
     group.restart(|_, options| flip(options, SEGMENT, LINES[1])).await;
-    group.await_alarm(0, "would lose log entry 3, and salvage").await;
+    group.await_alarm(0, "would lose log entry 4, and salvage").await;
     let Member { node, options, .. } = &group.members[&0];
     let damaged = fs::read(options.data_dir.join(SEGMENT)).unwrap();
     node.initialize(Uuid::new_v4()).await.unwrap_err();
     node.recover(group.group_id).unwrap();
     assert_eq!(group.lines().await, ["line-0", "line-2", "line-3"]);
-    group.await_alarm(0, "has lost log entry 3").await;
+    group.await_alarm(0, "has lost log entry 4").await;
     let kept = options
         .data_dir
         .join(SET_ASIDE_DIR)

@@ -19,6 +19,7 @@ fn snapshot_of(index: u64) -> StateView {
             ..SnapshotMeta::default()
         },
         clock_ms: 0,
+        facts: crate::storage::facts::Facts::default(),
         config: crate::ConfigHistory::default(),
         state: Ledger::default().freeze(),
     }
