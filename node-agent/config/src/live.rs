@@ -404,6 +404,6 @@ impl LiveConfig {
     }
 }
 
-pub(super) fn unix_ms() -> u64 {
+fn unix_ms() -> u64 {
     u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default()
 }

@@ -6,7 +6,7 @@ use operator_api::admin::config::{ApplyConfig, EditConfig, Writer};
 use replication::Feature;
 
 use crate::change::ChangeError;
-use crate::live::{LiveConfig, unix_ms};
+use crate::live::LiveConfig;
 use crate::version::{Rollback, Version};
 
 /// The options that can make the probes fail. Failed probes roll back only these, because an unrelated outage must not
@@ -62,17 +62,19 @@ impl LiveConfig {
             );
             return Ok(Rollback::UnlessConfirmed {
                 to,
-                at_ms: unix_ms() + u64::from(seconds) * 1000,
+                at_ms: self.node().wall_ms() + u64::from(seconds) * 1000,
             });
         }
         let is_probed = changed
             .iter()
             .any(|option| PROBED_OPTIONS.contains(&option.as_str()));
         Ok(match current {
-            Rollback::IfProbesFail { until_ms, .. } if !is_probed && unix_ms() < until_ms => current,
+            Rollback::IfProbesFail { until_ms, .. } if !is_probed && self.node().wall_ms() < until_ms => {
+                current
+            }
             _ if is_probed && !is_managed && !self.0.state.borrow().has_outage => Rollback::IfProbesFail {
                 to,
-                until_ms: unix_ms() + WATCH_MS,
+                until_ms: self.node().wall_ms() + WATCH_MS,
             },
             _ => Rollback::No,
         })
@@ -110,21 +112,24 @@ impl LiveConfig {
     pub async fn roll_back_if_due(&self, outage: Option<&str>) -> Result<(), ChangeError> {
         let (number, version) = self.in_force();
         match version.rollback {
-            Rollback::Done { at_ms } if unix_ms() < at_ms + REPORT_MS => {
+            Rollback::Done { at_ms } if self.node().wall_ms() < at_ms + REPORT_MS => {
                 self.node().health().trouble(HEALTH_PART, &version.comment)
             }
             _ => self.node().health().well(HEALTH_PART),
         }
         let (to, why, is_whole) = match (version.rollback, outage) {
-            (Rollback::UnlessConfirmed { to, at_ms }, _) if unix_ms() >= at_ms => {
+            (Rollback::UnlessConfirmed { to, at_ms }, _) if self.node().wall_ms() >= at_ms => {
                 (to, "it was not confirmed in time", true)
             }
             (Rollback::UnlessConfirmed { to, .. }, Some(why)) => (to, why, true),
-            (Rollback::IfProbesFail { to, until_ms }, Some(why)) if unix_ms() < until_ms => (to, why, false),
+            (Rollback::IfProbesFail { to, until_ms }, Some(why)) if self.node().wall_ms() < until_ms => {
+                (to, why, false)
+            }
             _ => return Ok(()),
         };
         let mut comment = format!("version {} of the configuration was rolled back: {why}", to + 1);
         comment.truncate(comment.floor_char_boundary(ApplyConfig::COMMENT_BYTES_MAX));
+        let at_ms = self.node().wall_ms();
         let prepare = move |live: &Self, next: &mut Version| {
             let (config, writers) = live.or_own_files(&live.version(to)?)?;
             for option in &live.version(to + 1)?.changed {
@@ -137,7 +142,7 @@ impl LiveConfig {
                     next.writers.copy(option, &writers);
                 }
             }
-            next.rollback = Rollback::Done { at_ms: unix_ms() };
+            next.rollback = Rollback::Done { at_ms };
             Ok(())
         };
         self.commit(Some(number), comment, prepare).await.map(drop)

@@ -36,7 +36,7 @@ pub use settings::{Configure, Extras, LiveSettings};
 pub use tls::Tls;
 
 use crate::session::Settings;
-use crate::state::{AdcState, BanTarget, Class, EXTENDED_FORMAT, Limits, Order, OrderError, folded};
+use crate::state::{AdcState, BanTarget, Class, Limits, Order, OrderError, folded};
 use crate::vault::{KEY_BYTES, Vault};
 use accept::Acceptor;
 use counters::Counters;
@@ -199,18 +199,15 @@ impl Adc {
     }
 }
 
-/// Whether every member can read entries of [`EXTENDED_FORMAT`].
-fn is_upgraded(replica: &Replica<AdcState>) -> bool {
-    replica.local(AdcState::is_extended) || replica.group_format() >= EXTENDED_FORMAT
-}
-
 /// Why a command is refused during a rolling upgrade.
 const NOT_UPGRADED: &str = "this is possible once all members of the hub are upgraded";
 
 /// Fails if a member could not read this order.
 fn check_format(replica: &Replica<AdcState>, order: &Order) -> Result<(), OrderError> {
     let is_newest = matches!(order, Order::PutBot(_) | Order::RenameAccount { .. });
-    if order.is_extended() && !is_upgraded(replica) || is_newest && !replica.supports(Feature::HubBots) {
+    if order.is_extended() && !replica.supports(Feature::HubModeration)
+        || is_newest && !replica.supports(Feature::HubBots)
+    {
         return Err(OrderError::Invalid(NOT_UPGRADED));
     }
     Ok(())

@@ -98,6 +98,8 @@ pub struct AdcState {
     extension: Option<Extension>,
     /// The time of the command that is being applied, in milliseconds since the Unix epoch.
     now_ms: u64,
+    /// See [`State::set_wall_offset`]: not in snapshots.
+    wall_offset_ms: i64,
     /// Recent events for bots: not in snapshots.
     activities: Activities,
     /// Derived from `users`, as are `by_cid`, `by_address` and `orphans`: not in snapshots.
@@ -129,6 +131,12 @@ struct Snapshot {
 }
 
 impl AdcState {
+    /// The wall time at which the log's clock shows `log_ms`, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub const fn wall_ms(&self, log_ms: u64) -> u64 {
+        log_ms.saturating_add_signed(self.wall_offset_ms)
+    }
+
     /// The user with that SID.
     #[must_use]
     pub fn user(&self, sid: Sid) -> Option<&User> {
@@ -436,7 +444,7 @@ impl AdcState {
         }
         let said = ChatLine {
             number: self.effects.next(),
-            unix_ms: at.unix_ms,
+            unix_ms: self.wall_ms(at.unix_ms),
             sid,
             nick: user.nick.clone(),
             text: text.into(),
@@ -510,6 +518,14 @@ impl State for AdcState {
     type Command = Command;
     type Outcome = Outcome;
     const SERVICE: &'static str = "adc";
+
+    fn set_wall_offset(&mut self, offset_ms: i64) {
+        self.wall_offset_ms = offset_ms;
+    }
+
+    fn format(&self) -> u32 {
+        if self.is_extended() { EXTENDED_FORMAT } else { 0 }
+    }
 
     fn apply(&mut self, at: LogTime, command: Command) -> Outcome {
         self.now_ms = at.unix_ms;

@@ -49,7 +49,7 @@ impl HubControl for Adapter {
                 second_address: user.second_address().map(|second| second.to_string()),
                 cid: user.cid.to_string(),
                 member: user.home.front(),
-                since_unix_seconds: user.since_unix_ms / 1000,
+                since_unix_seconds: state.wall_ms(user.since_unix_ms) / 1000,
             });
             users.collect()
         })
@@ -60,7 +60,7 @@ impl HubControl for Adapter {
             let bans = state.bans().map(|(id, ban)| HubBan {
                 id,
                 target: ban.target.to_string(),
-                until_unix_seconds: ban.until_unix_ms.map(|until| until / 1000),
+                until_unix_seconds: ban.until_unix_ms.map(|until| state.wall_ms(until) / 1000),
                 by: ban.by.clone(),
                 reason: ban.reason.clone(),
             });
@@ -72,7 +72,7 @@ impl HubControl for Adapter {
         self.hub().read(|state| {
             let mutes = state.mutes().map(|(nick, mute)| HubMute {
                 nick: nick.to_owned(),
-                until_unix_seconds: mute.until_unix_ms.map(|until| until / 1000),
+                until_unix_seconds: mute.until_unix_ms.map(|until| state.wall_ms(until) / 1000),
                 by: mute.by.clone(),
             });
             mutes.collect()
@@ -81,14 +81,20 @@ impl HubControl for Adapter {
 
     fn logins(&self) -> Vec<HubLogin> {
         // Format the entries after the directory is unlocked.
-        let visits: Vec<_> = self.hub().read(|state| state.visits().cloned().collect());
-        let logins = visits.into_iter().map(|visit| HubLogin {
+        let visits: Vec<_> = self.hub().read(|state| {
+            let dated = state.visits().map(|visit| {
+                let times = [visit.since_unix_ms, visit.until_unix_ms];
+                (visit.clone(), times.map(|ms| state.wall_ms(ms) / 1000))
+            });
+            dated.collect()
+        });
+        let logins = visits.into_iter().map(|(visit, [since, until])| HubLogin {
             nick: visit.nick.to_string(),
             cid: visit.cid.to_string(),
             address: visit.address.to_string(),
             class: visit.class.name().to_owned(),
-            since_unix_seconds: visit.since_unix_ms / 1000,
-            until_unix_seconds: visit.until_unix_ms / 1000,
+            since_unix_seconds: since,
+            until_unix_seconds: until,
             ending: visit.ending.to_string(),
         });
         logins.collect()

@@ -137,7 +137,10 @@ impl AdcState {
         let Some(extension) = &mut self.extension else {
             return;
         };
-        (activity.number, activity.unix_ms) = (extension.next_activity, self.now_ms);
+        (activity.number, activity.unix_ms) = (
+            extension.next_activity,
+            self.now_ms.saturating_add_signed(self.wall_offset_ms),
+        );
         extension.next_activity += 1;
         let Activities { kept, text_bytes } = &mut self.activities;
         *text_bytes += activity.text.len();

@@ -269,7 +269,7 @@ impl AdcState {
             None => {
                 let line = ChatLine {
                     number: self.effects.next(),
-                    unix_ms: at.unix_ms,
+                    unix_ms: self.wall_ms(at.unix_ms),
                     sid: from,
                     nick: nick.as_str().into(),
                     text,

@@ -444,7 +444,7 @@ impl AdcState {
             self.audit.pop_front();
         }
         self.audit.push_back(AuditEntry {
-            unix_ms: at.unix_ms,
+            unix_ms: self.wall_ms(at.unix_ms),
             by: by.to_owned(),
             what,
         });

@@ -164,9 +164,7 @@ impl CacheOrigin {
             }
             let copy = TokensCopy {
                 tokens: self.handles.authenticator.for_caches(),
-                // After a restart, the format is unknown while another member is down, but the state still shows it.
-                is_upgraded: self.replica.supports(Feature::TokenDigests)
-                    || self.replica.local(KvState::is_upgraded),
+                is_upgraded: self.replica.supports(Feature::TokenDigests),
             };
             if known != Some(copy.fingerprint()) {
                 return Ok(Some(copy));

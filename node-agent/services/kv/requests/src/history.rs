@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::RequestError;
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::wait_before_retry;
-use crate::consensus::may_write_format_5;
 use crate::deadline::{Deadline, now, reached};
 use crate::limits::RequestLimits;
 use crate::peer::{self, PeerRequest};
@@ -157,7 +156,9 @@ impl MvccHistory {
 
     /// Starts the record of evicted deletions, which lets quiet watches resume, once all members can keep it.
     async fn record_deletions(&self) {
-        if !self.replica.local(KvState::is_upgraded) && may_write_format_5(&self.replica) {
+        if !self.replica.local(KvState::is_upgraded)
+            && self.replica.supports(replication::Feature::EtcdUsersAndLeases)
+        {
             // After a failure, the leader's next periodic check repeats this.
             self.batcher
                 .propose_internal(Change::Trim { revision: 0 })
@@ -219,7 +220,7 @@ impl MvccHistory {
                 self.record_deletions().await;
             }
             if leads && expires && kept.is_some() && old > readable_from {
-                let change = match may_write_format_5(&self.replica) {
+                let change = match self.replica.supports(replication::Feature::EtcdUsersAndLeases) {
                     true => Change::Trim { revision: old },
                     false => Change::Compact { revision: old },
                 };

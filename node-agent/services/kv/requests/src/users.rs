@@ -22,7 +22,6 @@ use crate::access::expiring::Signer;
 use crate::access::{Authenticator, TokenDigest};
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, wait_before_retry};
-use crate::consensus::may_write_format_5;
 use crate::deadline::{Deadline, reached};
 use crate::peer::{Login, LoginOutcome, PeerRequest, Secret};
 use crate::reads::ReadBarrier;
@@ -142,7 +141,11 @@ impl Users {
             return Ok(());
         }
         drop(auth);
-        if !may_write_format_5(&self.leader.replica) {
+        if !self
+            .leader
+            .replica
+            .supports(replication::Feature::EtcdUsersAndLeases)
+        {
             return Err(UserError::Outdated);
         }
         self.writes
@@ -295,7 +298,7 @@ impl Users {
         let (digest, token) = match self.authenticator.token_ttl() {
             Some(ttl) => (
                 signer.digest(),
-                signer.token(self.leader.replica.unix_ms() + ttl.as_secs() * 1000),
+                signer.token(self.leader.replica.wall_ms() + ttl.as_secs() * 1000),
             ),
             None => (TokenDigest::of(lasting.as_bytes()).0, lasting),
         };

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 
 use crate::access::Grant;
 use crate::budget::ResponseClaim;
+use crate::consensus::batcher;
 use crate::consensus::session::WriteIdentity;
-use crate::consensus::{batcher, may_write_format_5};
 use crate::deadline::{Deadline, now, reached};
 use crate::leases::renewals::Renewals;
 use crate::outbox::Outbox;
@@ -99,7 +99,7 @@ impl Writes {
         {
             return Err(RequestError::Declined(Declined::Auth(AuthError::Denied)));
         }
-        if !may_write_format_5(&self.replica) {
+        if !self.replica.supports(replication::Feature::EtcdUsersAndLeases) {
             return Ok(None);
         }
         let query = LeaseQuery {
@@ -119,7 +119,9 @@ impl Writes {
     /// Otherwise makes the store choose the lease's ID from this group's range.
     fn in_group_format<'a>(&self, change: &'a Change) -> Cow<'a, Change> {
         match *change {
-            Change::OpenLease(NewLease { lease, ttl_ms, .. }) if !may_write_format_5(&self.replica) => {
+            Change::OpenLease(NewLease { lease, ttl_ms, .. })
+                if !self.replica.supports(replication::Feature::EtcdUsersAndLeases) =>
+            {
                 Cow::Owned(match lease {
                     0 => Change::Grant { ttl_ms },
                     lease => Change::GrantAs { lease, ttl_ms },

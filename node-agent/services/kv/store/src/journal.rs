@@ -252,7 +252,7 @@ impl KvState {
 
     pub(crate) fn append(&mut self, at: LogTime, journal: Arc<str>, value: Value) -> Outcome {
         let entry = Entry {
-            unix_ms: at.unix_ms,
+            unix_ms: self.wall_ms(at.unix_ms),
             value,
         };
         // In a restored group, number a new journal's entries from a counter that has jumped to the time of the restore.

@@ -115,6 +115,8 @@ pub struct KvState {
     large_reads: LargeReads,
     auth: Arc<auth::Auth>,
     alarms: BTreeSet<Alarm>,
+    /// See [`State::set_wall_offset`]: not in snapshots.
+    wall_offset_ms: i64,
     /// Only for metrics: no snapshot holds it, and no outcome depends on it.
     counts: WriteCounts,
     /// The events that the last command has compacted away; see [`State::take_garbage`].
@@ -124,6 +126,12 @@ pub struct KvState {
 }
 
 impl KvState {
+    /// The wall time at which the log's clock shows `log_ms`, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub(crate) const fn wall_ms(&self, log_ms: u64) -> u64 {
+        log_ms.saturating_add_signed(self.wall_offset_ms)
+    }
+
     /// The store's current revision.
     #[must_use]
     pub fn revision(&self) -> u64 {
@@ -166,6 +174,18 @@ impl State for KvState {
     type Outcome = Vec<Outcome>;
     const SERVICE: &'static str = "kv";
     const RESTS_WHEN_IDLE: bool = true;
+
+    fn set_wall_offset(&mut self, offset_ms: i64) {
+        self.wall_offset_ms = offset_ms;
+    }
+
+    fn format(&self) -> u32 {
+        match (self.alarms.is_empty(), self.is_upgraded()) {
+            (false, _) => replication::Feature::EtcdAlarms.format(),
+            (_, true) => FORMAT_5,
+            _ => 0,
+        }
+    }
 
     fn apply(&mut self, at: LogTime, command: Command) -> Vec<Outcome> {
         #[cfg(simulation)]

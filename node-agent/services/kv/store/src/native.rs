@@ -48,7 +48,12 @@ impl KvState {
         if !self.leases.can_bind(lifetime) {
             return Outcome::NoLease;
         }
-        let revision = self.put(key.into(), value, Some(lifetime), WriteOrigin::quorum(at));
+        let revision = self.put(
+            key.into(),
+            value,
+            Some(lifetime),
+            WriteOrigin::quorum(self.wall_ms(at.unix_ms)),
+        );
         Outcome::Done { revision }
     }
 

@@ -220,7 +220,12 @@ impl KvState {
         };
         let current = || self.get(&put.key).map(|item| item.value.clone());
         let value = put.value.or_else(current).unwrap_or_default();
-        self.put(put.key, value, put.lifetime, WriteOrigin::quorum(at));
+        self.put(
+            put.key,
+            value,
+            put.lifetime,
+            WriteOrigin::quorum(self.wall_ms(at.unix_ms)),
+        );
         StepDone::Put { previous }
     }
 

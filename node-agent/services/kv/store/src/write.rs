@@ -2,7 +2,7 @@
 //!
 //! Each assigns a revision and updates the keyspace, the key's expiry and the history together.
 
-use replication::{LogTime, NodeId, StateChange};
+use replication::{NodeId, StateChange};
 
 use crate::{Event, Item, Key, KvState, Lifetime, Lineage, Trace, Value};
 
@@ -15,10 +15,10 @@ pub(crate) struct WriteOrigin {
 }
 
 impl WriteOrigin {
-    /// The origin of a write that a quorum committed at `at`.
-    pub(crate) const fn quorum(at: LogTime) -> Self {
+    /// The origin of a write that a quorum committed at this wall time.
+    pub(crate) const fn quorum(unix_ms: u64) -> Self {
         Self {
-            unix_ms: at.unix_ms,
+            unix_ms,
             member: 0,
             number: 0,
         }
@@ -56,7 +56,11 @@ impl KvState {
         self.note_change(|| StateChange::Stored(String::from_utf8_lossy(&key).into()));
         let previous_lease = self.leases.lease_of(&key);
         if let Some(lifetime) = lifetime {
-            self.leases.bind(&key, lifetime, origin.unix_ms);
+            self.leases.bind(
+                &key,
+                lifetime,
+                origin.unix_ms.saturating_sub_signed(self.wall_offset_ms),
+            );
         }
         let revision = self.next_revision();
         let is_mvcc = self.history.is_mvcc();

@@ -201,7 +201,9 @@ impl<G: Group> FilesOf<G> {
             flights: Mutex::default(),
             partials: Mutex::default(),
             upload_started: Notify::new(),
-            next_upload: (trash::unix_ms() * 1000).into(),
+            next_upload: u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros())
+                .unwrap_or_default()
+                .into(),
             received: Semaphore::new(RECEIVED_MAX),
             puts: Semaphore::new(PUTS_MAX),
             urgent: Semaphore::new(URGENT_FETCHES_MAX),

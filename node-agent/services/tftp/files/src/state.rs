@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-use replication::{EntrySummary, LogTime, RestoreError, State, StateChange};
+use replication::{EntrySummary, Feature, LogTime, RestoreError, State, StateChange};
 use serde::{Deserialize, Serialize};
 use tftp_inventory::Inventory;
 
@@ -62,6 +62,8 @@ pub struct TftpState {
     inventory: Inventory,
     /// Whether an entry of log format 7 has been applied.
     is_extended: bool,
+    /// See [`State::set_wall_offset`]: not in snapshots.
+    wall_offset_ms: i64,
     /// Set only while a [`Command::By`] is being applied.
     actor: Option<Actor>,
     /// The effects of the current command, only while an archived log is being listed.
@@ -179,9 +181,10 @@ impl TftpState {
         self.files_changed
     }
 
-    /// Whether only members that read log format 7 can hold this state.
-    pub(crate) const fn is_extended(&self) -> bool {
-        self.is_extended
+    /// The wall time at which the log's clock shows `log_ms`, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub const fn wall_ms(&self, log_ms: u64) -> u64 {
+        log_ms.saturating_add_signed(self.wall_offset_ms)
     }
 
     /// Returns this state with all sessions closed.
@@ -224,7 +227,7 @@ impl TftpState {
                 content,
                 size,
                 version: at.index,
-                modified_unix_ms: at.unix_ms,
+                modified_unix_ms: self.wall_ms(at.unix_ms),
             };
             self.folded.insert(&path);
             self.note_change(|| StateChange::Stored(path.as_str().to_owned()));
@@ -237,7 +240,7 @@ impl TftpState {
         self.trim_trash(content_bytes_max);
         Outcome::Put {
             version: at.index,
-            modified_unix_ms: at.unix_ms,
+            modified_unix_ms: self.wall_ms(at.unix_ms),
         }
     }
 
@@ -387,6 +390,18 @@ impl State for TftpState {
     type Command = Command;
     type Outcome = Outcome;
     const SERVICE: &'static str = "tftp";
+
+    fn set_wall_offset(&mut self, offset_ms: i64) {
+        self.wall_offset_ms = offset_ms;
+    }
+
+    fn format(&self) -> u32 {
+        match (self.has_inventory(), self.is_extended) {
+            (true, _) => Feature::BootInventory.format(),
+            (_, true) => Feature::Trash.format(),
+            _ => 0,
+        }
+    }
 
     fn apply(&mut self, at: LogTime, command: Command) -> Outcome {
         match command {

@@ -101,7 +101,7 @@ impl SourceControl {
                 "there is no such source: `files ls` shows the source of each file",
             ));
         }
-        if !self.files.is_upgraded() {
+        if !self.files.supports(replication::Feature::Trash) {
             return Err(DecisionError::Refused(
                 "a member may run an older version: upgrade all members first",
             ));
@@ -205,7 +205,7 @@ impl Orphans {
                 .as_ref()
                 != Some(definition)
         })?;
-        Some(match self.control.files.is_upgraded() {
+        Some(match self.control.files.supports(replication::Feature::Trash) {
             true => format!("until the source `{pending}` has been imported"),
             false => "until all members are upgraded".to_owned(),
         })

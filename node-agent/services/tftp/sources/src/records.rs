@@ -143,6 +143,6 @@ impl Records {
     /// Returns whether the change was committed.
     async fn commit(&self, change: SourceChange) -> bool {
         let files = &self.orphans.control.files;
-        files.is_upgraded() && files.record(&self.name, change).await.is_ok()
+        files.supports(replication::Feature::Trash) && files.record(&self.name, change).await.is_ok()
     }
 }

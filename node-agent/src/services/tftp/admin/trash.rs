@@ -24,7 +24,7 @@ impl Trash for Adapter {
                     path: old.path.as_str().to_owned(),
                     size: old.file.size,
                     sha256: old.file.content.to_string(),
-                    unix_ms: old.unix_ms,
+                    unix_ms: state.wall_ms(old.unix_ms),
                     is_overwritten: old.is_overwritten,
                     by: old.by.to_string(),
                 });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::{NOT_UPGRADED, is_upgraded};
+use super::super::NOT_UPGRADED;
 use super::{HubAdmin, HubAdminError};
 use crate::state::{Activity, AdcState};
 
@@ -28,7 +28,7 @@ impl HubAdmin {
     /// When this member does not lead, or not all members are upgraded.
     pub async fn activities(&self, from: Option<u64>, wait: Duration) -> Result<Activities, HubAdminError> {
         self.confirm_leadership().await?;
-        if !is_upgraded(&self.replica) {
+        if !self.replica.supports(replication::Feature::HubModeration) {
             return Err(HubAdminError::Invalid(NOT_UPGRADED));
         }
         let mut applied = self.replica.applied();

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::super::is_upgraded;
 use super::{BULK_ACCOUNTS_MAX, HubAdmin, HubAdminError, Registration};
 use crate::state::{FileChange, Order, OrderError, folded};
 
@@ -78,7 +77,7 @@ impl HubAdmin {
 
     async fn await_formats(&self) {
         let upgraded = async {
-            while !is_upgraded(&self.replica) {
+            while !self.replica.supports(replication::Feature::HubModeration) {
                 tokio::time::sleep(FORMATS_CHECK_EVERY).await;
             }
         };
@@ -122,7 +121,7 @@ impl HubAdmin {
     }
 
     fn orders_of(&self, changes: Vec<FileChange>) -> Vec<Order> {
-        if is_upgraded(&self.replica) {
+        if self.replica.supports(replication::Feature::HubModeration) {
             let bulk = |changes: &[FileChange]| Order::FollowFile {
                 changes: changes.to_vec(),
             };

@@ -20,14 +20,14 @@ pub(super) fn find(state: &AdcState, list: List, text: &str, limits: &Limits) ->
     };
     match list {
         List::Bans => containing(
-            &mut state.bans().rev().map(|(id, ban)| describe_ban(id, ban)),
+            &mut state.bans().rev().map(|(id, ban)| describe_ban(state, id, ban)),
             "bans",
         ),
         List::Accounts => containing(&mut state.accounts().map(describe_account), "accounts"),
         List::Mutes => {
             let mut lines = state
                 .mutes()
-                .map(|(nick, mute)| format!("{nick}, {}, by {}", until(mute.until_unix_ms), mute.by));
+                .map(|(nick, mute)| format!("{nick}, {}, by {}", until(state, mute.until_unix_ms), mute.by));
             containing(&mut lines, "mutes")
         }
         List::Logins => logins(state, text, limits),
@@ -63,9 +63,12 @@ fn logins(state: &AdcState, text: &str, limits: &Limits) -> String {
         found,
         |((nick, _, cid, address), since, end)| {
             let end = end.map_or("still here".to_owned(), |(until, ending)| {
-                format!("to {}, {ending}", utc(until / 1000))
+                format!("to {}, {ending}", utc(state.wall_ms(until) / 1000))
             });
-            format!("{nick}: cid:{cid}, {address}, from {}, {end}", utc(since / 1000))
+            format!(
+                "{nick}: cid:{cid}, {address}, from {}, {end}",
+                utc(state.wall_ms(since) / 1000)
+            )
         },
         "logins",
         text,
@@ -91,15 +94,15 @@ fn shorten<T>(
     lines.join("\n")
 }
 
-fn until(until_unix_ms: Option<u64>) -> String {
+fn until(state: &AdcState, until_unix_ms: Option<u64>) -> String {
     until_unix_ms.map_or_else(
         || "for ever".to_owned(),
-        |until| format!("until {}", utc(until / 1000)),
+        |until| format!("until {}", utc(state.wall_ms(until) / 1000)),
     )
 }
 
-fn describe_ban(id: u64, ban: &Ban) -> String {
-    let until = until(ban.until_unix_ms);
+fn describe_ban(state: &AdcState, id: u64, ban: &Ban) -> String {
+    let until = until(state, ban.until_unix_ms);
     format!("{id}: {}, {until}, by {}: {}", ban.target, ban.by, ban.reason)
 }
 

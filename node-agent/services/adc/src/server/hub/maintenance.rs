@@ -212,7 +212,9 @@ impl Maintenance {
     /// Whether this member leads, and every member can read entries of the extended format.
     pub(super) fn may_extend(&self) -> bool {
         let replica = &self.link.replica;
-        self.link.leads() && replica.lease().is_valid() && crate::server::is_upgraded(replica)
+        self.link.leads()
+            && replica.lease().is_valid()
+            && replica.supports(replication::Feature::HubModeration)
     }
 
     /// Proposes a command on a best-effort basis.

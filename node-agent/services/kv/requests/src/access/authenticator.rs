@@ -144,7 +144,7 @@ impl Authenticator {
     /// The rights of a credential that a client has just presented. Only this function checks its expiry.
     fn admit(&self, credential: Option<&Credential>, purpose: TokenUse) -> Result<Grant, Refusal> {
         if let (Some(Credential::Expiring(_, expires_ms)), TokenUse::Start) = (credential, purpose)
-            && *expires_ms <= self.replica.unix_ms()
+            && *expires_ms <= self.replica.wall_ms()
         {
             return Err(Refusal::new(
                 StatusCode::UNAUTHORIZED,

@@ -39,10 +39,10 @@ impl Writes {
         alarms
     }
 
-    /// Whether all members read the log entries of alarms. A raised alarm proves it while a member is down.
+    /// Whether all members read the log entries of alarms.
     #[must_use]
     pub fn takes_alarms(&self) -> bool {
-        self.replica.supports(Feature::EtcdAlarms) || self.replica.local(|state| !state.alarms().is_empty())
+        self.replica.supports(Feature::EtcdAlarms)
     }
 
     /// Whether the store is full, or this member has refused a write within the last minute and no space was freed since.

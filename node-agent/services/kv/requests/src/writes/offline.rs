@@ -144,7 +144,7 @@ impl OfflineWrites {
                 Owner::NONE => Owner::anonymous(),
                 owner => owner,
             },
-            unix_ms: self.replica.unix_ms(),
+            unix_ms: self.replica.wall_ms(),
         };
         let request = match in_doubt {
             Some(WriteIdentity::Own(number)) => Some(number),

@@ -66,10 +66,10 @@ impl<G: Group> FilesOf<G> {
         self.inner.group.local(read)
     }
 
-    /// Whether all members read the log format of the inventory. They must if the state already needs it.
+    /// Whether all members read the log format of the inventory.
     #[must_use]
     pub fn supports_inventory(&self) -> bool {
-        self.local(TftpState::has_inventory) || self.inner.group.format() >= Feature::BootInventory.format()
+        self.supports(Feature::BootInventory)
     }
 
     /// Commits a change of devices or profiles. The files that it removes go to the trash. Leader only.

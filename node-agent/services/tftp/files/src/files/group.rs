@@ -33,6 +33,10 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn format(&self) -> u32 {
         0
     }
+    /// See [`Replica::unix_ms`].
+    fn unix_ms(&self) -> u64 {
+        0
+    }
     /// Where this member reports faults.
     fn health(&self) -> Health {
         Health::default()
@@ -77,6 +81,9 @@ impl Group for Replica<TftpState> {
     }
     fn format(&self) -> u32 {
         self.group_format()
+    }
+    fn unix_ms(&self) -> u64 {
+        Self::unix_ms(self)
     }
     fn health(&self) -> Health {
         Self::health(self)

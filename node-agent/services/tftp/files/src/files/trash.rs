@@ -7,7 +7,7 @@ use replication::{Feature, ProposeError};
 use tokio::time::sleep;
 
 use super::{FileLimits, FilesOf, Group, PutError};
-use crate::state::{Actor, Command, ContentHash, NewFile, Outcome, TftpState};
+use crate::state::{Actor, Command, ContentHash, NewFile, Outcome};
 
 /// How long a version stays in the trash, in milliseconds.
 pub(super) const KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -22,14 +22,14 @@ const FETCHES_PER_EXPIRY: u32 = 120;
 const FETCH_MARGIN_BYTES: u64 = 64 << 20;
 
 impl<G: Group> FilesOf<G> {
-    /// Whether all members read the log format of the trash. They must if the state already needs it.
-    pub fn is_upgraded(&self) -> bool {
-        self.inner.group.local(TftpState::is_extended) || self.inner.group.format() >= Feature::Trash.format()
+    /// Whether the group has the log format of `feature`.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.inner.group.format() >= feature.format()
     }
 
     /// Proposes a change of files. What it removes or overwrites goes to the trash, unless a member is too old for that.
     pub(super) async fn propose_by(&self, actor: Actor, command: Command) -> Result<Outcome, ProposeError> {
-        let command = match self.is_upgraded() {
+        let command = match self.supports(Feature::Trash) {
             true => Command::By {
                 actor,
                 command: Box::new(command),
@@ -99,7 +99,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn purge(&self, ids: Vec<u64>) -> Result<(), ProposeError> {
-        if ids.is_empty() || !self.is_upgraded() {
+        if ids.is_empty() || !self.supports(Feature::Trash) {
             return Ok(());
         }
         self.inner.group.propose(Command::Purge { ids }).await.map(drop)
@@ -107,13 +107,12 @@ impl<G: Group> FilesOf<G> {
 
     pub(super) async fn keep_trash(&self) {
         loop {
-            let (before_ms, mut tried) = (unix_ms(), BTreeSet::new());
+            let mut tried = BTreeSet::new();
             for _ in 0..FETCHES_PER_EXPIRY {
                 sleep(FETCH_EVERY).await;
                 self.fetch_trash(&mut tried).await;
             }
-            // Go by the earlier of two readings, so that a clock that is briefly wrong does not empty the trash.
-            self.expire_trash(before_ms.min(unix_ms())).await;
+            self.expire_trash(self.inner.group.unix_ms()).await;
         }
     }
 
@@ -147,9 +146,4 @@ impl<G: Group> FilesOf<G> {
             }
         }
     }
-}
-
-pub(super) fn unix_ms() -> u64 {
-    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or_default()
 }

@@ -26,7 +26,7 @@ impl TftpState {
 
     pub(super) fn change_boot(&mut self, at: LogTime, change: Change) -> Outcome {
         let mut inventory = std::mem::take(&mut self.inventory);
-        let LogTime { index, unix_ms } = at;
+        let (index, unix_ms) = (at.index, self.wall_ms(at.unix_ms));
         let applied = inventory.apply(At { index, unix_ms }, change, self);
         (self.inventory, self.is_extended) = (inventory, true);
         let obsolete = applied.iter().flat_map(|applied| &applied.obsolete);

@@ -100,7 +100,7 @@ impl TftpState {
         }
         Outcome::Put {
             version: at.index,
-            modified_unix_ms: at.unix_ms,
+            modified_unix_ms: self.wall_ms(at.unix_ms),
         }
     }
 
