@@ -219,6 +219,18 @@ impl Verdict {
         (self.health, self.failures_tolerated) = (GroupHealth::Down, 0);
     }
 
+    /// Records that the wall clock of the member `name` is `ahead_ms` milliseconds ahead of the group's.
+    pub fn add_wrong_clock(&mut self, name: &str, ahead_ms: i64) {
+        let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1000;
+        let side = if ahead_ms < 0 { "behind" } else { "ahead of" };
+        let problem = format!("the clock of {name} is {seconds} s {side} the group's");
+        self.add(Finding::new(
+            "WrongClock",
+            problem,
+            "synchronize the members' clocks",
+        ));
+    }
+
     /// Records that the leader's client port does not respond to its own requests. The group is then down.
     pub fn add_failing_reads(&mut self) {
         let problem = "the leader's client port does not respond to the leader's own requests";

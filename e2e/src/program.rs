@@ -84,6 +84,17 @@ pub fn dynamic_agent() -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
+/// A command that runs the agent with its wall clock off by `offset`, such as `+2h`.
+pub fn agent_with_clock(offset: &str) -> anyhow::Result<Vec<std::ffi::OsString>> {
+    Ok(vec![
+        "env".into(),
+        format!("LD_PRELOAD={}", libfaketime()?.display()).into(),
+        format!("FAKETIME={offset}").into(),
+        "FAKETIME_DONT_FAKE_MONOTONIC=1".into(),
+        dynamic_agent()?.into(),
+    ])
+}
+
 /// The library that gives a process another wall clock.
 pub fn libfaketime() -> anyhow::Result<PathBuf> {
     let path = format!(

@@ -77,3 +77,4 @@ mod tftp_templates;
 mod tftp_trash;
 mod tftp_upload;
 mod verdict;
+mod wrong_clock;

@@ -130,6 +130,11 @@ impl Monitor {
                     Slowness::Link(time) => Finding::slow_link(&member.name, time),
                 });
             }
+            for (id, ahead_ms) in self.0.observed.node.wrong_clocks() {
+                if let Some(member) = own.members.iter().find(|member| member.node_id == id) {
+                    verdict.add_wrong_clock(&member.name, ahead_ms);
+                }
+            }
             let continuous = self.backups().continuous().borrow().clone();
             self.caches()
                 .findings()
