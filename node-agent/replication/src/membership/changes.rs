@@ -17,7 +17,7 @@ use crate::membership::step::{STEP_TIMEOUT, Step, committed, not_leader, running
 use crate::raft::running::Running;
 use crate::storage::types::MemberNode;
 
-/// How many log entries a learner may lag behind the leader when it is promoted to voter.
+/// How many log entries a learner may lack, of those that the leader had when the promotion was requested.
 const PROMOTE_LAG_MAX: u64 = 50;
 
 pub(crate) async fn add_learner(member: &Arc<Member>, node: MemberNode) -> Step<Identity> {
@@ -89,6 +89,8 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
         )));
     }
     let mut metrics = running.raft.metrics();
+    // The target is fixed, because under load a learner with a slow disk or link always lags by many entries.
+    let target = metrics.borrow_watched().last_log_index.unwrap_or(0);
     let caught_up = async {
         loop {
             {
@@ -105,7 +107,7 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
                     .get(&id)
                     .and_then(|id| id.as_ref())
                     .map_or(0, |id| id.index);
-                if matched > 0 && matched + PROMOTE_LAG_MAX >= now.last_log_index.unwrap_or(0) {
+                if matched > 0 && matched + PROMOTE_LAG_MAX >= target {
                     return Ok(Suffrage::Learner);
                 }
             }
