@@ -294,11 +294,14 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
     }
 }
 
-/// Whether the disk that held this node id is gone. True if the member responds without the id, and no other member
-/// reports the id.
+/// Whether the disk that held this node id is gone. True if the member responds without the id, is not repairing
+/// it, and no other member reports the id.
 fn is_lost(observed: &Observed, member: &GroupMember) -> bool {
     let own = observed.answers.get(&member.name).and_then(Option::as_ref);
-    own.is_some() && !answered(observed).any(|status| status.node_id == Some(member.node_id))
+    let report = own.and_then(recovery::quarantine_report);
+    own.is_some()
+        && !report.is_some_and(|report| report.contains(recovery::KEEPS_NODE_ID))
+        && !answered(observed).any(|status| status.node_id == Some(member.node_id))
 }
 
 const fn is_quorum(live: usize, voters: usize) -> bool {

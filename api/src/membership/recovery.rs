@@ -10,6 +10,9 @@ use crate::admin::{GroupMember, Holdings, LogEnd, MemberStatus, Role};
 /// Prefix of the alarm that a member raises when its recovery fails.
 pub const RECOVERY_FAILED: &str = "disaster recovery failed";
 
+/// Part of the alarm of a member in quarantine that can be repaired in place.
+pub const KEEPS_NODE_ID: &str = "The member keeps its node ID";
+
 /// What a member reports as its group if it has data, but has lost its identity.
 pub(super) const UNKNOWN_GROUP: &str = "00000000-0000-0000-0000-000000000000";
 

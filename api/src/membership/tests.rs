@@ -252,6 +252,20 @@ fn member_that_is_down_keeps_its_place_and_one_without_its_disk_does_not() {
 }
 
 #[test]
+fn member_in_quarantine_is_removed_unless_it_repairs_in_place() {
+    for (alarm, step) in [
+        (super::recovery::KEEPS_NODE_ID, "done"),
+        ("rolled back", "tftp-0: remove 8"),
+    ] {
+        let mut observed = situation("done", "1* 4 empty", "0=1 1=4 2=8");
+        let damaged = observed.answers.values_mut().flatten().next_back().unwrap();
+        let detail = damaged.detail.as_mut().unwrap();
+        (detail.group_id, detail.alarm) = (Some("g".to_owned()), Some(alarm.to_owned()));
+        assert_eq!(short(&plan(&observed, &wanted(3))), step);
+    }
+}
+
+#[test]
 fn id_that_never_arrived_is_removed() {
     check(&[("done", "1* 4 empty", "0=1 1=4 2=8?", 3, "tftp-0: remove 8")]);
 }

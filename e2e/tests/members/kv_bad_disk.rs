@@ -90,7 +90,7 @@ fn lose_first(load: &Load) {
 }
 
 #[test]
-fn member_with_a_damaged_log_record_rejoins_and_nothing_acknowledged_is_lost() -> anyhow::Result<()> {
+fn member_with_a_damaged_log_record_is_repaired_and_nothing_acknowledged_is_lost() -> anyhow::Result<()> {
     let group = Setup::kv().local()?;
     let running = load(&group)?;
     let follower = group.await_whole()? % 3 + 1;
@@ -107,7 +107,9 @@ fn member_with_a_damaged_log_record_rejoins_and_nothing_acknowledged_is_lost() -
     group.supervisor()?.signal(Signal::CONT)?;
     group.all_ready()?;
     let now = group.member_status(follower)?;
-    assert_ne!(now.node_id, damaged.node_id, "it kept running with a damaged log");
+    assert_eq!(now.node_id, damaged.node_id, "it gave up its vote");
+    let repairs = group.metric(follower, "quorate_disk_repairs_total")?;
+    ensure!(repairs > 0.0, "it kept running with a damaged log");
     finish(group, running)
 }
 

@@ -107,4 +107,9 @@ mod tests {
     fn commands_know_the_alarm_of_a_failed_recovery() {
         assert_eq!(super::recovery::RECOVERY_FAILED, replication::RECOVERY_FAILED);
     }
+
+    #[test]
+    fn planner_knows_the_alarm_of_a_repair_in_place() {
+        assert_eq!(super::recovery::KEEPS_NODE_ID, replication::KEEPS_NODE_ID);
+    }
 }

@@ -58,6 +58,7 @@ pub use contract::shutdown::Shutdown;
 pub use contract::state::{Frozen, Garbage, LogTime, RestoreError, State};
 pub use contract::summary::EntrySummary;
 pub use member::options::NodeOptions;
+pub use member::quarantine::KEEPS_NODE_ID;
 pub use member::recent::RecentEntry;
 pub use membership::recovery::disk::RECOVERY_FAILED;
 pub use node::Node;

@@ -92,9 +92,6 @@ pub(crate) struct Member {
     pub(crate) tasks: TaskTracker,
     /// Locked during each change of the identity or the membership, so that they run one at a time.
     pub(crate) step: Arc<tokio::sync::Mutex<()>>,
-    /// Locked, before `step`, during a repair and during a request to join. That request makes the leader remove the node
-    /// id that a repair resumes. A join cannot hold `step`, because a member that holds it refuses surveys.
-    pub(crate) repair_or_join: tokio::sync::Mutex<()>,
     /// Set if the member finds its group through seeds; unset if the admin API tells it which group to join.
     pub(crate) bootstrap: OnceLock<SeedDiscovery>,
     /// The edge caches that send requests to this member.
@@ -240,7 +237,6 @@ impl Member {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             step: Arc::default(),
-            repair_or_join: tokio::sync::Mutex::default(),
             bootstrap: OnceLock::new(),
             edge_caches: EdgeCacheRegistry::default(),
             process_id: Uuid::new_v4(),

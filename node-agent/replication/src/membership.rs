@@ -10,5 +10,6 @@ pub(crate) mod newest_log;
 pub(crate) mod recovery;
 pub(crate) mod repair;
 pub(crate) mod start;
+pub(crate) mod startup;
 pub(crate) mod step;
 pub(crate) mod transfer;

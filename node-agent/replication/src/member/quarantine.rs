@@ -18,6 +18,9 @@ use crate::member::Member;
 use crate::member::remains::{Cause, Disk, Remains};
 use crate::storage::replacement::Keep;
 
+/// Part of the alarm of a member in quarantine that can be repaired in place. Do not remove such a member.
+pub const KEEPS_NODE_ID: &str = "The member keeps its node ID";
+
 impl Member {
     pub(crate) fn disk(&self) -> Disk {
         self.faults
@@ -50,9 +53,12 @@ impl Member {
             "" => "The member is asking the others for intact copies",
             advice => advice,
         };
-        Some(format!(
-            "the data in {path} is kept in quarantine: {why}. {advice}"
-        ))
+        let alarm = format!("the data in {path} is kept in quarantine: {why}. {advice}");
+        Some(if prospect.keeps_node_id {
+            format!("{alarm}. {KEEPS_NODE_ID}")
+        } else {
+            alarm
+        })
     }
 
     /// Ends the quarantine, after Raft has started on other files.
@@ -131,9 +137,6 @@ impl Member {
     /// reason, which includes `evidence`.
     pub(crate) fn quarantine(&self, identity: Identity, cause: Cause, evidence: &str) -> String {
         let sentence = cause.sentence(identity);
-        if cfg!(simulation) {
-            panic!("no simulated fault can cause that {sentence} ({evidence})");
-        }
         self.leader.lease.revoke(u64::MAX);
         if let Err(error) = cause.mark(&self.data, identity) {
             warn!(

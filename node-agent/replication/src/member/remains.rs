@@ -114,6 +114,8 @@ pub(crate) struct Remains {
 pub(crate) struct Prospect {
     /// What the member waits for, and what the administrator can do.
     pub(crate) advice: String,
+    /// Whether the member can be repaired in place.
+    pub(crate) keeps_node_id: bool,
     /// The last entry that disaster recovery from this member would keep.
     pub(crate) last: Option<Position>,
 }
@@ -140,7 +142,7 @@ impl Remains {
                 roster.update(&Roster::new(Some(at), &membership));
             }
         })?;
-        Ok(Self {
+        let remains = Self {
             identity,
             cause,
             log,
@@ -149,7 +151,12 @@ impl Remains {
             prospect: Mutex::default(),
             is_recovery_requested: false.into(),
             is_merged: false.into(),
-        })
+        };
+        let prospect = Mutex::new(Prospect {
+            keeps_node_id: remains.inventory("").knows_promises(),
+            ..Prospect::default()
+        });
+        Ok(Self { prospect, ..remains })
     }
 
     pub(crate) fn inventory(&self, name: &str) -> Inventory {

@@ -1,6 +1,6 @@
 //! Bootstraps a group from seed addresses, and lets further members join it.
 //!
-//! A member without a group repeatedly introduces itself to all seeds, and `next.rs` decides from their responses. If a
+//! A member without a group repeatedly introduces itself to all seeds, and `startup.rs` acts on their responses. If a
 //! seed is in a group, the member asks that group's leader to admit it. If none is and all seeds respond, the first
 //! seed bootstraps the group in two phases:
 //!
@@ -23,8 +23,8 @@
 
 mod announce;
 pub(crate) mod client;
-mod next;
-mod two_phase;
+pub(crate) mod seed_survey;
+pub(crate) mod two_phase;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
-use tracing::info;
 use uuid::Uuid;
 
 use crate::contract::errors::MembershipError;
@@ -45,22 +44,21 @@ use crate::member::discovery::SeedDiscovery;
 use crate::member::remains::Cause;
 use crate::membership::bootstrap::announce::call_seeds;
 use crate::membership::bootstrap::client::{Client, call_seed, introduction};
-use crate::membership::bootstrap::next::{Next, next};
+use crate::membership::bootstrap::seed_survey::SeedSurvey;
 use crate::membership::initialize::initialize;
 use crate::membership::join::become_member;
+use crate::membership::step::{CHANGE_TIMEOUT, QUERY_TIMEOUT};
 use crate::raft::running::Running;
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::space::no_space_to_join;
 use crate::transport::dial::{Lane, reason};
 use crate::transport::proto::{self, Introduction, Place};
 
-/// The pause between two attempts to find or bootstrap a group through the seeds.
-const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// After this long without contact from a leader, a member checks whether it has been removed, and repeats the check at
 /// this interval.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Bootstraps a group with the other seeds, or joins theirs. Resolves once this member is in a group, or shuts down.
+/// Gives the member its seeds. Resolves once this member is in a group, or shuts down.
 pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
     if let Some(running) = member.running()
         && is_cache(running.identity.group_id)
@@ -70,38 +68,21 @@ pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
         member.faults.failure.send_replace(Some(reason));
         return;
     }
-    let finding = rounds(member, seeds);
-    member.stop.run_until_cancelled(finding).await;
-}
-
-async fn rounds(member: &Arc<Member>, seeds: Seeds) {
-    let bootstrap = member.bootstrap.get_or_init(|| {
+    member.bootstrap.get_or_init(|| {
         let calling = call_seeds(member.clone(), seeds.clone());
         member
             .tasks
             .spawn(member.stop.clone().run_until_cancelled_owned(calling));
         SeedDiscovery::new(seeds)
     });
-    while member.running().is_none() {
-        if let Err(why) = round(member, bootstrap).await {
-            let mut waiting = bootstrap.waiting_reason();
-            if waiting.as_ref() != Some(&why) {
-                info!(why, "this member has not joined a group yet");
-                *waiting = Some(why);
-                drop(waiting);
-                member.changed.send_replace(());
-            }
-        }
-        sleep(ROUND_PAUSE).await;
-    }
+    let mut changed = member.roles_changed.subscribe();
+    let started = changed.wait_for(|()| member.running().is_some());
+    member.stop.run_until_cancelled(started).await;
 }
 
-/// Introduces this member to the seeds, and acts on their responses. An error says what the member is waiting for.
-async fn round(member: &Arc<Member>, bootstrap: &SeedDiscovery) -> Result<(), String> {
-    // Check for disk space first. Otherwise every attempt would make the leader admit a member that then cannot join.
-    if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
-        return Err(why);
-    }
+/// Introduces this member to its seeds; `None` if it has none.
+pub(crate) async fn survey(member: &Member) -> Option<SeedSurvey> {
+    let bootstrap = member.bootstrap.get()?;
     let own = introduction(member, &bootstrap.seeds);
     let mut answers = introduce(member, &own, bootstrap.seeds.addresses().to_vec()).await;
     let is_member = |answer: &Result<Introduction, String>| {
@@ -113,29 +94,31 @@ async fn round(member: &Arc<Member>, bootstrap: &SeedDiscovery) -> Result<(), St
         let sighted = introduce(member, &own, sighted).await;
         answers.extend(sighted.into_iter().filter(|(_, answer)| is_member(answer)));
     }
-    let stored = member.data.bootstrap_plan().map_err(|error| error.to_string())?;
-    let step = next(&own, stored.as_ref().map(|plan| plan.group_id), &answers);
-    if !answers.values().any(is_member) && answers.values().all(Result::is_ok) {
-        member.may_bootstrap()?;
+    // Without space, every attempt would make the leader admit a member that then cannot join.
+    let plan = match no_space_to_join(&member.platform, member.data.path()) {
+        Some(why) => Err(why),
+        None => member.data.bootstrap_plan().map_err(|error| error.to_string()),
+    };
+    Some(SeedSurvey {
+        own,
+        responses: answers,
+        planned: plan.map(|plan| plan.map(|plan| plan.group_id)),
+        disk_allows_bootstrap: member.may_bootstrap(),
+        sightings_allow_bootstrap: bootstrap.sightings.allow_bootstrap(),
+    })
+}
+
+/// Bootstraps the group, as its first seed.
+pub(crate) async fn bootstrap(member: &Arc<Member>, seeds: &SeedSurvey) -> Result<(), String> {
+    if member.options.restore.is_some() {
+        let initialized = initialize(member, member.platform.new_uuid()).await;
+        return initialized.map(drop).map_err(|error| error.to_string());
     }
-    if step == Next::Bootstrap {
-        bootstrap.sightings.allow_bootstrap()?;
-    }
-    match step {
-        Next::Wait(why) => Err(why),
-        Next::Join { at, group } => join(member, own, at, group).await,
-        Next::Begin { group } => two_phase::begin(member, group).await,
-        Next::Bootstrap if member.options.restore.is_some() => {
-            let initialized = initialize(member, Uuid::new_v4()).await;
-            initialized.map(drop).map_err(|error| error.to_string())
-        }
-        Next::Bootstrap => {
-            let others = answers
-                .into_iter()
-                .filter_map(|(seed, answer)| Some((seed, answer.ok()?)));
-            two_phase::bootstrap(member, own, others.collect()).await
-        }
-    }
+    let others = seeds.responses.clone().into_iter();
+    let others = others
+        .filter_map(|(seed, response)| Some((seed, response.ok()?)))
+        .collect();
+    two_phase::bootstrap(member, seeds.own.clone(), others).await
 }
 
 /// Introduces this member at these addresses, except its own. Returns the responses, or why there was none.
@@ -147,7 +130,10 @@ async fn introduce(
     let others = addresses.iter().filter(|address| **address != own.peer_address);
     let answers = others.map(|address| async {
         let call = async |mut client: Client| client.introduce(own.clone()).await;
-        (address.clone(), call_seed(member, address, call).await)
+        (
+            address.clone(),
+            call_seed(member, address, QUERY_TIMEOUT, call).await,
+        )
     });
     join_all(answers).await.into_iter().collect()
 }
@@ -161,26 +147,21 @@ pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<Socke
     }
 }
 
-/// Joins `group` through the member at `seed`, following one redirect to the leader. Waits for a running repair, and
-/// does nothing if that succeeds.
+/// Joins `group` through the member at `seed`, following one redirect to the leader.
 pub(crate) async fn join(
     member: &Arc<Member>,
-    own: Introduction,
-    seed: String,
+    own: &Introduction,
+    seed: &str,
     group: Uuid,
 ) -> Result<(), String> {
-    let _no_repair = member.repair_or_join.lock().await;
-    if member.running().is_some() {
-        return Ok(());
-    }
     member.may_join(group)?;
     let ask = async |seed: &str| {
         let call = async |mut client: Client| client.join(own.clone()).await;
-        call_seed(member, seed, call)
+        call_seed(member, seed, CHANGE_TIMEOUT, call)
             .await
             .map_err(|why| format!("{seed}: {why}"))
     };
-    let Place { leader, .. } = match ask(&seed).await? {
+    let Place { leader, .. } = match ask(seed).await? {
         place if place.leader.is_empty() => return accept_admission(member, &place, group).await,
         place => place,
     };
@@ -239,7 +220,9 @@ async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -
     };
     let ask = async |address: &str| {
         let call = async |mut client: Client| client.check(place.clone()).await;
-        call_seed(member, address, call).await.unwrap_or_default()
+        call_seed(member, address, QUERY_TIMEOUT, call)
+            .await
+            .unwrap_or_default()
     };
     let seeds = member
         .bootstrap
@@ -274,15 +257,12 @@ pub(crate) async fn request_promotion(member: &Arc<Member>) -> Result<(), Member
     let invalid = |why: String| MembershipError::Invalid(why);
     let client = running.peers.client(leader, &node.peer_address, Lane::Bulk);
     let mut client = client.map_err(|error| invalid(error.to_string()))?;
-    match timeout(VOTE_TIMEOUT, client.promote(proto::Empty {})).await {
+    match timeout(CHANGE_TIMEOUT, client.promote(proto::Empty {})).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(status)) => Err(invalid(reason(&status))),
         Err(_) => Err(MembershipError::Timeout(format!(
             "the leader did not promote this member within {} s",
-            VOTE_TIMEOUT.as_secs()
+            CHANGE_TIMEOUT.as_secs()
         ))),
     }
 }
-
-/// Timeout of a promotion request. It exceeds the time that the leader waits for a learner to catch up.
-const VOTE_TIMEOUT: Duration = Duration::from_secs(30);

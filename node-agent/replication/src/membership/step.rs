@@ -16,6 +16,11 @@ use crate::storage::types::TypeConfig;
 
 /// Timeout of a membership change. If no quorum commits it by then, its outcome is reported as unknown.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout of a call that waits for no flush. A new connection and its call take four round trips.
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of a call that changes the membership. It outlasts the callee's own timeouts, because a retried join removes
+/// the node id of the previous attempt. Keep-alive pings end a call to a dead member sooner.
+pub(crate) const CHANGE_TIMEOUT: Duration = STEP_TIMEOUT.saturating_mul(5);
 
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 

@@ -103,10 +103,8 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
                     "it is in the group {group} already"
                 )));
             }
-            member
-                .data
-                .set_bootstrap_plan(&plan)
-                .map_err(|error| invalid(&error))
+            let stored = base::blocking(move || member.data.set_bootstrap_plan(&plan));
+            stored.await.flatten().map_err(|error| invalid(&error))
         });
         stored.await.map_err(refused)?;
         Ok(Response::new(proto::Empty {}))

@@ -19,8 +19,8 @@ use crate::member::Member;
 use crate::member::disk_checks::check_service;
 use crate::member::options::NodeOptions;
 use crate::member::scrub::update_record;
-use crate::membership::repair::repair;
 use crate::membership::start::start_raft;
+use crate::membership::startup;
 use crate::membership::transfer::transfer;
 use crate::node::bootstrap_server::BootstrapServer;
 use crate::node::peer_server::PeerServer;
@@ -80,7 +80,7 @@ fn begin(member: &Arc<Member>) -> BoxFuture<'_, Result<(), StartError>> {
             member
                 .stop
                 .clone()
-                .run_until_cancelled_owned(repair(member.clone())),
+                .run_until_cancelled_owned(startup::run(member.clone())),
         );
         Ok(())
     })

@@ -17,6 +17,11 @@ use crate::platform::limits::CompactionLimits;
 pub(crate) struct Platform;
 
 impl Platform {
+    /// A random UUID for a new group.
+    pub(crate) fn new_uuid(&self) -> uuid::Uuid {
+        uuid::Uuid::new_v4()
+    }
+
     /// The machine on which this code runs.
     pub(crate) const fn current() -> Self {
         Self

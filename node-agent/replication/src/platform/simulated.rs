@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tonic::transport::Endpoint;
 pub(crate) use turmoil::net::{TcpListener, TcpStream};
 use wal::Wal;
@@ -60,6 +60,12 @@ impl Platform {
         unix_ms(self.skew_ms.load(Ordering::Relaxed))
     }
 
+    /// Differs for each moment, and is the same in each run of a seed.
+    pub(crate) fn new_uuid(&self) -> uuid::Uuid {
+        let mixed = u128::from(self.unix_ms()).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+        uuid::Builder::from_random_bytes(mixed.to_be_bytes()).into_uuid()
+    }
+
     pub(crate) async fn open_log(
         &self,
         path: PathBuf,
@@ -78,23 +84,16 @@ impl Platform {
         let opened = Wal::open_simulated(&self.disk, options, Box::new(move || wake.notify_one()))?;
         let wal = opened.0.clone();
         let disk = self.disk.clone();
-        let (sender, mut stored) = mpsc::unbounded_channel::<Completion>();
-        tokio::spawn(async move {
-            while let Some(Completion { at, done }) = stored.recv().await {
-                // Use the disk's clock, because the member's own may jump.
-                while let Some(left) = at.checked_sub(disk.now()).filter(|left| *left > 0) {
-                    tokio::time::sleep(Duration::from_nanos(left)).await;
-                }
-                done();
-            }
-        });
         tokio::spawn(async move {
             loop {
                 let idle = tokio::time::timeout(COMMIT_IDLE, work.notified()).await.is_err();
-                for completion in wal.step(idle) {
-                    if sender.send(completion).is_err() {
-                        return;
+                // Like the real writer, wait for the fsync. All that is queued meanwhile shares the next one.
+                for Completion { at, done } in wal.step(idle) {
+                    // Use the disk's clock, because the member's own may jump.
+                    while let Some(left) = at.checked_sub(disk.now()).filter(|left| *left > 0) {
+                        tokio::time::sleep(Duration::from_nanos(left)).await;
                     }
+                    done();
                 }
             }
         });

@@ -36,6 +36,13 @@ pub(crate) struct Roster {
     pub(crate) nodes: Vec<(NodeId, MemberNode)>,
 }
 
+impl Inventory {
+    /// Whether the disk still says what its node id has acknowledged, and in which term it has voted.
+    pub(crate) const fn knows_promises(&self) -> bool {
+        self.node.is_some() && self.log.is_end_known && self.log.is_term_known
+    }
+}
+
 impl Roster {
     pub(crate) fn new(at: Option<Position>, membership: &Membership) -> Self {
         Self {

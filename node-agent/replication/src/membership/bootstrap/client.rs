@@ -11,10 +11,6 @@ use crate::transport::dial::{dial, reason, with_secret_hint};
 use crate::transport::proto::Introduction;
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 
-/// Timeout of an RPC to a seed. It is long because a join commits a membership change, and may first have to remove the
-/// member's old node id.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-
 pub(crate) type Client = BootstrapClient<tonic::transport::Channel>;
 
 /// Describes this member for the `Introduce` and `Join` RPCs.
@@ -37,12 +33,13 @@ pub(crate) fn introduction(member: &Member, seeds: &Seeds) -> Introduction {
 pub(crate) async fn call_seed<T>(
     member: &Member,
     seed: &str,
+    limit: Duration,
     call: impl AsyncFnOnce(Client) -> Result<Response<T>, Status>,
 ) -> Result<T, String> {
     let channel = dial(seed, member.certificates.clone()).map_err(|error| error.to_string())?;
-    match timeout(CALL_TIMEOUT, call(BootstrapClient::new(channel))).await {
+    match timeout(limit, call(BootstrapClient::new(channel))).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) => Err(with_secret_hint(reason(&status))),
-        Err(_) => Err(format!("no response within {} s", CALL_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", limit.as_secs())),
     }
 }

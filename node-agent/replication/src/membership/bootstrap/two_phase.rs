@@ -12,7 +12,7 @@ use crate::contract::group::Identity;
 use crate::member::Member;
 use crate::membership::bootstrap::client::{Client, call_seed};
 use crate::membership::join::adopt_identity;
-use crate::membership::step::{invalid, take};
+use crate::membership::step::{CHANGE_TIMEOUT, invalid, take};
 use crate::storage::bootstrap_plan::{BootstrapPlan, FIRST_INDEX, InitialMember};
 use crate::storage::data_dir::StoredIdentity;
 use crate::storage::snapshot::StateView;
@@ -79,7 +79,7 @@ pub(super) async fn bootstrap(
         let known = member.data.bootstrap_plan().map_err(|error| invalid(&error))?;
         let plan = match known {
             Some(known) if known == of(known.group_id) => return Ok(known),
-            _ => of(Uuid::new_v4()),
+            _ => of(member.platform.new_uuid()),
         };
         member
             .data
@@ -91,7 +91,7 @@ pub(super) async fn bootstrap(
     let sent = &proto::Founding::from(&plan);
     let asked = others.keys().map(|seed| async move {
         let call = async |mut client: Client| client.prepare(sent.clone()).await;
-        let stored = call_seed(member, seed, call).await;
+        let stored = call_seed(member, seed, CHANGE_TIMEOUT, call).await;
         stored.map_err(|why| format!("{seed} cannot take part in the bootstrap: {why}"))
     });
     join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -100,7 +100,7 @@ pub(super) async fn bootstrap(
 }
 
 /// Starts as an initial member of `group`, if the stored plan is still for that group.
-pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), String> {
+pub(crate) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), String> {
     let begun = take(member, |member| async move {
         let stored = member.data.bootstrap_plan().map_err(|error| invalid(&error))?;
         let own = member.own_node();

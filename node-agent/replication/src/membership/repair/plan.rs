@@ -4,8 +4,9 @@
 //! log must end, for the member to keep what it has promised under its node id:
 //!
 //! 1. If the member still knows its last entry and its term, it rebuilds that log. It needs only intact copies.
-//! 2. Otherwise it adopts the newest log whose end is known. That log has all committed entries unless a majority has
-//!    lost its end. All voters must respond, because a leader may still count an acknowledgement that was lost.
+//!    It does so even if a leader could admit it again, because the group would lack its vote meanwhile.
+//! 2. Otherwise, and without a leader, it adopts the newest log whose end is known. That log has all committed entries
+//!    unless a majority has lost its end. All voters must respond, because one may still count a lost acknowledgement.
 //! 3. If a majority lost power with relaxed durability, the lost end was never promised. One member creates a new
 //!    group with all entries, so that no index or revision is used twice.
 //!
@@ -18,11 +19,20 @@ use crate::membership::recovery::disk::TERM_MARGIN;
 use crate::membership::repair::assembly::{Assembly, newest_committed};
 use crate::storage::inventory::{Inventory, Roster};
 
+/// After this many failed repairs, a leader may admit the member instead. A busy group can compact its log faster than
+/// a repair copies it.
+const FAILED_REPAIRS_MAX: u32 = 3;
+
 /// The inventories of the members that have responded. The first is this member's.
+#[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) inventories: Vec<Inventory>,
     /// The newest membership in them.
     pub(crate) roster: Roster,
+    /// Whether a member runs commit 693aa96 or earlier, and so provides data only by admitting this one.
+    pub(crate) has_old_member: bool,
+    /// How often this process has failed to rebuild its files.
+    pub(crate) failed_repairs: u32,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -38,16 +48,34 @@ pub(crate) enum Decision {
 }
 
 impl Survey {
+    pub(crate) fn add(&mut self, inventory: Inventory) {
+        self.roster.update(&inventory.roster);
+        self.inventories.push(inventory);
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        self.inventories.iter().any(|inventory| inventory.has_leader)
+    }
+
+    /// Whether this member can be repaired in place, so that no leader should remove its node id. If copies are
+    /// missing now, any leader has them.
+    pub(crate) fn keeps_node_id(&self) -> bool {
+        let own = &self.inventories[0];
+        own.knows_promises()
+            && self.roster.nodes.iter().any(|(id, _)| Some(*id) == own.node)
+            && self.failed_repairs < FAILED_REPAIRS_MAX
+            && !self.has_old_member
+    }
+
     pub(crate) fn decide(&self) -> Decision {
         let own = &self.inventories[0];
-        if self.inventories.iter().any(|inventory| inventory.has_leader) {
+        if self.has_leader() && !self.keeps_node_id() {
             return Decision::Rejoin;
         }
         if own.node.is_none() {
             return Decision::Wait("only a leader can admit this member again".to_owned());
         }
-        if own.log.is_end_known
-            && own.log.is_term_known
+        if own.knows_promises()
             && let Some(resume) = self.resume(own.log.last, 1)
         {
             return resume;

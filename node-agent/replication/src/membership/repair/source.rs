@@ -10,12 +10,13 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 use uuid::Uuid;
 use wal::Run;
 
 use crate::member::Member;
 use crate::member::remains::Remains;
+use crate::membership::step::QUERY_TIMEOUT;
 use crate::raft::running::Running;
 use crate::storage::codec;
 use crate::storage::inventory::Inventory;
@@ -24,9 +25,6 @@ use crate::storage::snapshot::SnapshotData;
 use crate::transport::dial::{MESSAGE_BYTES_MAX, SNAPSHOT_STALL, dial, reason};
 use crate::transport::proto::RepairRequest;
 use crate::transport::proto::repair_client::RepairClient;
-
-/// How long a member may take to describe its disk.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) enum Source {
@@ -37,25 +35,26 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Asks the member of `group` at `address` for its inventory. `None` if it does not respond, or refuses.
+    /// Asks the member of `group` at `address` for its inventory.
     pub(crate) async fn survey(
         member: &Member,
         address: String,
         group: Uuid,
         is_merging: bool,
-    ) -> Option<(Self, Inventory)> {
-        let channel = dial(&address, member.certificates.clone()).ok()?;
+    ) -> Result<(Self, Inventory), Code> {
+        let channel = dial(&address, member.certificates.clone()).map_err(|_| Code::InvalidArgument)?;
         let mut client = RepairClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = RepairRequest {
             group: group.to_string(),
             is_merging,
             ..RepairRequest::default()
         };
-        let response = call(SURVEY_TIMEOUT, client.survey(request.clone())).await.ok()?;
-        Some((
-            Self::Peer(client.into(), request),
-            serde_json::from_slice(&response.bytes).ok()?,
-        ))
+        let response = timeout(QUERY_TIMEOUT, client.survey(request.clone())).await;
+        let response = response
+            .map_err(|_| Code::DeadlineExceeded)?
+            .map_err(|status| status.code())?;
+        let inventory = serde_json::from_slice(&response.get_ref().bytes).map_err(|_| Code::DataLoss)?;
+        Ok((Self::Peer(client.into(), request), inventory))
     }
 
     /// Reads the first entries of `run`; at least one.

@@ -215,6 +215,37 @@ async fn member_that_was_removed_while_it_was_off_comes_back_as_a_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn follower_with_a_damaged_entry_keeps_its_vote_and_the_group_survives_the_leader() {
+    let mut machines = Machines::new(3, 3);
+    for number in 0..3 {
+        machines.start(number).await;
+    }
+    machines.vote(3).await;
+    for line in repair::LINES {
+        machines.group.propose(line).await;
+        machines.group.everyone_has(line).await;
+    }
+    let leader = machines.group.leader().await.options.name.clone();
+    let leader = machines
+        .options
+        .iter()
+        .position(|options| options.name == leader)
+        .unwrap();
+    let damaged = (leader + 1) % 3;
+    let id = machines.group.members[&damaged].replica.id();
+    machines.stop(damaged).await;
+    repair::flip(&machines.options[damaged], repair::SEGMENT, repair::LINES[0]);
+    machines.start(damaged).await;
+    let node = machines.group.members[&damaged].node.clone();
+    until("the end of the quarantine", || node.status().node_id.is_some()).await;
+    assert_eq!(node.status().node_id, Some(id));
+    assert_eq!(node.repairs().count(crate::Repaired::Log), 1);
+    machines.stop(leader).await;
+    machines.group.propose("later").await;
+    machines.group.everyone_has(repair::LINES[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn name_of_a_living_member_is_refused() {
     let mut machines = Machines::new(4, 3);
     for number in 0..3 {

@@ -4,8 +4,6 @@ use std::process::Command;
 
 use super::*;
 use crate::member::remains::Cause;
-use crate::membership::bootstrap;
-use crate::transport::proto::Introduction;
 
 fn copy(from: &Path, to: &Path) {
     assert!(
@@ -174,7 +172,7 @@ async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_that_is_being_repaired_does_not_ask_to_join() {
+async fn rolled_back_member_with_seeds_and_without_a_leader_resumes_its_node_id() {
     // Without one of two voters there is no leader, so the member repairs itself.
     let mut group = Group::new().of_three().await;
     let (third, id) = follower(&group).await;
@@ -191,22 +189,11 @@ async fn member_that_is_being_repaired_does_not_ask_to_join() {
         .unwrap();
     let options = group.close(number).await;
     group.start_with(number, options).await;
-    let member = group.members[&number].node.member.clone();
-    let pause = member.step.lock().await;
+    let seeds = crate::Seeds::try_new(vec![intact_options.peer_advertise.clone()]).unwrap();
     group.start_with(intact, intact_options).await;
-    until("the repair", || member.repair_or_join.try_lock().is_err()).await;
-
-    // A request to this seed would fail.
-    let seed = free_port().to_string();
-    let mut join = Box::pin(bootstrap::join(
-        &member,
-        Introduction::default(),
-        seed,
-        identity.group_id,
-    ));
-    assert!(futures::poll!(&mut join).is_pending());
-    drop(pause);
-    assert_eq!(within("the join", join).await, Ok(()));
-    assert_eq!(member.running().unwrap().identity, identity);
+    for member in group.members.values() {
+        within("the repair", member.node.find_group(seeds.clone())).await;
+    }
+    assert_eq!(group.members[&number].replica.id(), identity.node_id);
     group.everyone_has("kept").await;
 }

@@ -180,9 +180,10 @@ async fn readmitted_member_keeps_its_former_data_until_it_has_caught_up() {
     let (number, id) = follower(&group).await;
     let options = group.stop(number).await;
     flip(&options, SEGMENT, LINES[0]);
+    group.step(async |leader| leader.remove(id).await).await;
+    group.settle().await;
     group.start_with(number, options.clone()).await;
     group.await_alarm(number, "until the leader admits it").await;
-    group.step(async |leader| leader.remove(id).await).await;
     // The leader cannot reach the member at this address.
     let (name, nowhere) = (|| options.name.clone(), free_port().to_string());
     let identity = group

@@ -52,6 +52,7 @@ fn survey(disks: &[&str]) -> Survey {
             voters: vec![ids().collect()],
             nodes: ids().map(node).collect(),
         },
+        ..Survey::default()
     }
 }
 
@@ -107,6 +108,30 @@ fn first_member_resumes_only_with_a_log_that_keeps_its_promises() {
         };
         assert!(found.ends_with(expected), "{disks:?}: {found}");
     }
+}
+
+#[test]
+fn member_with_a_leader_rejoins_only_if_it_cannot_repair_in_place() {
+    let decide = |own, change: fn(&mut Survey)| {
+        let mut survey = survey(&[own, "111", "111"]);
+        survey.inventories[1].has_leader = true;
+        change(&mut survey);
+        survey.decide()
+    };
+    assert!(matches!(decide("1x1", |_| {}), Decision::Resume { .. }));
+    assert_eq!(decide("11?", |_| {}), Decision::Rejoin);
+    assert_eq!(
+        decide("1x1", |survey| drop(survey.roster.nodes.remove(0))),
+        Decision::Rejoin
+    );
+    assert_eq!(
+        decide("1x1", |survey| survey.has_old_member = true),
+        Decision::Rejoin
+    );
+    assert_eq!(
+        decide("1x1", |survey| survey.failed_repairs = FAILED_REPAIRS_MAX),
+        Decision::Rejoin
+    );
 }
 
 #[test]

@@ -1,31 +1,80 @@
-//! Decides from the seeds' responses what a member without a group does next. Does no I/O.
+//! Decides what a member without Raft does next: bootstrap, join, repair or wait. Does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
+use crate::contract::group::Identity;
+use crate::contract::lineage::replaces;
+use crate::membership::bootstrap::seed_survey::SeedSurvey;
+use crate::membership::repair::assembly::Assembly;
+use crate::membership::repair::plan::{Decision, Survey};
 use crate::transport::proto::Introduction;
 
-/// The next step of a member that is in no group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Next {
-    /// Retry shortly; the string says what the member is waiting for.
-    Wait(String),
-    /// Join the group through the member at this address.
-    Join { at: String, group: Uuid },
-    /// The group from this member's stored plan now exists: start as one of its initial members.
-    Begin { group: Uuid },
-    /// All seeds respond, none is in a group, and this member is the first seed: bootstrap the group.
-    Bootstrap,
+/// What a member knows that distrusts its disk.
+#[derive(Clone, Copy)]
+pub(super) struct Quarantine<'a> {
+    pub(super) identity: Identity,
+    pub(super) survey: &'a Survey,
+    /// Whether the administrator accepts the loss of what has no intact copy.
+    pub(super) is_recovery_requested: bool,
 }
 
-/// Decides the next step. `stored` is the group in this member's stored bootstrap plan. `answers` has the response or
-/// the error of each other seed.
-pub(super) fn next(
-    own: &Introduction,
-    stored: Option<Uuid>,
-    answers: &BTreeMap<String, Result<Introduction, String>>,
-) -> Next {
+/// The next step of a member without Raft.
+#[derive(Debug, PartialEq)]
+pub(super) enum Next<'a> {
+    /// Wait for the admin API, or for what the quarantine's alarm names.
+    Idle,
+    /// Wait for the seeds, for this reason.
+    Wait(String),
+    /// All seeds respond, none is in a group, and this member is the first seed: bootstrap the group.
+    Bootstrap(&'a SeedSurvey),
+    /// The group from this member's stored plan now exists: start as one of its initial members.
+    Begin { group: Uuid },
+    /// Join the group under a new node id, through the member at this address.
+    Join {
+        own: &'a Introduction,
+        at: &'a str,
+        group: Uuid,
+    },
+    /// Rebuild the log, and resume under the same node id, with a vote in `term`.
+    Resume { log: Assembly, term: u64 },
+    /// Create a new group from all entries, after a majority has lost power with relaxed durability.
+    Merge,
+    /// Create a new group from the entries that are left.
+    Salvage,
+}
+
+/// Decides the next step. `seeds` is `None` if the admin API manages the member.
+pub(super) fn next<'a>(seeds: Option<&'a SeedSurvey>, quarantine: Option<Quarantine<'_>>) -> Next<'a> {
+    let as_new_member = seeds.map_or(Next::Idle, as_new_member);
+    let Some(Quarantine {
+        identity,
+        survey,
+        is_recovery_requested,
+    }) = quarantine
+    else {
+        return as_new_member;
+    };
+    match (survey.decide(), &as_new_member) {
+        _ if is_recovery_requested => Next::Salvage,
+        (_, Next::Join { group, .. }) if *group != identity.group_id && replaces(*group, identity) => {
+            as_new_member
+        }
+        (Decision::Resume { log, term }, _) => Next::Resume { log, term },
+        (Decision::Merge(_), _) => Next::Merge,
+        (_, Next::Join { group, .. }) if *group == identity.group_id && survey.keeps_node_id() => Next::Idle,
+        (Decision::Rejoin | Decision::Wait(_), _) => as_new_member,
+    }
+}
+
+/// The step of a member that has no node id to resume.
+fn as_new_member(seeds: &SeedSurvey) -> Next<'_> {
+    let (own, answers) = (&seeds.own, &seeds.responses);
+    let stored = match &seeds.planned {
+        Ok(planned) => *planned,
+        Err(why) => return Next::Wait(why.clone()),
+    };
     let answered = || {
         answers
             .iter()
@@ -47,10 +96,7 @@ pub(super) fn next(
     if let Some((seed, other)) = answered().find(|(_, other)| !other.group.is_empty()) {
         return match Uuid::parse_str(&other.group) {
             Ok(group) if stored == Some(group) => Next::Begin { group },
-            Ok(group) => Next::Join {
-                at: seed.clone(),
-                group,
-            },
+            Ok(group) => Next::Join { own, at: seed, group },
             Err(_) => Next::Wait(format!(
                 "{seed} reported an invalid group UUID: `{}`",
                 other.group.escape_debug()
@@ -63,6 +109,9 @@ pub(super) fn next(
     {
         return Next::Wait(format!("waiting for {seed}: {why}"));
     }
+    if let Err(why) = &seeds.disk_allows_bootstrap {
+        return Next::Wait(why.clone());
+    }
     if !own.seeds.contains(&own.peer_address) {
         return Next::Wait("waiting for the seeds to bootstrap the group".to_owned());
     }
@@ -73,7 +122,10 @@ pub(super) fn next(
         ));
     }
     match own.seeds.first() {
-        Some(first) if *first == own.peer_address => Next::Bootstrap,
+        Some(first) if *first == own.peer_address => seeds
+            .sightings_allow_bootstrap
+            .clone()
+            .map_or_else(Next::Wait, |()| Next::Bootstrap(seeds)),
         first => Next::Wait(format!(
             "waiting for {} to bootstrap the group",
             first.map_or("a seed", String::as_str)
@@ -105,12 +157,17 @@ fn incompatibility(own: &Introduction, seed: &str, other: &Introduction) -> Opti
 }
 
 #[cfg(test)]
+mod model;
+#[cfg(test)]
+mod search;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
     const GROUP: Uuid = Uuid::from_u128(7);
 
-    fn member(number: usize, group: &str) -> Introduction {
+    pub(super) fn member(number: usize, group: &str) -> Introduction {
         Introduction {
             service: "tftp".to_owned(),
             name: format!("m{number}"),
@@ -121,23 +178,37 @@ mod tests {
         }
     }
 
-    fn decide(own: usize, stored: Option<Uuid>, others: [Result<Introduction, String>; 2]) -> Next {
+    pub(super) fn seed_survey(
+        own: usize,
+        planned: Option<Uuid>,
+        others: impl IntoIterator<Item = Result<Introduction, String>>,
+    ) -> SeedSurvey {
         let seeds = (1..=3)
             .filter(|seed| *seed != own)
             .map(|seed| format!("m{seed}:1"));
-        next(&member(own, ""), stored, &seeds.zip(others).collect())
+        SeedSurvey {
+            own: member(own, ""),
+            responses: seeds.zip(others).collect(),
+            planned: Ok(planned),
+            disk_allows_bootstrap: Ok(()),
+            sightings_allow_bootstrap: Ok(()),
+        }
     }
 
-    fn waits(next: &Next, part: &str) {
+    fn decide(own: usize, stored: Option<Uuid>, others: [Result<Introduction, String>; 2]) -> Next<'static> {
+        next(Some(Box::leak(seed_survey(own, stored, others).into())), None)
+    }
+
+    fn waits(next: &Next<'_>, part: &str) {
         assert!(matches!(next, Next::Wait(why) if why.contains(part)), "{next:?}");
     }
 
     #[test]
     fn only_the_first_seed_bootstraps_and_only_when_all_respond() {
-        assert_eq!(
+        assert!(matches!(
             decide(1, None, [Ok(member(2, "")), Ok(member(3, ""))]),
-            Next::Bootstrap
-        );
+            Next::Bootstrap(_)
+        ));
         waits(
             &decide(2, None, [Ok(member(1, "")), Ok(member(3, ""))]),
             "m1:1 to bootstrap",
@@ -152,7 +223,8 @@ mod tests {
     fn an_existing_group_prevents_a_second_bootstrap() {
         let group = GROUP.to_string();
         let join = Next::Join {
-            at: "m3:1".to_owned(),
+            own: &member(1, ""),
+            at: "m3:1",
             group: GROUP,
         };
         // The first seed has lost its disk, and the second one is off.
