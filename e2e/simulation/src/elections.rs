@@ -42,6 +42,7 @@ impl Group<'_> {
         let plan = Plan {
             seed,
             members,
+            has_seeds: false,
             lasts: Duration::ZERO,
             clients: 0,
             retention: None,

@@ -379,7 +379,7 @@ impl Faults {
         }
     }
 
-    fn crash_and_empty(&mut self, sim: &mut Sim<'_>, number: usize, until: Duration) {
+    pub(crate) fn crash_and_empty(&mut self, sim: &mut Sim<'_>, number: usize, until: Duration) {
         let machine = self.world.machines[number].clone();
         self.crash(sim, number, true, until);
         machine.disk.empty();

@@ -28,6 +28,7 @@ mod pairs;
 mod phases;
 mod probe;
 mod real_clock;
+mod rebuild;
 mod records;
 mod restarted_voter;
 mod retention;

@@ -14,21 +14,25 @@ use kv::state::KvState;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use replication::simulation::Platform;
-use replication::{Durability, Node, NodeOptions, Replica, Timing};
+use replication::{Durability, Node, NodeOptions, Replica, Seeds, Timing};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 use wal::simulation::Disk;
 
-use crate::world::{Plan, TICK, clock_ns};
+use crate::world::{Plan, TICK, clock_ns, event};
 
 /// Where members listen for each other.
 const PEER_PORT: u16 = 7000;
+/// So many members are seeds, and the others join them.
+const SEEDS: usize = 3;
+/// The pause between two requests for promotion, as in the agent.
+const VOTE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Interval at which a stalled member checks whether it may resume.
 const STALL_STEP: Duration = Duration::from_millis(1);
 
 /// How long each request of a throttled client waits before it is sent.
-const THROTTLE: Duration = Duration::from_millis(400);
+const THROTTLE: Duration = Duration::from_millis(700);
 /// A damaged disk is intact again after this many polls in a row found the group whole. One poll may be outdated, or
 /// show a promotion that is not committed.
 const WHOLE_POLLS: u32 = 3;
@@ -50,6 +54,7 @@ pub(crate) struct Machine {
     pub(crate) directory: PathBuf,
     pub(crate) disk: Disk,
     pub(crate) skew_ms: Arc<AtomicI64>,
+    seeds: Option<Seeds>,
     snapshot_every: u64,
     retention: Option<Retention>,
     jumped: Mutex<Duration>,
@@ -89,7 +94,13 @@ impl Machine {
             0 => rng.random_range(5_000_000..30_000_000),
             _ => rng.random_range(200_000..4_000_000),
         });
+        let seeds = (0..SEEDS)
+            .map(|seed| format!("member-{seed}:{PEER_PORT}"))
+            .collect();
         Arc::new(Self {
+            seeds: plan
+                .has_seeds
+                .then(|| Seeds::try_new(seeds).expect("the seeds differ")),
             name: format!("member-{number}"),
             directory: root.join(number.to_string()),
             disk: Disk::new(Arc::new(clock_ns), latency),
@@ -138,6 +149,9 @@ impl Machine {
             }
         };
         node.enable_state_checks(String::new());
+        if let Some(seeds) = self.seeds.clone() {
+            tokio::task::spawn_local(find_group(node.clone(), seeds));
+        }
         let tasks = TaskTracker::new();
         let opened = Front::open(
             self.directory.join("outbox"),
@@ -184,10 +198,20 @@ impl Machine {
         tokio::select! {
             () = serve => {}
             () = front.run() => {}
-            why = node.failed() => tracing::warn!(name = self.name, why, "failed"),
+            why = node.failed() => self.check_failure(&why),
         }
         self.close();
         Ok(())
+    }
+
+    /// Ends the simulation if a member has quarantined itself without a cause.
+    fn check_failure(&self, why: &str) {
+        tracing::warn!(name = self.name, why, "failed");
+        if why.contains("it is rebuilt") {
+            event(format!("{}: {why}", self.name));
+            let has_cause = why.contains("was removed") || why.contains("rolled back");
+            assert!(has_cause && !self.is_intact(), "no fault explains that {why}");
+        }
     }
 
     /// Notes that the member has ended. Nothing reaches it until it starts again.
@@ -305,6 +329,28 @@ impl Machine {
             Err(_) => Err(NoAnswer::Late),
         }
     }
+}
+
+/// Does what the agent does on a machine: finds the group, asks for a vote, and notices a removal.
+async fn find_group(node: Node, seeds: Seeds) {
+    node.find_group(seeds).await;
+    let vote = async {
+        loop {
+            let status = node.status();
+            if status
+                .members
+                .iter()
+                .any(|member| member.voter && Some(member.id) == status.node_id)
+            {
+                return;
+            }
+            if status.ready {
+                node.request_promotion().await.ok();
+            }
+            tokio::time::sleep(VOTE_PAUSE).await;
+        }
+    };
+    tokio::join!(vote, node.end_when_removed());
 }
 
 /// Result of a request.

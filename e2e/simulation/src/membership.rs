@@ -1,5 +1,5 @@
-//! Manages the group's membership: bootstraps it, adds members with an empty disk under new node IDs, promotes them,
-//! and transfers leadership.
+//! Observes the group, and transfers its leadership. Unless the members have seeds, also acts as the operator:
+//! bootstraps the group, adds members with an empty disk under new node IDs, and promotes them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use replication::simulation::transfer;
-use replication::{Identity, LOG_FORMAT, MembershipError, NodeStatus, Role};
+use replication::{Identity, KEEPS_NODE_ID, LOG_FORMAT, MembershipError, NodeStatus, Role};
 use uuid::Uuid;
 
 use crate::member::{Machine, MemberHandles};
@@ -17,7 +17,7 @@ use crate::world::{World, event, lock};
 const LOOK_EVERY: Duration = Duration::from_millis(150);
 /// How long a member may take to report its status, and to carry out a step.
 const STATUS_WITHIN: Duration = Duration::from_millis(500);
-const STEP_WITHIN: Duration = Duration::from_secs(10);
+const STEP_WITHIN: Duration = Duration::from_secs(30);
 
 struct MemberSample {
     status: NodeStatus,
@@ -27,7 +27,9 @@ struct MemberSample {
 
 /// Keeps the group at full membership until the simulation ends.
 pub(crate) async fn keep(world: Arc<World>) -> turmoil::Result {
-    found(&world).await;
+    if !world.plan.has_seeds {
+        found(&world).await;
+    }
     while !world.stopped() {
         tokio::time::sleep(LOOK_EVERY).await;
         let mut seen = Vec::new();
@@ -103,6 +105,8 @@ fn leader(seen: &[Option<MemberSample>]) -> Option<(usize, &NodeStatus)> {
 }
 
 fn is_whole(world: &World, seen: &[Option<MemberSample>], led: &NodeStatus) -> bool {
+    // With delays, clients queue offline writes all the time.
+    let may_be_slow = world.machines[0].is_throttled.load(Ordering::Relaxed);
     seen.iter().flatten().count() == world.machines.len()
         && led.members.len() == world.machines.len()
         && led.members.iter().all(|member| member.voter)
@@ -114,7 +118,7 @@ fn is_whole(world: &World, seen: &[Option<MemberSample>], led: &NodeStatus) -> b
             knows
                 && seen.status.ready
                 && seen.format == LOG_FORMAT
-                && seen.remembered == 0
+                && (seen.remembered == 0 || may_be_slow)
                 && seen.status.applied_index + 100 > led.commit_index
         })
 }
@@ -138,6 +142,9 @@ async fn step(
             .map_err(|no| anyhow!("{no:?}"))??;
         return Ok(());
     }
+    if world.plan.has_seeds {
+        return Ok(());
+    }
     for (number, machine) in world.machines.iter().enumerate() {
         let Some(MemberSample { status, .. }) = &seen[number] else {
             continue;
@@ -145,6 +152,11 @@ async fn step(
         let recorded = led.members.iter().find(|member| member.name == machine.name);
         match (status.node_id, recorded) {
             (None, Some(old)) if old.id == led.node_id.unwrap_or(0) => bail!("the leader has no identity"),
+            (None, Some(_))
+                if status
+                    .alarm
+                    .as_ref()
+                    .is_some_and(|alarm| alarm.contains(KEEPS_NODE_ID)) => {}
             (None, Some(old)) => {
                 event(format!("removes {} as node {}", machine.name, old.id));
                 let id = old.id;

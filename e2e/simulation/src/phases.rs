@@ -1,4 +1,4 @@
-//! The phases of one simulation: bootstrap, random faults, a bare quorum, and recovery.
+//! The phases of one simulation: bootstrap, random faults, a bare quorum, recovery, and the rebuild of a member.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,9 +10,12 @@ use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use crate::faults::{FaultCounts, Faults};
+use crate::liveness::SLOW_DEADLINE;
 use crate::serving::Serving;
 use crate::world::{Plan, TICK, World, event, events, note_step};
-use crate::{clients, delays, leases, liveness, local, membership, probe, real_clock, records, retention};
+use crate::{
+    clients, delays, leases, liveness, local, membership, probe, real_clock, rebuild, records, retention,
+};
 
 /// How long a group with quick disks and links may take to become healthy, in virtual time.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
@@ -20,6 +23,10 @@ const HEALS_WITHIN: Duration = Duration::from_secs(60);
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 /// The fraction of groups whose clocks are wrong from the start.
 const WRONG_CLOCKS: f64 = 0.3;
+/// The fraction of bootstraps and of rebuilds for which delays are drawn.
+const DELAYED: f64 = 0.2;
+/// The fraction of simulations that end with the rebuild of a member.
+const REBUILDS: f64 = 0.5;
 
 /// Runs one simulation, and then `check`. The error says what went wrong, and lists all events.
 pub(crate) fn run<T>(
@@ -38,28 +45,16 @@ pub(crate) fn run<T>(
 }
 
 fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<FaultCounts> {
-    // The clients of `retention.rs` account for every key and for its age.
-    let has_liveness = world.plan.retention.is_none();
     let mut simulation = Simulation::new(world, rng);
-    if has_liveness && rng.random_bool(WRONG_CLOCKS) {
-        (0..world.machines.len()).for_each(|number| simulation.faults.set_clock_wrong(number));
-    }
     simulation.spawn(run_clients(world.clone()));
-    simulation.await_whole(HEALS_WITHIN)?;
-    if has_liveness {
-        probe::store_lasting_key(&mut simulation)?;
+    if world.plan.retention.is_some() {
+        // These clients account for every key and for its age, so they get only the random faults.
+        simulation.await_whole(HEALS_WITHIN)?;
+        simulation.inject_faults()?;
+        simulation.await_whole(HEALS_WITHIN)?;
+    } else {
+        all_phases(&mut simulation, rng)?;
     }
-    simulation.inject_faults()?;
-    if has_liveness {
-        world.throttle_clients(true);
-        let is_possible = |world: &World| liveness::is_possible(world).then_some(());
-        simulation.until("a quorum is repaired", HEALS_WITHIN, is_possible)?;
-        liveness::run(&mut simulation, rng)?;
-        delays::end(&simulation.sim, world);
-        simulation.end_faults();
-    }
-    simulation.await_whole(HEALS_WITHIN)?;
-    world.throttle_clients(false);
     world.machines.iter().for_each(|machine| machine.check_states());
     world.stop();
     let latest = simulation.sim.elapsed() + ENDS_WITHIN;
@@ -70,6 +65,41 @@ fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<FaultCounts>
         );
     }
     Ok(simulation.faults.count())
+}
+
+fn all_phases(simulation: &mut Simulation<'_>, rng: &mut StdRng) -> anyhow::Result<()> {
+    let world = &simulation.world.clone();
+    if rng.random_bool(WRONG_CLOCKS) {
+        (0..world.machines.len()).for_each(|number| simulation.faults.set_clock_wrong(number));
+    }
+    world.throttle_clients(true);
+    if rng.random_bool(DELAYED) {
+        delays::draw(&simulation.sim, world, rng);
+        simulation.await_whole(SLOW_DEADLINE)?;
+        delays::end(&simulation.sim, world);
+    }
+    world.throttle_clients(false);
+    simulation.await_whole(HEALS_WITHIN)?;
+    probe::store_lasting_key(simulation)?;
+    simulation.inject_faults()?;
+
+    world.throttle_clients(true);
+    let is_possible = |world: &World| liveness::is_possible(world).then_some(());
+    simulation.until("a quorum is repaired", HEALS_WITHIN, is_possible)?;
+    liveness::run(simulation, rng)?;
+    delays::end(&simulation.sim, world);
+    simulation.end_faults();
+    simulation.await_whole(HEALS_WITHIN)?;
+
+    if rng.random_bool(REBUILDS) {
+        if rng.random_bool(DELAYED) {
+            delays::draw(&simulation.sim, world, rng);
+        }
+        rebuild::harm_one_member(simulation, rng)?;
+        delays::end(&simulation.sim, world);
+    }
+    world.throttle_clients(false);
+    simulation.await_whole(HEALS_WITHIN)
 }
 
 async fn run_clients(world: Arc<World>) {
@@ -102,6 +132,8 @@ impl Simulation<'_> {
             .min_message_latency(Duration::ZERO)
             .max_message_latency(Duration::from_millis(rng.random_range(1..12)))
             .tcp_capacity(4096)
+            // turmoil never frees the port of a refused connection.
+            .ephemeral_ports(8000..=u16::MAX)
             .enable_random_order()
             .build();
         for machine in &world.machines {
@@ -132,6 +164,13 @@ impl Simulation<'_> {
         event(format!("{} loses power", self.world.machines[number].name));
         let until = self.sim.elapsed().saturating_add(time);
         self.faults.crash(&mut self.sim, number, true, until);
+    }
+
+    /// Like [`Simulation::power_off`], and the member loses its disk.
+    pub(crate) fn empty_disk(&mut self, number: usize, time: Duration) {
+        event(format!("{} loses its disk", self.world.machines[number].name));
+        let until = self.sim.elapsed() + time;
+        self.faults.crash_and_empty(&mut self.sim, number, until);
     }
 
     pub(crate) fn pass(&mut self, time: Duration) -> anyhow::Result<()> {

@@ -10,12 +10,13 @@ use clap::Parser;
 use replication::simulation::with_seed;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use wal::planted::{acted, plant};
 
 use crate::phases::run;
-use crate::world::{Plan, events};
+use crate::world::{Plan, events, stepped_ms};
 use crate::{bugs, checks, elections, retention, suspicion};
 
 /// Simulates groups of key-value members under faults and checks what their clients saw.
@@ -101,7 +102,8 @@ pub fn main() -> ExitCode {
 fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<()> {
     let asked = std::env::var("RUST_LOG").ok();
     let shown: Targets = asked.as_deref().unwrap_or("error").parse()?;
-    let told = tracing_subscriber::fmt::layer().without_time().with_ansi(false);
+    let time: fn(&mut Writer<'_>) -> std::fmt::Result = |to| write!(to, "[{} ms]", stepped_ms());
+    let told = tracing_subscriber::fmt::layer().with_timer(time).with_ansi(false);
     tracing_subscriber::registry()
         .with(told.with_filter(shown))
         .init();
@@ -119,6 +121,7 @@ fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<()> {
     let plan = Plan {
         seed,
         members: if seed.is_multiple_of(2) { 3 } else { 5 },
+        has_seeds: seed % 4 < 2,
         lasts: Duration::from_secs(arguments.seconds),
         clients: 6,
         retention: arguments.retention.then(|| retention::of_seed(seed)),
@@ -213,7 +216,7 @@ fn all(arguments: &Arguments) -> anyhow::Result<()> {
             .with_context(|| format!("{name}: not found by {} seeds in {took} s", arguments.seeds))?;
         let tried = seed - first + 1;
         // Skip the errors that members logged earlier.
-        let how = how.lines().filter(|line| !line.starts_with("ERROR"));
+        let how = how.lines().filter(|line| !line.contains("] ERROR"));
         let how: Vec<_> = how.take(12).collect();
         println!(
             "{name}: found by seed {seed}, the {tried}. one, after {took} s\n{}",

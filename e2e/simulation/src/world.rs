@@ -23,6 +23,8 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     /// Three or five.
     pub(crate) members: usize,
+    /// Whether members find their group through seed addresses. Otherwise `membership.rs` acts as the operator.
+    pub(crate) has_seeds: bool,
     /// How long faults happen, in virtual time.
     pub(crate) lasts: Duration,
     /// Number of clients with consistent operations.
@@ -75,6 +77,11 @@ pub(crate) fn note_step(now: Duration) {
         u64::try_from(now.as_nanos()).unwrap_or(u64::MAX),
         Ordering::Relaxed,
     );
+}
+
+/// Virtual milliseconds at the last step. Unlike [`clock_ns`], it may be called from inside turmoil.
+pub(crate) fn stepped_ms() -> u64 {
+    STEPPED_NS.load(Ordering::Relaxed) / 1_000_000
 }
 
 /// Virtual time of one step.
