@@ -86,7 +86,7 @@ impl Campaign {
     ];
 
     /// The faults of [`Self::crossed`], which the gate draws from.
-    pub const CROSSED: [Fault; 15] = [
+    pub const CROSSED: [Fault; 16] = [
         Power,
         RestartAll,
         MissingFile,
@@ -102,6 +102,7 @@ impl Campaign {
         Restore,
         Replay,
         ArchiveAway,
+        WrongClock,
     ];
 
     /// A campaign on full members without an edge cache.
