@@ -11,6 +11,18 @@ use crate::world::{Summary, World, lock};
 
 /// How long the checker may take.
 const CHECK_WITHIN: Duration = Duration::from_secs(60);
+/// A simulation proves too little with fewer watched changes, records that were handed out, or journal entries.
+const WORK_MIN: usize = 10;
+
+/// Whether each kind of client has done enough for its checks to prove something.
+pub(crate) fn has_enough_work(world: &World) -> bool {
+    let counts = [
+        world.watched.count(),
+        world.records.handed_out(),
+        world.records.entries(),
+    ];
+    counts.iter().all(|count| *count >= WORK_MIN) && world.leases.ended() > 0
+}
 
 /// Checks what the clients saw.
 pub(crate) fn check(world: &World, faults: FaultCounts) -> anyhow::Result<Summary> {

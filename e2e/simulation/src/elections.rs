@@ -110,6 +110,14 @@ impl Group<'_> {
         for (one, other) in &pairs {
             self.sim.hold(one.as_str(), other.as_str());
         }
+        // A stall does not stop what a member has sent already.
+        let stalled = Vec::from_iter(pairs.iter().map(|(one, _)| self.sim.lookup(one.as_str())));
+        self.sim.links(|links| {
+            let sent = links
+                .flatten()
+                .filter(|sent| stalled.contains(&sent.pair().0.ip()));
+            sent.for_each(turmoil::SentRef::deliver);
+        });
         self.pass(time)?;
         for (one, other) in &pairs {
             self.sim.release(one.as_str(), other.as_str());

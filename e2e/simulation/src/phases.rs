@@ -14,13 +14,16 @@ use crate::liveness::SLOW_DEADLINE;
 use crate::serving::Serving;
 use crate::world::{Plan, TICK, World, event, events, note_step};
 use crate::{
-    clients, delays, leases, liveness, local, membership, probe, real_clock, rebuild, records, retention,
+    checks, clients, delays, leases, liveness, local, membership, probe, real_clock, rebuild, records,
+    retention,
 };
 
 /// How long a group with quick disks and links may take to become healthy, in virtual time.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
 /// How long clients may take to end their last operations.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
+/// Seeds form a group at once, so its clients have written nothing yet. They get this long before the first fault.
+const WARM_UP: Duration = Duration::from_millis(500);
 /// The fraction of groups whose clocks are wrong from the start.
 const WRONG_CLOCKS: f64 = 0.3;
 /// The fraction of bootstraps and of rebuilds for which delays are drawn.
@@ -99,6 +102,8 @@ fn all_phases(simulation: &mut Simulation<'_>, rng: &mut StdRng) -> anyhow::Resu
         delays::end(&simulation.sim, world);
     }
     world.throttle_clients(false);
+    let has_enough = |world: &World| checks::has_enough_work(world).then_some(());
+    simulation.until("all kinds of clients make progress", HEALS_WITHIN, has_enough)?;
     simulation.await_whole(HEALS_WITHIN)
 }
 
@@ -211,6 +216,9 @@ impl Simulation<'_> {
     }
 
     fn inject_faults(&mut self) -> anyhow::Result<()> {
+        if self.world.plan.has_seeds {
+            self.pass(WARM_UP)?;
+        }
         let ends = self.sim.elapsed() + self.world.plan.lasts;
         while self.sim.elapsed() < ends {
             self.step()?;

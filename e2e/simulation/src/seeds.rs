@@ -68,9 +68,6 @@ struct Arguments {
 const RETENTION_EVERY: u64 = 5;
 /// A simulation with fewer operations is too thin to prove anything, and fails.
 const OPERATIONS_A_SEED_MIN: usize = 100;
-/// A simulation fails, too, with fewer watched changes, records
-/// that were handed out, or entries of the journal.
-const OTHERS_A_SEED_MIN: usize = 10;
 
 /// Runs the simulations that the command line asks for.
 pub fn main() -> ExitCode {
@@ -144,12 +141,6 @@ fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<()> {
         "seed {seed}: only {} operations",
         summary.operations
     );
-    let others = [summary.watched, summary.records, summary.entries];
-    ensure!(
-        others.iter().all(|count| *count >= OTHERS_A_SEED_MIN),
-        "seed {seed}: only {others:?} changes, records and entries"
-    );
-    ensure!(summary.leases > 0, "seed {seed}: no lease ended");
     Ok(())
 }
 
