@@ -138,6 +138,12 @@ impl Delays {
         state.links.clear();
     }
 
+    /// Records how long a vote took, which stands in for the measurements of heartbeats until there is a leader.
+    pub(crate) fn record_vote(&self, took: Duration) {
+        let slack = &mut self.state.lock().pace.slack;
+        *slack = (*slack).max(took * SLACK_STEPS);
+    }
+
     /// The pace for the next heartbeat to `follower`.
     pub(crate) fn pace(&self, follower: NodeId) -> Pace {
         let (slack, state) = (self.stretch(Duration::ZERO), self.state.lock());

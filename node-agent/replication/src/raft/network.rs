@@ -162,6 +162,19 @@ impl RaftConnection {
         self.judge(outcome, &self.timed_out(action, RESPONSE_MAX))
     }
 
+    async fn call_vote(
+        &self,
+        call: impl Future<Output = Result<tonic::Response<proto::VoteReply>, Status>>,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        #[cfg(simulation)]
+        crate::platform::simulated::count_voting();
+        let (sent, reply) = (Instant::now(), self.call(RPCTypes::Vote, call).await?);
+        if reply.granted {
+            self.network.delays.record_vote(sent.elapsed());
+        }
+        converted(VoteResponse::try_from(reply))
+    }
+
     /// Reports the peer as away once a response takes longer than `expected`, and resolves at [`RESPONSE_MAX`].
     fn overdue(&self, expected: Duration) -> impl Future<Output = ()> + use<> {
         let (peers, observer, target) = (
@@ -406,13 +419,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        #[cfg(simulation)]
-        crate::platform::simulated::count_voting();
-        let mut client = self.client(Lane::Heartbeat)?;
-        let reply = self
-            .call(RPCTypes::Vote, client.vote(proto::VoteRequest::from(rpc)))
-            .await?;
-        converted(VoteResponse::try_from(reply))
+        self.call_vote(self.client(Lane::Heartbeat)?.vote(proto::VoteRequest::from(rpc)))
+            .await
     }
 
     async fn pre_vote(
@@ -420,11 +428,11 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        #[cfg(simulation)]
-        crate::platform::simulated::count_voting();
-        let mut client = self.client(Lane::Heartbeat)?;
-        let call = client.pre_vote(proto::VoteRequest::from(rpc));
-        converted(VoteResponse::try_from(self.call(RPCTypes::Vote, call).await?))
+        self.call_vote(
+            self.client(Lane::Heartbeat)?
+                .pre_vote(proto::VoteRequest::from(rpc)),
+        )
+        .await
     }
 
     async fn full_snapshot(

@@ -4,7 +4,7 @@
 //! refuses no write. This module applies the [promise](super::promise) instead, and then lifts openraft's lease in the
 //! way that a leadership transfer does.
 
-use openraft::error::RaftError;
+use openraft::error::{Fatal, RaftError};
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep_until};
 
@@ -110,8 +110,13 @@ pub(crate) async fn step_down(running: &Running, term: u64) -> OrStopped<()> {
 
 /// Raft's vote and last entry. Its metrics may lag.
 async fn position(running: &Running) -> OrStopped<(Vote, Option<LogId>)> {
-    let position = running
-        .raft
-        .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
-    Ok(position.await?)
+    // `with_raft_state` would log an error whenever a candidate cancels its call.
+    let (sender, position) = tokio::sync::oneshot::channel();
+    let asked = running.raft.external_request(|state| {
+        sender
+            .send((*state.vote_ref(), state.log_ids.last().copied()))
+            .ok();
+    });
+    asked.await?;
+    position.await.map_err(|_| Fatal::Stopped.into())
 }

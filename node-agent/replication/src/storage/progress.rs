@@ -39,18 +39,18 @@ impl Progress {
     }
 }
 
-/// The shortest of the last four delays, so that a single stall does not count.
+/// The shortest of the last four delays, or of all so far, so that a single stall does not count.
 #[derive(Debug, Default)]
-pub(crate) struct LastingDelay([Duration; 4]);
+pub(crate) struct LastingDelay([Option<Duration>; 4]);
 
 impl LastingDelay {
     pub(crate) fn record(&mut self, delay: Duration) {
         self.0.rotate_right(1);
-        self.0[0] = delay;
+        self.0[0] = Some(delay);
     }
 
     pub(crate) fn get(&self) -> Duration {
-        self.0.into_iter().min().unwrap_or_default()
+        self.0.into_iter().flatten().min().unwrap_or_default()
     }
 }
 
