@@ -14,6 +14,7 @@ use tracing::warn;
 use wal::Wal;
 
 use crate::contract::errors::{StartError, start_error};
+use crate::contract::features::Feature;
 use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::member::disk_checks::check_service;
@@ -27,7 +28,7 @@ use crate::node::peer_server::PeerServer;
 use crate::node::repair_server::RepairServer;
 use crate::platform::{RaftRuntime, TcpListener};
 use crate::raft::state_machine::Machine;
-use crate::raft::timers::timers;
+use crate::raft::timers::{Timers, timers};
 use crate::storage::data_dir::DataDir;
 use crate::storage::log_store::stored;
 use crate::transport::dial::{MESSAGE_BYTES_MAX, STREAM_WINDOW, connection_window};
@@ -154,6 +155,11 @@ pub(crate) async fn stop(member: &Arc<Member>) {
                 "boot.json was not written, so this clean shutdown is not recorded: if the machine restarts, a member \
                  with relaxed durability distrusts its log"
             );
+        }
+        // The next run may be of an older version, which does not read `promise.json`.
+        if running.group_format() < Feature::GroupFacts.format() {
+            let promised = running.promise.lock().await.until - Instant::now();
+            tokio::time::sleep(promised.saturating_sub(Timers::longest_promise())).await;
         }
     }
     member.stop.cancel();

@@ -90,8 +90,7 @@ impl Capabilities {
         if peers.promises.insert(follower, promise) != Some(promise) && promise != self.own_promise {
             warn!(
                 peer = follower,
-                "this member and its peer differ in `timing`; the leader uses the shorter lease until they \
-                     agree: set the same value on all members"
+                "this member and its peer differ in `timing`: set the same value on all members"
             );
         }
     }

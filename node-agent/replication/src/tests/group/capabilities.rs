@@ -16,14 +16,15 @@ async fn a_lease_is_no_longer_than_the_promises_of_the_followers() {
     group.admit(1).await;
     let edge = &group.members[&0];
     let lease = edge.replica.lease();
-    let remaining = within("a lease of the member with `Timing::Edge`", async {
+    let lease_end = within("a lease of the member with `Timing::Edge`", async {
         loop {
             group.propose("renews the lease").await;
+            let now = tokio::time::Instant::now();
             // While it was the only voter, its lease lasted a day.
             match lease.remaining() {
                 Duration::ZERO => {}
                 remaining if remaining > Duration::from_secs(3600) => continue,
-                remaining => break remaining,
+                remaining => break now + remaining,
             }
             // On a busy machine the other member may have been elected.
             let leader = group.leader().await;
@@ -31,8 +32,8 @@ async fn a_lease_is_no_longer_than_the_promises_of_the_followers() {
         }
     })
     .await;
-    // The follower promises 200 ms. A slow machine only makes this shorter.
-    assert!(remaining <= Duration::from_millis(180), "{remaining:?}");
+    let promise = &group.members[&1].node.member.running().unwrap().promise;
+    assert!(lease_end < promise.lock().await.until);
 }
 
 #[tokio::test(flavor = "multi_thread")]
