@@ -36,6 +36,7 @@ pub mod raw;
 pub mod scenario;
 pub mod serving;
 pub mod site;
+pub mod slow;
 pub mod stored;
 pub mod wan;
 pub mod wire;

@@ -189,6 +189,11 @@ impl Machines {
         self.start(number, &[&RUN, flags].concat())
     }
 
+    /// Like [`Self::start_configured`], with a disk that takes this long for each flush.
+    pub fn start_with_slow_disk(&mut self, number: usize, flush: Duration) -> anyhow::Result<()> {
+        self.start_program(number, &crate::slow::with_slow_disk(agent()?, flush), &RUN)
+    }
+
     /// Starts the agents of these machines from their [`CONFIG_FILE`].
     pub fn start_all(&mut self, numbers: impl IntoIterator<Item = usize>) -> anyhow::Result<()> {
         numbers

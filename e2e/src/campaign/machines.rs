@@ -4,7 +4,6 @@ mod archive;
 mod causes;
 mod history;
 mod installations;
-mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -26,11 +25,11 @@ use crate::disk::Disk;
 use crate::machines::{Machines, RUN, address};
 use crate::process::Process;
 use crate::site::verdict_at;
+use crate::slow::Throttle;
 use crate::wan::WanLink;
 use crate::{ServiceClient, Setup, Site};
 use history::History;
 use installations::Installations;
-use throttle::Throttle;
 
 /// The boot server's HTTP port.
 const HTTP_PORT: u16 = 8080;

@@ -59,6 +59,7 @@ mod pause;
 mod rolled_back;
 mod rotation;
 mod silent_gap;
+mod sound_quorum;
 mod stored_config;
 mod stored_data;
 mod tftp_access;

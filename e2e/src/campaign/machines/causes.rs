@@ -20,7 +20,8 @@ use crate::clock::DEADLINE;
 use crate::data::files_below;
 use crate::machines::{CONFIG_FILE, MachineFault, address};
 use crate::namespace::{ip, run};
-use crate::program::{agent, dynamic_agent, libfaketime};
+use crate::program::{agent, agent_with_clock};
+use crate::slow::with_slow_disk;
 use crate::wan::LinkQuality;
 
 const SLOW_LINK: LinkQuality = LinkQuality {
@@ -29,8 +30,7 @@ const SLOW_LINK: LinkQuality = LinkQuality {
     seed: 0,
 };
 
-/// Delays each flush, and no other system call. With `-D`, signals still reach the agent under its process ID.
-const SLOW_DISK: &str = "strace -D -fqq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync -e inject=fsync,fdatasync:delay_exit=450ms";
+const SLOW_FLUSH: Duration = Duration::from_millis(450);
 
 impl Rack<'_> {
     pub(super) fn inflict(&mut self, Hit { fault, victim }: Hit, random: &mut StdRng) -> anyhow::Result<()> {
@@ -75,14 +75,7 @@ impl Rack<'_> {
             }
 
             FullDisk => self.disks[victim - 1].fill()?,
-            SlowDisk => self.run_as(
-                victim,
-                SLOW_DISK
-                    .split(' ')
-                    .map(Into::into)
-                    .chain([agent()?.into()])
-                    .collect(),
-            )?,
+            SlowDisk => self.run_as(victim, with_slow_disk(agent()?, SLOW_FLUSH))?,
             StalledDisk => self.stall(&[victim])?,
             StalledQuorum => self.stall(&others)?,
             LostDisk => self.restart_from(victim, None)?,
@@ -239,21 +232,7 @@ impl Rack<'_> {
     }
 
     fn set_clock(&mut self, number: usize, offset: &str) -> anyhow::Result<()> {
-        let preload = format!("LD_PRELOAD={}", libfaketime()?.display());
-        let words = [
-            "env",
-            &preload,
-            &format!("FAKETIME={offset}"),
-            "FAKETIME_DONT_FAKE_MONOTONIC=1",
-        ];
-        self.run_as(
-            number,
-            words
-                .map(Into::into)
-                .into_iter()
-                .chain([dynamic_agent()?.into()])
-                .collect(),
-        )?;
+        self.run_as(number, agent_with_clock(offset)?)?;
         if self.servers().contains(&number)
             && self.campaign.quorum(&self.active).sound().len() == self.campaign.members
         {

@@ -1,0 +1,93 @@
+//! A quorum with intact disks serves with default options, however slow it is and whatever the other member does.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use e2e::clock::DEADLINE;
+use e2e::machines::{Machines, address};
+use e2e::slow::slow_links;
+use e2e::{Setup, Site as _, eventually};
+
+fn await_finding(machines: &Machines, reason: &str, member: usize) -> anyhow::Result<()> {
+    eventually(reason, DEADLINE, || {
+        let findings = machines.verdict().findings;
+        let mut of_kind = findings.iter().filter(|finding| finding.reason == reason);
+        ensure!(
+            of_kind.any(|finding| finding.problem.contains(&address(member))),
+            "{findings:?}"
+        );
+        Ok(())
+    })
+}
+
+/// Makes the other members drop the matching packets that `member` sends to their peer ports.
+fn block_calls(machines: &Machines, member: usize, matching: &str) -> anyhow::Result<()> {
+    let port = machines.service().local_peer_port();
+    let rule = format!("ip saddr {} tcp dport {port} {matching}", address(member));
+    (1..=3)
+        .filter(|other| *other != member)
+        .try_for_each(|other| machines.block(other, &rule))
+}
+
+#[test]
+fn members_with_slow_disks_are_named_and_replace_a_dead_leader() -> anyhow::Result<()> {
+    Setup::kv().on_idle_machines(|machines| {
+        (1..=3).try_for_each(|number| machines.start_with_slow_disk(number, Duration::from_millis(250)))?;
+        machines.await_whole()?;
+        (0..4).try_for_each(|_| machines.write("before", "1"))?;
+        await_finding(machines, "SlowDisk", 2)?;
+        machines.kill(machines.await_leader()?);
+        machines.write("after", "2")?;
+        machines.await_value("before", "1")
+    })
+}
+
+#[test]
+fn boot_server_on_slow_links_serves_at_its_virtual_ip_before_and_after_a_failover() -> anyhow::Result<()> {
+    Setup::tftp().client_network().on_machines(|machines| {
+        machines.write("file", "content")?;
+        let _links = slow_links(machines, Duration::from_millis(300))?;
+        eventually("the verdict names the links", DEADLINE, || {
+            let findings = machines.verdict().findings;
+            ensure!(
+                findings.iter().any(|finding| finding.reason == "SlowLink"),
+                "{findings:?}"
+            );
+            Ok(())
+        })?;
+        machines.await_value("file", "content")?;
+        machines.kill(machines.await_leader()?);
+        machines.await_leader()?;
+        machines.await_value("file", "content")
+    })
+}
+
+#[test]
+fn leader_whose_large_packets_are_lost_hands_over_and_is_named() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_leader()?;
+        block_calls(machines, leader, "meta length gt 1400")?;
+        machines.write("large", &"x".repeat(4000))?;
+        machines.await_alarm(leader, Some("MTU"))
+    })
+}
+
+#[test]
+fn restarted_members_copy_the_newest_log_from_a_voter_that_cannot_win() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        machines.write("first", "1")?;
+        let (leader, value) = (machines.await_leader()?, "x".repeat(4000));
+        block_calls(machines, leader, "meta length gt 1400")?;
+        let client = machines.client_of(leader)?.within(Duration::from_secs(2));
+        ensure!(
+            client.write("last", &value).is_err(),
+            "a follower has stored the entry"
+        );
+        machines.kill_all(1..=3);
+        block_calls(machines, leader, "")?;
+        machines.start_configured(leader)?;
+        eventually("it runs", DEADLINE, || machines.status(leader))?;
+        machines.start_all((1..=3).filter(|other| *other != leader))?;
+        machines.await_value("last", &value)
+    })
+}
