@@ -36,6 +36,7 @@ enum Command {
     Failover(benchmarks::failover::Arguments),
     Operator(benchmarks::operator::Arguments),
     Elections(benchmarks::elections::Arguments),
+    Slow(benchmarks::slow::Arguments),
     Compare(compare::Arguments),
 }
 
@@ -55,6 +56,7 @@ fn main() -> anyhow::Result<()> {
         Command::Failover(arguments) => benchmarks::failover::run(arguments),
         Command::Operator(arguments) => benchmarks::operator::run(arguments),
         Command::Elections(arguments) => benchmarks::elections::run(arguments),
+        Command::Slow(arguments) => benchmarks::slow::run(&arguments),
         Command::Compare(arguments) => compare::run(arguments),
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod http_throughput;
 pub(crate) mod kubernetes;
 pub(crate) mod kv;
 pub(crate) mod operator;
+pub(crate) mod slow;
 pub(crate) mod small_files;
 pub(crate) mod suspicion;
 pub(crate) mod tftp_failover;
@@ -138,7 +139,8 @@ impl std::fmt::Display for Section {
 type Read = fn(&Path) -> anyhow::Result<Section>;
 
 /// All benchmarks.
-const BENCHMARKS: [(&str, Read); 15] = [
+const BENCHMARKS: [(&str, Read); 16] = [
+    benchmark::<Vec<slow::Cell>>(),
     benchmark::<continuous_backup::Results>(),
     benchmark::<small_files::Results>(),
     benchmark::<Vec<growth::Case>>(),

@@ -1,0 +1,260 @@
+//! Availability with slow disks, slow links and starved CPUs: the three services beside etcd, all with default options.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::thread::{scope, sleep};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use e2e::clock::{eventually_slowly, now};
+use e2e::machines::{Machines, address};
+use e2e::namespace::run_isolated;
+use e2e::slow::{Throttle, slow_links, with_slow_disk};
+use e2e::{Setup, Site as _, curl};
+use operator_api::ServiceKind;
+
+use crate::report::write_json;
+use crate::results::ResultWriter;
+use crate::results::slow::{Cell, Outcome, SERVERS};
+
+/// The requests before the kill, and again after the pause, and the time between two.
+const REQUESTS: u32 = 20;
+const INTERVAL: Duration = Duration::from_millis(400);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// During a failover, requests are this far apart, plus a twentieth of the pause so far.
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// A group that takes longer to start or to fail over does not serve.
+const START_MAX: Duration = Duration::from_secs(150);
+const PAUSE_MAX: Duration = Duration::from_secs(45);
+
+/// Measures successful requests and the pause after a leader kill, on slow machines.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// The delays of each flush, in milliseconds.
+    #[arg(long, value_delimiter = ',', default_value = "10,100,1000")]
+    flushes: Vec<u64>,
+    /// The round trips between members, in milliseconds.
+    #[arg(long, value_delimiter = ',', default_value = "1,100,500")]
+    round_trips: Vec<u64>,
+    /// The [`Trial`] that this process runs in namespaces of its own, as JSON.
+    #[arg(long, hide = true)]
+    trial: Option<String>,
+    #[command(flatten)]
+    writer: ResultWriter,
+}
+
+/// One server under one condition.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Trial {
+    /// `None` is etcd.
+    service: Option<ServiceKind>,
+    /// The flush and the round trip in milliseconds, if they are delayed.
+    delays: Option<[u64; 2]>,
+    is_starved: bool,
+    etcd: PathBuf,
+    outcome: PathBuf,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    if let Some(trial) = &arguments.trial {
+        let trial: Trial = serde_json::from_str(trial)?;
+        return run_isolated(&[], || write_json(&trial.outcome, &trial.measure()?));
+    }
+    let mut cells = vec![cell("quiet LAN", None, false)?];
+    for flush in &arguments.flushes {
+        for round_trip in &arguments.round_trips {
+            cells.push(cell(
+                &format!("{flush} ms, {round_trip} ms"),
+                Some([*flush, *round_trip]),
+                false,
+            )?);
+        }
+    }
+    cells.push(cell("starved CPUs", None, true)?);
+    println!("{}", arguments.writer.save(&cells)?);
+    Ok(())
+}
+
+/// Measures all servers at the same time, so that they meet the same machine.
+fn cell(name: &str, delays: Option<[u64; 2]>, is_starved: bool) -> anyhow::Result<Cell> {
+    let (place, etcd) = (tempfile::tempdir()?, e2e::etcd::programs()?.join("etcd"));
+    let measure = &|server: &str| -> anyhow::Result<Outcome> {
+        let service = serde_json::from_value(server.into()).ok();
+        let trial = Trial {
+            service,
+            delays,
+            is_starved,
+            etcd: etcd.clone(),
+            outcome: place.path().join(server),
+        };
+        let option = OsString::from(format!("--trial={}", serde_json::to_string(&trial)?));
+        run_isolated(
+            &Vec::from_iter(std::env::args_os().skip(1).chain([option])),
+            || Ok(()),
+        )?;
+        Ok(serde_json::from_slice(&std::fs::read(&trial.outcome)?)?)
+    };
+    let outcomes = scope(|threads| {
+        let trials = SERVERS.map(|server| threads.spawn(move || measure(server)));
+        trials
+            .into_iter()
+            .map(|trial| trial.join().ok().context("a trial panicked")?)
+            .collect::<anyhow::Result<_>>()
+    })?;
+    println!("{name}: {outcomes:.2?}");
+    Ok(Cell {
+        name: name.to_owned(),
+        outcomes,
+    })
+}
+
+impl Trial {
+    fn measure(&self) -> anyhow::Result<Outcome> {
+        let mut machines = Setup::of(self.service.unwrap_or(ServiceKind::Kv))
+            .client_network()
+            .connect()?;
+        let delays = self.delays.map(|delays| delays.map(Duration::from_millis));
+        let _links = delays
+            .map(|[_, round_trip]| slow_links(&machines, round_trip))
+            .transpose()?;
+        let mut throttles = Vec::new();
+        for number in 1..=3 {
+            self.start(&mut machines, number, delays.map(|[flush, _]| flush))?;
+            throttles.push(Throttle::start(
+                Some(machines.agent(number)?.pid()).filter(|_| self.is_starved),
+            ));
+            // The members are not paused in step.
+            sleep(Duration::from_millis(67));
+        }
+        let mut outcome = Outcome::default();
+        if let Err(error) = self.fail_over(&mut machines, &mut outcome) {
+            eprintln!(
+                "{:?} does not serve: {error:#}\n{}",
+                self.service,
+                machines.logs()
+            );
+        }
+        Ok(outcome)
+    }
+
+    fn fail_over(&self, machines: &mut Machines, outcome: &mut Outcome) -> anyhow::Result<()> {
+        let follower = eventually_slowly("the group serves", START_MAX, || {
+            let leader = self.leader(machines)?;
+            if self.service == Some(ServiceKind::Tftp) {
+                machines.at(leader).client()?.write("file", "content")?;
+            }
+            self.request(machines, leader % 3 + 1).map(|()| leader % 3 + 1)
+        })?;
+        outcome.served = served(&|| self.request(machines, follower)) / 2.0;
+        let leader = eventually_slowly("a member leads", PAUSE_MAX, || self.leader(machines))?;
+        machines.agent(leader)?.signal(rustix::process::Signal::KILL)?;
+        let request = || self.request(machines, leader % 3 + 1);
+        outcome.pause_seconds = Some(
+            pause(&request)
+                .context("no request succeeds after the kill")?
+                .as_secs_f64(),
+        );
+        outcome.served += served(&request) / 2.0;
+        Ok(())
+    }
+
+    fn start(&self, machines: &mut Machines, number: usize, flush: Option<Duration>) -> anyhow::Result<()> {
+        let program = match (self.service, flush) {
+            (Some(_), None) => return machines.start_configured(number),
+            (Some(_), Some(flush)) => return machines.start_with_slow_disk(number, flush),
+            (None, None) => vec![self.etcd.clone().into()],
+            (None, Some(flush)) => with_slow_disk(self.etcd.clone(), flush),
+        };
+        let peer = |number| format!("http://{}:2380", address(number));
+        let cluster = [1, 2, 3]
+            .map(|number| format!("m{number}={}", peer(number)))
+            .join(",");
+        let (peer, client) = (peer(number), client_address(machines, number)?);
+        let line = format!(
+            "--name m{number} --data-dir /var/lib/quorate/etcd --initial-cluster {cluster} --listen-peer-urls {peer} \
+             --initial-advertise-peer-urls {peer} --listen-client-urls http://{client} --advertise-client-urls http://{client}"
+        );
+        machines.start_program(number, &program, &Vec::from_iter(line.split(' ')))
+    }
+
+    fn leader(&self, machines: &Machines) -> anyhow::Result<usize> {
+        let mut leader = None;
+        for number in 1..=3 {
+            let client = client_address(machines, number)?;
+            let leads = match self.service {
+                Some(service) => {
+                    let status = e2e::Admin::new()?.status_at(&format!(
+                        "{}:{}",
+                        client.ip(),
+                        service.local_admin_port()
+                    ))?;
+                    ensure!(e2e::group::detail(&status)?.ready, "member {number} is not ready");
+                    status.leads()
+                }
+                None => curl(format!("http://{client}/metrics"))
+                    .text()?
+                    .contains("\netcd_server_is_leader 1"),
+            };
+            leader = leader.or(leads.then_some(number));
+        }
+        leader.context("no member leads")
+    }
+
+    /// A put or a login at `member`, or a download at the virtual IP.
+    fn request(&self, machines: &Machines, member: usize) -> anyhow::Result<()> {
+        let (client, member) = (
+            machines.client()?.within(REQUEST_TIMEOUT),
+            client_address(machines, member)?,
+        );
+        match self.service {
+            Some(ServiceKind::Tftp) => ensure!(client.has("file", "content")?, "the file differs"),
+            Some(ServiceKind::Adc) => drop(
+                client
+                    .at(member)
+                    .read(&format!("guest{}", rand::random::<u32>()))?,
+            ),
+            _ => {
+                let put = curl(format!("http://{member}/v3/kv/put")).post(r#"{"key":"YQ=="}"#);
+                let (status, text) = put
+                    .args(["-m", &REQUEST_TIMEOUT.as_secs().to_string()])
+                    .response()?;
+                ensure!(status == 200, "{text}");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A member's address in the clients' network, which is not delayed.
+fn client_address(machines: &Machines, number: usize) -> anyhow::Result<SocketAddr> {
+    Ok(format!("10.9.0.{number}:{}", machines.member_address(number)?.port()).parse()?)
+}
+
+/// The percentage of requests that succeed. No request waits for an earlier one.
+fn served(request: &(impl Fn() -> anyhow::Result<()> + Sync)) -> f64 {
+    scope(|threads| {
+        let sent = Vec::from_iter(
+            (0..REQUESTS)
+                .map(|_| threads.spawn(request))
+                .inspect(|_| sleep(INTERVAL)),
+        );
+        let served = sent
+            .into_iter()
+            .filter_map(|sent| sent.join().ok()?.inspect_err(|error| eprintln!("{error:#}")).ok());
+        100.0 * served.count() as f64 / f64::from(REQUESTS)
+    })
+}
+
+/// The time until a new request succeeds.
+fn pause(request: &(impl Fn() -> anyhow::Result<()> + Sync)) -> Option<Duration> {
+    let (began, pause) = (now(), OnceLock::new());
+    scope(|threads| {
+        while pause.get().is_none() && began.elapsed() < PAUSE_MAX {
+            sleep(PROBE_INTERVAL + began.elapsed() / 20);
+            threads.spawn(|| request().map(|()| *pause.get_or_init(|| began.elapsed())));
+        }
+    });
+    pause.into_inner()
+}
