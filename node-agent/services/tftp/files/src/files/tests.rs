@@ -156,8 +156,7 @@ impl Group for TestGroup {
         !*lock(&self.net.lacks_rules)
     }
     fn format(&self) -> u32 {
-        self.local(replication::State::format)
-            .max(*lock(&self.net.format))
+        self.local(State::format).max(*lock(&self.net.format))
     }
     fn applied(&self) -> watch::Receiver<u64> {
         self.member().applied.subscribe()

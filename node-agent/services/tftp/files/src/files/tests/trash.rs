@@ -58,10 +58,7 @@ async fn group_with_an_older_member_writes_no_entry_of_the_trash() {
     fixture.files[&1].remove(path("a")).await.unwrap();
     fixture.files[&1].purge(vec![1]).await.unwrap();
     assert_eq!(*lock(&fixture.net.index), 2);
-    assert_eq!(
-        replication::State::format(&*lock(&fixture.net.members[&1].state)),
-        0
-    );
+    assert_eq!(State::format(&*lock(&fixture.net.members[&1].state)), 0);
 }
 
 #[tokio::test]
