@@ -84,7 +84,11 @@ impl LogFloor {
         }
         loop {
             let replies = join_all(others.iter().map(|(id, address)| ask(peers, *id, address))).await;
-            if replies.iter().all(Option::is_some) || began.elapsed() >= SILENT_WAIT {
+            let wait = SILENT_WAIT;
+            // This wait would hide the planted bug `promise-forgotten`.
+            #[cfg(simulation)]
+            let wait = crate::platform::simulated::remembered(wait);
+            if replies.iter().all(Option::is_some) || began.elapsed() >= wait {
                 let logs = replies.into_iter().zip(&others);
                 let logs = logs.filter_map(|(reply, (id, _))| Some((LogId::from(reply?.last?), *id)));
                 self.0.send_replace(Floor::At(logs.max()));
