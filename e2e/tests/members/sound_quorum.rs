@@ -63,6 +63,21 @@ fn boot_server_on_slow_links_serves_at_its_virtual_ip_before_and_after_a_failove
 }
 
 #[test]
+fn late_responses_of_a_client_port_are_not_blamed_on_a_firewall() -> anyhow::Result<()> {
+    Setup::tftp().virtual_ip().on_machines(|machines| {
+        machines.write("file", "content")?;
+        let _links = slow_links(machines, Duration::from_secs(1))?;
+        (0..10).try_for_each(|_| machines.await_value("file", "content"))?;
+        let (_, said) = machines.cli_outcome("status")?;
+        ensure!(
+            said.contains("a round trip") && !said.contains("client port"),
+            "{said}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
 fn leader_whose_large_packets_are_lost_hands_over_and_is_named() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         let leader = machines.await_leader()?;

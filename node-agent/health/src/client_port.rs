@@ -9,7 +9,7 @@ use member_config::LiveConfig;
 use operator_api::config::Deployment;
 use operator_api::verdict::MemberReport;
 use replication::Feature;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::probe::{self, Port, Protocol};
 use super::{Monitor, lock};
@@ -61,10 +61,10 @@ impl Monitor {
             }
             let can_probe = self.can_probe(blocked.is_some());
             let probes = ports.into_iter().filter(|_| can_probe).map(async |port| {
-                match timeout(PROBE_INTERVAL, port.reach()).await {
+                match probe::within(&self.0.observed.node, PROBE_INTERVAL, port.reach()).await {
                     // This machine has no route to the clients' network.
-                    Ok(Err(error)) if error.kind() == io::ErrorKind::NetworkUnreachable => None,
-                    outcome => Some((port, matches!(outcome, Ok(Ok(()))))),
+                    Err(error) if error.kind() == io::ErrorKind::NetworkUnreachable => None,
+                    outcome => Some((port, outcome.is_ok())),
                 }
             });
             let (outcomes, ()) = tokio::join!(join_all(probes), sleep(PROBE_INTERVAL));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use member_config::LiveConfig;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::probe::{self, Port};
 use super::{Lacks, lock};
@@ -65,15 +65,18 @@ impl OwnPorts {
             let is_ready = config.node().status().ready && lacks().is_none();
             let ports = if is_ready { due(config) } else { BTreeMap::new() };
             lock(&self.0).retain(|port, _| ports.contains_key(port));
-            let probes = ports.into_iter().map(|(port, is_main)| self.probe(port, is_main));
+            let probes = ports
+                .into_iter()
+                .map(|(port, is_main)| self.probe(config, port, is_main));
             tokio::join!(join_all(probes), sleep(PROBE_INTERVAL));
         }
     }
 
-    async fn probe(&self, port: Port, is_main: bool) {
+    async fn probe(&self, config: &LiveConfig, port: Port, is_main: bool) {
         let at = Instant::now();
-        let outcome = timeout(PROBE_INTERVAL, Box::pin(port.request())).await;
-        let error = outcome.map_err(io::Error::from).flatten().err();
+        let error = probe::within(config.node(), PROBE_INTERVAL, port.request())
+            .await
+            .err();
         let mut proofs = lock(&self.0);
         let at = proofs
             .get(&port)

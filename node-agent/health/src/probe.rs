@@ -2,9 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use operator_api::config::{MemberConfig, ServiceSettings};
+use replication::Node;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -12,6 +14,7 @@ use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, SignatureSch
 use tftp_protocol::packet::{PROBE_MODE, PROBE_RESPONSE};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
 /// The ports for DHCP relays (RFC 2131 §4.1), and for firmware that has an address (PXE 2.1 §2.2.4).
@@ -49,6 +52,21 @@ impl fmt::Display for Port {
             Protocol::Adc | Protocol::ProxiedAdc => "ADC",
         };
         write!(f, "{name} port at {}", self.address)
+    }
+}
+
+/// Awaits a probe for `timeout` plus the group's slack. The slack may grow meanwhile, as when a link has just turned slow.
+pub(super) async fn within(
+    node: &Node,
+    timeout: Duration,
+    probe: impl Future<Output = io::Result<()>>,
+) -> io::Result<()> {
+    let (began, mut probe) = (Instant::now(), Box::pin(probe));
+    loop {
+        match timeout_at(began + node.stretch(timeout), &mut probe).await {
+            Err(_) if began.elapsed() < node.stretch(timeout) => {}
+            outcome => return outcome?,
+        }
     }
 }
 

@@ -220,11 +220,10 @@ async fn read_fault(service: &EtcdService) -> Option<(&'static str, &'static str
             .is_cut_off()
             .then_some(("RAFT NO LEADER", CUT_OFF));
     }
-    let read = service
-        .handles
-        .reads
-        .barrier()
-        .current(Deadline::new(READ_TIMEOUT, Duration::ZERO), |_| ());
+    let read = service.handles.reads.barrier().current(
+        Deadline::new(service.replica().stretch(READ_TIMEOUT), Duration::ZERO),
+        |_| (),
+    );
     read.await
         .err()
         .map(|_| ("RANGE ERROR:context deadline exceeded", "the read timed out"))
