@@ -21,6 +21,7 @@ mod caches;
 mod command_line;
 mod continuous_backup;
 mod damage;
+mod dead_clients;
 mod disaster_recovery;
 mod earlier_inputs;
 mod eligibility;

@@ -151,30 +151,10 @@ mod tests {
     struct Greeter;
 
     impl Serve for Greeter {
-        const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
-
         async fn serve(self, mut stream: TcpStream, is_full: bool) {
             stream.write_u8(is_full.into()).await.unwrap();
             stream.read_u8().await.unwrap_err();
         }
-    }
-
-    #[tokio::test]
-    async fn idle_connection_of_a_dead_client_is_closed() {
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = socket.local_addr().unwrap();
-        let listener = Listener::open(address, Some(&socket)).unwrap();
-        let connections = Connections::new(ConnectionLimit::new(1, 0), Greeter);
-        let mut client = TcpStream::connect(address).await.unwrap();
-        tokio::select! {
-            () = connections.accept(&listener) => {}
-            greeting = client.read_u8() => assert_eq!(greeting.unwrap(), 0),
-        }
-        // The BPF program `ret #0` drops all that arrives at the client's socket.
-        let drop_all = [socket2::SockFilter::new(0x06, 0, 0, 0)];
-        socket2::SockRef::from(&client).attach_filter(&drop_all).unwrap();
-        connections.ended(Duration::from_secs(60)).await;
-        assert!(connections.tasks.is_empty());
     }
 
     #[tokio::test]
