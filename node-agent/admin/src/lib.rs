@@ -91,6 +91,10 @@ pub trait Control: Send + Sync + 'static {
     fn recover(&self, group_id: Uuid) -> Result<(), MembershipError>;
     /// Descriptions of the latest log entries, newest first.
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>>;
+    /// See [`Node::stretch`].
+    fn stretch(&self, timeout: Duration) -> Duration {
+        timeout
+    }
 }
 
 /// A membership change in progress.
@@ -135,6 +139,10 @@ impl Control for Node {
     }
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>> {
         Box::pin(Self::recent(self, entries_max))
+    }
+
+    fn stretch(&self, timeout: Duration) -> Duration {
+        Self::stretch(self, timeout)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Gives the status page what its reader may see of this member.
 
+use std::time::Duration;
+
 use axum::response::Response;
 use futures::future::BoxFuture;
 use operator_api::admin::boot::{BootDevice, BootDevicesQuery, Selection};
@@ -61,6 +63,10 @@ impl status_page::Member for Admin {
 
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>> {
         self.control.recent(entries_max)
+    }
+
+    fn stretch(&self, timeout: Duration) -> Duration {
+        self.control.stretch(timeout)
     }
 }
 

@@ -47,6 +47,10 @@ pub trait Member: Send + Sync + 'static {
     fn metrics(&self) -> Vec<MetricFamily>;
     /// Descriptions of its latest log entries, newest first.
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>>;
+    /// Extends a timeout that suits a quiet LAN by the group's measured delays.
+    fn stretch(&self, timeout: Duration) -> Duration {
+        timeout
+    }
 }
 
 /// The status page's history, and the task that samples it.

@@ -64,7 +64,7 @@ impl PeerStatusCache {
         let responses = others.map(|member| {
             let client = client.at(&member.admin_address);
             async move {
-                let status = timeout(STATUS_TIMEOUT, client.status()).await;
+                let status = timeout(shown.stretch(STATUS_TIMEOUT), client.status()).await;
                 let status = status.ok().and_then(Result::ok);
                 // Another process may have taken the port of a member that is down.
                 (

@@ -31,7 +31,8 @@ impl Member {
         let mut since = None;
         loop {
             match self.rules() {
-                Err(NoRules::Pending) if since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX => {}
+                Err(NoRules::Pending)
+                    if since.get_or_insert_with(Instant::now).elapsed() < self.stretch(WAIT_MAX) => {}
                 decided => return decided,
             }
             // Boxed, because this future is a part of every request's.

@@ -72,7 +72,9 @@ pub(crate) async fn compare(member: &Member) -> Option<Duration> {
     for (id, node) in roster.nodes.iter().filter(|(id, _)| *id != own && differs(id)) {
         if let Ok(mut client) = running.peers.client(*id, &node.peer_address, Lane::Bulk) {
             // The next comparison repeats a call that is lost.
-            timeout(CALL_TIMEOUT, client.diverged(agreed.clone())).await.ok();
+            timeout(member.stretch(CALL_TIMEOUT), client.diverged(agreed.clone()))
+                .await
+                .ok();
         }
     }
     if differs(&own) {
@@ -110,13 +112,20 @@ async fn collect(
             build: build.to_owned(),
             at_next_blank,
         });
-        Some((*id, timeout(CALL_TIMEOUT, call).await.ok()?.ok()?.into_inner()))
+        Some((
+            *id,
+            timeout(member.stretch(CALL_TIMEOUT), call)
+                .await
+                .ok()?
+                .ok()?
+                .into_inner(),
+        ))
     }));
     let (asked, own) = (join_all(asked).await, hash_state(member, at_next_blank));
     if at_next_blank {
         // On a full disk, the log's reserve is needed for elections.
         let _reserved = running.space.reserve_command(0)?;
-        timeout(CALL_TIMEOUT, running.raft.write_blank())
+        timeout(member.stretch(CALL_TIMEOUT), running.raft.write_blank())
             .await
             .ok()?
             .ok()?;

@@ -182,7 +182,7 @@ pub(super) async fn run(
 ) -> Result<Infallible, RelayError> {
     let from = replica.id();
     let open = encode(&Request::Open { from });
-    let mut responses = with_timeout(replica.ask(leader, open)).await?;
+    let mut responses = with_timeout(replica, replica.ask(leader, open)).await?;
     let mut passed_at = Instant::now();
     loop {
         tokio::select! {
@@ -198,7 +198,7 @@ pub(super) async fn run(
                     metrics.relayed(datagrams.len() as u64);
                     passed_at = Instant::now();
                     let pass = Request::Pass { from, datagrams };
-                    with_timeout(async {
+                    with_timeout(replica, async {
                         // The end of the response stream confirms that the leader has received the datagrams.
                         let mut taken = replica.ask(leader, encode(&pass)).await?;
                         taken.next().await.transpose()
@@ -210,7 +210,7 @@ pub(super) async fn run(
                 let response = response.ok_or_else(|| RelayError::Leader("the response stream ended".to_owned()))??;
                 let RelayedPacket(client, packet) = postcard::from_bytes(&response)
                     .map_err(|error| RelayError::Leader(format!("response does not decode: {error}")))?;
-                if passed_at.elapsed() < RESPONSE_AGE_MAX && gets_back() {
+                if passed_at.elapsed() < replica.stretch(RESPONSE_AGE_MAX) && gets_back() {
                     socket.send(client, unspecified(socket.bound()), packet, packet.len());
                 }
             }
@@ -219,8 +219,11 @@ pub(super) async fn run(
 }
 
 /// Waits at most [`ACCEPT_TIMEOUT`] for the leader's response.
-async fn with_timeout<T>(asked: impl Future<Output = Result<T, AskError>>) -> Result<T, RelayError> {
-    match timeout(ACCEPT_TIMEOUT, asked).await {
+async fn with_timeout<T>(
+    replica: &Replica<TftpState>,
+    asked: impl Future<Output = Result<T, AskError>>,
+) -> Result<T, RelayError> {
+    match timeout(replica.stretch(ACCEPT_TIMEOUT), asked).await {
         Ok(result) => Ok(result?),
         Err(_) => Err(RelayError::Leader("the request timed out".to_owned())),
     }

@@ -214,7 +214,8 @@ impl Download {
             fixed: self.fixed.clone(),
             acked: self.acked(),
         };
-        let sent = timeout(HANDOVER_TIMEOUT, handover.send(&self.context.replica, leader)).await;
+        let replica = &self.context.replica;
+        let sent = timeout(replica.stretch(HANDOVER_TIMEOUT), handover.send(replica, leader)).await;
         matches!(sent, Ok(Ok(())))
     }
 
