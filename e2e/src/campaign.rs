@@ -58,7 +58,7 @@ trait Stage {
     }
 
     /// Checks what only this deployment promises once its faults have taken effect.
-    fn check_settled(&mut self, hits: &[Hit], is_served: bool) -> anyhow::Result<()>;
+    fn check_settled(&mut self, hits: &[Hit], oracles: &Oracles<'_>) -> anyhow::Result<()>;
 
     /// Undoes all faults but the lasting one, as an administrator would, and waits until the group has recovered.
     fn repair(&mut self, lasting: Option<Hit>) -> anyhow::Result<()>;
@@ -74,10 +74,12 @@ impl Campaign {
     /// # Errors
     /// When an oracle fails, or the group does not recover. The message names the seed and the round.
     pub fn on_machines(&self, report: impl Fn(&str)) -> anyhow::Result<Summary> {
-        let mut rack = machines::Rack::start(self)?;
+        let (service, seed) = (self.service, self.seed);
+        let rack = machines::Rack::start(self);
+        let mut rack = rack.with_context(|| format!("{service}, seed {seed}: starting the group"))?;
         let played = self.play(rack.probes()?, &mut rack, report);
         let summary = played.and_then(|summary| {
-            let histories = rack.finish()?;
+            let histories = rack.finish().with_context(|| format!("{service}, seed {seed}"))?;
             Ok(Summary { histories, ..summary })
         });
         summary.inspect_err(|_| eprintln!("{}", rack.logs()))
@@ -104,8 +106,11 @@ impl Campaign {
                 lasting.truncate(self.rounds.len() - number - 1);
                 let (service, seed) = (self.service, self.seed);
                 let beside = earlier.map(|hit| format!(" beside {hit:?}")).unwrap_or_default();
-                let what =
+                let mut what =
                     format!("{service}, seed {seed}, round {number}: {hits:?}{beside}, while {leader} led");
+                if hits.len() < round.faults.len() {
+                    what += &format!(" (all of {:?} would need an administrator)", round.faults);
+                }
                 let played = self.play_round(
                     stage,
                     &oracles,
@@ -174,7 +179,10 @@ impl Campaign {
             stage.cause(*hit, random)?;
             active.push(*hit);
             settled = oracles.await_settled(self.quorum(&active).outlook(), || stage.supervise())?;
-            stage.check_settled(&active, settled.is_served)?;
+            stage.check_settled(&active, oracles)?;
+        }
+        if settled.is_served && !may_lose_writes && self.quorum(&active).outlook() == Outlook::Serves {
+            oracles.read_back_last()?;
         }
         // Losing the leader hurts most, and a member that is already useless hurts least.
         let (leader, sound) = (

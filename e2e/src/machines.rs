@@ -358,6 +358,9 @@ impl Machines {
             ensure!(strace.output().contains("attached") || !strace.is_alive());
             Ok(())
         })?;
+        // An agent that another fault has just ended needs no stall.
+        let is_stalled = strace.output().contains("attached") || !self.agent(number)?.is_alive();
+        ensure!(is_stalled, "strace cannot stall the disk: {}", strace.output());
         Ok(strace)
     }
 

@@ -92,7 +92,11 @@ fn run_again(arguments: &[OsString], output: Option<&File>) -> anyhow::Result<()
         .env("XDG_RUNTIME_DIR", place.path())
         .status()
         .context("running unshare")?;
-    ensure!(status.success(), "it failed: {status}; does it run as root?");
+    ensure!(
+        rustix::process::geteuid().is_root() || status.success(),
+        "new namespaces need root"
+    );
+    ensure!(status.success(), "it failed: {status}");
     ensure!(passed.exists(), "there is no such test");
     Ok(())
 }

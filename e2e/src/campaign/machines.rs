@@ -28,6 +28,7 @@ use crate::site::verdict_at;
 use crate::slow::Throttle;
 use crate::wan::WanLink;
 use crate::{ServiceClient, Setup, Site};
+use archive::Moment;
 use history::History;
 use installations::Installations;
 
@@ -64,6 +65,9 @@ pub(super) struct Rack<'a> {
     installations: Option<Installations>,
     /// The names that [`Self::store`] has written.
     stored: Vec<String>,
+    /// The moment that this round's restore goes back to.
+    moment: Option<Moment>,
+    may_lose_writes: bool,
     round: usize,
 }
 
@@ -78,6 +82,9 @@ impl<'a> Rack<'a> {
         }
         if let Some(older) = &campaign.older_agent {
             ensure!(older.is_file(), "the older agent {} is missing", older.display());
+        }
+        if campaign.causes(Fault::WrongClock) {
+            crate::program::dynamic_agent()?;
         }
         let archive = TestArchive::directory()?;
         let mut setup = Setup::of(service)
@@ -117,6 +124,8 @@ impl<'a> Rack<'a> {
             blocked_leader: None,
             installations: None,
             stored: Vec::new(),
+            moment: None,
+            may_lose_writes: false,
             round: 0,
         };
         rack.fill().inspect_err(|_| eprintln!("{}", rack.logs()))?;
@@ -156,10 +165,13 @@ impl<'a> Rack<'a> {
         has_cache.then_some(self.campaign.members + 1)
     }
 
-    /// The member on which the administrator works: one that no fault has hit, if there is one.
+    /// The member on which the administrator works: a sound one, and if possible one that no fault has hit.
     fn admin(&self) -> usize {
+        let sound = self.campaign.quorum(&self.active).sound();
         let is_hit = |number: &usize| self.active.iter().any(|hit| hit.victim == *number);
-        self.servers().min_by_key(is_hit).unwrap_or(1)
+        self.servers()
+            .min_by_key(|number| (!sound.contains(number), is_hit(number)))
+            .unwrap_or(1)
     }
 
     /// A client that may write each [`item`].
@@ -201,6 +213,8 @@ impl<'a> Rack<'a> {
             verdict_lag_max: VERDICT_LAG_MAX,
             deadline: DEADLINE,
             hosts: self.campaign.members + 2,
+            // A hub lets an unknown name in as a guest. The others' admin ports have no route for most names.
+            is_missing_open: service == ServiceKind::Adc,
             intruders: Box::new(move |number| {
                 let host = address(number).parse().expect("it is an IPv4 address");
                 let at = |port| anonymous.clone().without_quorum().at(SocketAddr::new(host, port));
@@ -308,6 +322,23 @@ impl<'a> Rack<'a> {
         self.machines.disk(number).join("image")
     }
 
+    /// Fails unless the edge cache, if there is one, gets the last stored item.
+    fn check_cache(&self) -> anyhow::Result<()> {
+        let (Some(cache), Some(name)) = (self.cache(), self.stored.last()) else {
+            return Ok(());
+        };
+        let client = self
+            .machines
+            .client_of(cache)?
+            .with_password(self.history.token())
+            .without_quorum();
+        let copied = eventually_slowly("the edge cache has the last write", DEADLINE, || {
+            ensure!(client.has(name, PASSWORD)?, "{name} is missing");
+            Ok(())
+        });
+        copied.context(Oracle::Data.failed("at the edge cache"))
+    }
+
     /// Waits until the members that no lasting fault keeps away are a group, and the verdict has no complaint.
     fn await_repaired(&mut self) -> anyhow::Result<()> {
         let (voters, sound) = (self.campaign.members, self.campaign.quorum(&self.active).sound());
@@ -331,6 +362,7 @@ impl Stage for Rack<'_> {
 
     fn begin(&mut self, hits: &[Hit], may_lose_writes: bool) -> anyhow::Result<()> {
         self.round += 1;
+        self.may_lose_writes = may_lose_writes;
         self.may_exit = self.active.iter().map(|hit| hit.victim).collect();
         if may_lose_writes {
             self.check_history()?;
@@ -376,7 +408,7 @@ impl Stage for Rack<'_> {
         Ok(())
     }
 
-    fn check_settled(&mut self, hits: &[Hit], _is_served: bool) -> anyhow::Result<()> {
+    fn check_settled(&mut self, hits: &[Hit], oracles: &Oracles<'_>) -> anyhow::Result<()> {
         let outlook = self.campaign.quorum(hits).outlook();
         match hits.last() {
             Some(hit) if hit.fault == Fault::Alone => self.history.await_alone(hit.victim)?,
@@ -389,6 +421,12 @@ impl Stage for Rack<'_> {
             }
             _ if outlook == Outlook::Serves => self.history.await_progress()?,
             _ => {}
+        }
+        if outlook == Outlook::Serves && !self.may_lose_writes {
+            self.moment = Some(self.note_moment(oracles)?);
+            if hits.last().is_some_and(|hit| hit.fault == Fault::OlderCache) {
+                self.check_cache()?;
+            }
         }
         Ok(())
     }
@@ -417,24 +455,11 @@ impl Stage for Rack<'_> {
         self.stored
             .iter()
             .try_for_each(|name| oracles.expect(name, PASSWORD))?;
-        if let (Some(cache), Some(name)) = (self.cache(), self.stored.last()) {
-            let client = self
-                .machines
-                .client_of(cache)?
-                .with_password(self.history.token());
-            let copied = eventually_slowly("the edge cache has the last write", DEADLINE, || {
-                ensure!(
-                    client.clone().without_quorum().has(name, PASSWORD)?,
-                    "{name} is missing"
-                );
-                Ok(())
-            });
-            copied.context(Oracle::Data.failed("at the edge cache"))?;
-        }
-        self.check_archive()
-            .context(Oracle::Archive.failed("after the repair"))?;
-        self.check_moment(oracles)
-            .context(Oracle::Moment.failed("after the repair"))?;
+        self.check_cache()?;
+        let moment = self.moment.take().map_or_else(|| self.note_moment(oracles), Ok)?;
+        // The next check removes the base backup that this one needs.
+        self.check_moment(&moment)?;
+        self.check_archive()?;
         let was_restored = hits
             .iter()
             .any(|hit| matches!(hit.fault, Fault::Restore | Fault::Replay));

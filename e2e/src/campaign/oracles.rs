@@ -67,7 +67,7 @@ pub(super) struct Probes<'a> {
     pub(super) service: ServiceKind,
     /// A client that may read everything.
     pub(super) reader: ServiceClient,
-    /// A client that may write and read each [`item`].
+    /// A client that may write each [`item`].
     pub(super) writer: ServiceClient,
     /// The verdict as an administrator sees it, if there is one.
     pub(super) verdict: Box<dyn Fn() -> Option<Verdict> + Sync + 'a>,
@@ -75,6 +75,8 @@ pub(super) struct Probes<'a> {
     pub(super) verdict_lag_max: Duration,
     pub(super) deadline: Duration,
     pub(super) hosts: usize,
+    /// Whether an intruder that is told "not found" has passed the access rules.
+    pub(super) is_missing_open: bool,
     /// The intruders of each of the `hosts`, from 1.
     pub(super) intruders: Box<dyn Fn(usize) -> Intruders + Sync + 'a>,
 }
@@ -84,6 +86,7 @@ pub(super) struct Probes<'a> {
 pub(super) struct State {
     pub(super) is_served: bool,
     is_said_served: bool,
+    is_healthy: bool,
     leader: Option<String>,
     pub(super) failures_tolerated: usize,
     /// For people: the verdict with its reasons, and the client's error.
@@ -157,8 +160,7 @@ impl<'a> Oracles<'a> {
 
     fn intrude(&self, host: usize) {
         for (client, name) in (self.probes.intruders)(host) {
-            // A hub that does not know the name lets the intruder in as a guest.
-            let is_open = |found: Option<String>| found.is_some() || self.probes.service == ServiceKind::Adc;
+            let is_open = |found: Option<String>| found.is_some() || self.probes.is_missing_open;
             if client.read(&name).is_ok_and(is_open) {
                 self.fail(Oracle::Access, format!("{} served {name}", client.address()));
             }
@@ -205,6 +207,7 @@ impl<'a> Oracles<'a> {
         let state = State {
             is_served: served.is_ok(),
             is_said_served: verdict.health != GroupHealth::Down,
+            is_healthy: verdict.health == GroupHealth::Healthy,
             verdict: format!("{} {reasons:?}{}", verdict.summary(), error.unwrap_or_default()),
             leader: verdict.leader,
             failures_tolerated: verdict.failures_tolerated,
@@ -213,6 +216,7 @@ impl<'a> Oracles<'a> {
             (
                 state.is_served,
                 state.is_said_served,
+                state.is_healthy,
                 state.leader.clone(),
                 state.failures_tolerated,
             )
@@ -301,10 +305,16 @@ impl<'a> Oracles<'a> {
         Ok(written.len())
     }
 
+    /// Reads the probes' last acknowledged write, which is quick also in a slow group.
+    pub(super) fn read_back_last(&self) -> anyhow::Result<usize> {
+        let last = self.seen().written.len().saturating_sub(1);
+        self.read_back(last)
+    }
+
     /// Fails unless the group has this acknowledged value.
     pub(super) fn expect(&self, name: &str, value: &str) -> anyhow::Result<()> {
         let is_there = eventually_slowly("a read", self.probes.deadline, || {
-            self.probes.writer.has(name, value)
+            self.probes.reader.has(name, value)
         })?;
         ensure!(is_there, Oracle::Data.failed(format!("`{name}` is gone")));
         Ok(())

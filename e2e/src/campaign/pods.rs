@@ -96,6 +96,7 @@ pub fn on_pods(
         verdict_lag_max: VERDICT_LAG_MAX,
         deadline: DEADLINE,
         hosts: 4,
+        is_missing_open: true,
         intruders: Box::new(intruders),
     };
     campaign.play(probes, &mut pods, report)
@@ -223,7 +224,8 @@ impl Stage for Pods<'_> {
         Ok(())
     }
 
-    fn check_settled(&mut self, hits: &[Hit], is_served: bool) -> anyhow::Result<()> {
+    fn check_settled(&mut self, hits: &[Hit], oracles: &Oracles<'_>) -> anyhow::Result<()> {
+        let is_served = oracles.latest().is_served;
         self.await_monitoring(!is_served)?;
         if hits.len() > 1 {
             self.delete_visitor()?;

@@ -149,15 +149,24 @@ impl Campaign {
         }
     }
 
-    /// A key-value store under load, whose processes fail. The more revealing faults are listed more often.
+    /// A key-value store under load, whose processes fail. The more revealing faults are drawn more often.
     #[must_use]
     pub fn kv(members: usize, rounds: usize, clients: u64, seed: u64) -> Self {
-        let drawn = [
-            Power, Power, Power, Power, RestartAll, RestartAll, Pause, Pause, Pause, Stop, Transfer, Alone,
-            Alone, LostDisk,
-        ];
-        let mut random = StdRng::seed_from_u64(seed);
-        let rounds = (0..rounds).map(|_| Round::of(&[drawn[random.random_range(0..drawn.len())]], Aim::Any));
+        let (mut random, mut drawn) = (StdRng::seed_from_u64(seed), Vec::new());
+        for (fault, aim, weight) in [
+            (Power, Aim::Leader, 3),
+            (Power, Aim::Follower, 1),
+            (RestartAll, Aim::Any, 2),
+            (Pause, Aim::Leader, 2),
+            (Pause, Aim::Follower, 1),
+            (Stop, Aim::Leader, 1),
+            (Transfer, Aim::Leader, 1),
+            (Alone, Aim::Any, 2),
+            (LostDisk, Aim::Leader, 1),
+        ] {
+            drawn.extend(vec![Round::of(&[fault], aim); weight]);
+        }
+        let rounds = (0..rounds).map(|_| drawn[random.random_range(0..drawn.len())].clone());
         Self {
             clients,
             ..Self::new(ServiceKind::Kv, members, seed, rounds.collect())
@@ -187,18 +196,18 @@ impl Campaign {
         Self::new(ServiceKind::Kv, 3, seed, rounds.collect())
     }
 
-    /// The group of [`Self::crossed`]. Each round has one or two of `faults`, which may last.
+    /// The group of [`Self::crossed`]. Each round has one or two of `faults`, which may last. In every fourth,
+    /// both hit one machine.
     #[must_use]
     pub fn any(service: ServiceKind, faults: &[Fault], rounds: usize, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
+        let rounds = (1..=rounds).map(|number| Round {
+            is_spread: number % 4 != 0,
+            ..draw(faults, &mut random)
+        });
         Self {
             is_edge_site: true,
-            ..Self::new(
-                service,
-                3,
-                seed,
-                (0..rounds).map(|_| draw(faults, &mut random)).collect(),
-            )
+            ..Self::new(service, 3, seed, rounds.collect())
         }
     }
 

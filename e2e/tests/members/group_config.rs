@@ -23,7 +23,7 @@ use e2e::curl::Curl;
 use e2e::data::{MIB, random_bytes};
 use e2e::machines::{CONFIG_FILE, Machines, RUN};
 use e2e::process::Process;
-use e2e::{AdcUser, Client, Link, Proxy, Setup, Site, curl, eventually};
+use e2e::{AdcUser, Client, Link, Proxy, Setup, Site, eventually};
 use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [1, 2, 3];
@@ -107,6 +107,10 @@ fn await_status(machines: &Machines, code: i32, part: &str) -> anyhow::Result<()
 
 fn await_history(machines: &Machines, part: &str) -> anyhow::Result<()> {
     machines.await_cli("config history", 0, part).map(drop)
+}
+
+fn curl(url: impl AsRef<str>) -> Curl {
+    e2e::curl(url).args(["-m", "20"])
 }
 
 /// Sends a request that must get this HTTP status.

@@ -1,5 +1,6 @@
 //! The presets of [`e2e::campaign`] on emulated machines.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use anyhow::ensure;
@@ -19,8 +20,8 @@ pub(crate) enum Preset {
         #[arg(long, value_delimiter = ',')]
         only: Vec<Fault>,
         /// Number of rounds.
-        #[arg(long, default_value_t = 60)]
-        rounds: usize,
+        #[arg(long, default_value = "60")]
+        rounds: NonZeroUsize,
         /// The binary of an earlier release. Without it, `older-cache` is not drawn.
         #[arg(long)]
         older_agent: Option<PathBuf>,
@@ -33,8 +34,8 @@ pub(crate) enum Preset {
         #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=5))]
         machines: u8,
         /// Number of rounds, each with one or two faults.
-        #[arg(long, default_value_t = 60)]
-        rounds: usize,
+        #[arg(long, default_value = "60")]
+        rounds: NonZeroUsize,
         #[command(flatten)]
         seed: Seed,
     },
@@ -45,18 +46,18 @@ pub(crate) enum Preset {
         service: ServiceKind,
         /// Number of rounds, each with another pair; by default all pairs.
         #[arg(long)]
-        rounds: Option<usize>,
+        rounds: Option<NonZeroUsize>,
         #[command(flatten)]
         seed: Seed,
     },
     /// Kills, pauses and wipes the members of one key-value group after the other, under load.
     Kv {
         /// Number of groups. Each has the next seed, and three members if that is even, else five.
-        #[arg(long, default_value_t = 10)]
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
         groups: u64,
         /// Number of faults in each group.
-        #[arg(long, default_value_t = 30)]
-        faults: usize,
+        #[arg(long, default_value = "30")]
+        faults: NonZeroUsize,
         /// Number of clients with consistent operations in each group.
         #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..))]
         clients: u64,
@@ -107,19 +108,19 @@ pub(crate) fn run(preset: Preset) -> anyhow::Result<()> {
             }
             Campaign {
                 older_agent,
-                ..Campaign::any(service, &only, rounds, seed.get())
+                ..Campaign::any(service, &only, rounds.get(), seed.get())
             }
         }
         Preset::Mishaps {
             machines,
             rounds,
             seed,
-        } => Campaign::mishaps(machines.into(), rounds, seed.get()),
+        } => Campaign::mishaps(machines.into(), rounds.get(), seed.get()),
         Preset::Crossed {
             service,
             rounds,
             seed,
-        } => Campaign::crossed(service, rounds.unwrap_or(usize::MAX), seed.get()),
+        } => Campaign::crossed(service, rounds.map_or(usize::MAX, NonZeroUsize::get), seed.get()),
         Preset::Kv {
             groups: 1,
             faults,
@@ -127,7 +128,12 @@ pub(crate) fn run(preset: Preset) -> anyhow::Result<()> {
             seed,
         } => {
             let seed = seed.get();
-            Campaign::kv(if seed.is_multiple_of(2) { 3 } else { 5 }, faults, clients, seed)
+            Campaign::kv(
+                if seed.is_multiple_of(2) { 3 } else { 5 },
+                faults.get(),
+                clients,
+                seed,
+            )
         }
         // Each group needs new namespaces.
         Preset::Kv {

@@ -243,6 +243,19 @@ impl Rack<'_> {
 
     fn stall(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
         for &number in numbers {
+            // A process has one tracer at most. The repair restarts it on its slow disk, if that lasts.
+            let slow = Hit {
+                fault: SlowDisk,
+                victim: number,
+            };
+            if self.active.contains(&slow) && self.pid(number).is_some() && !self.stalls.contains_key(&number)
+            {
+                let program = self.programs.remove(&number);
+                self.restart(number, &[])?;
+                self.programs.extend(program.map(|program| (number, program)));
+                self.spoiled.insert(number);
+                crate::eventually("the agent runs", DEADLINE, || self.machines.status(number))?;
+            }
             if self.pid(number).is_some() && !self.stalls.contains_key(&number) {
                 self.stalls.insert(number, self.machines.stall_disk(number)?);
             }
