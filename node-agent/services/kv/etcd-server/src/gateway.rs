@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use etcd_api::{Method, gateway, json};
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -29,20 +30,22 @@ pub fn is_json_path(path: &str) -> bool {
 
 /// Serves a request to a path that [`is_json_path`] accepts. If the response has the extension
 /// [`WebSocketSession`](crate::WebSocketSession), the caller must run that.
-pub async fn serve_json(
-    handles: &Arc<Handles>,
-    signals: &ConnectionSignals,
+pub fn serve_json<'a>(
+    handles: &'a Arc<Handles>,
+    signals: &'a ConnectionSignals,
     request: Request<Incoming>,
-) -> HttpResponse {
-    let origin = Origin::of(&request, &handles.limits.etcd().cors_origins);
-    let mut response = match &origin {
-        Origin::Allowed(_) if request.method() == hyper::Method::OPTIONS => {
-            complete(StatusCode::OK, JSON, "")
-        }
-        _ => respond(handles, signals, request).await,
-    };
-    origin.permit(response.headers_mut());
-    response
+) -> BoxFuture<'a, HttpResponse> {
+    Box::pin(async move {
+        let origin = Origin::of(&request, &handles.limits.etcd().cors_origins);
+        let mut response = match &origin {
+            Origin::Allowed(_) if request.method() == hyper::Method::OPTIONS => {
+                complete(StatusCode::OK, JSON, "")
+            }
+            _ => respond(handles, signals, request).await,
+        };
+        origin.permit(response.headers_mut());
+        response
+    })
 }
 
 async fn respond(

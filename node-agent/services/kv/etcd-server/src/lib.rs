@@ -42,6 +42,7 @@ use etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use etcd_api::etcdserverpb::watch_server::WatchServer;
 use etcd_api::v3electionpb::election_server::ElectionServer;
 use etcd_api::v3lockpb::lock_server::LockServer;
+use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -87,43 +88,45 @@ fn streams_requests(path: &str) -> bool {
     )
 }
 
-/// Serves a gRPC call.
-pub async fn serve_grpc(
+/// Serves a gRPC call. The future is boxed, because each crate that awaits an `async fn` compiles it again.
+pub fn serve_grpc(
     handles: Arc<Handles>,
     signals: ConnectionSignals,
     request: Request<Incoming>,
-) -> Response<Body> {
-    let (service, method) = (
-        EtcdService::new(handles.clone(), signals),
-        metering::method(request.uri().path()),
-    );
-    metering::start(&handles, method, request.headers());
-    if streams_requests(request.uri().path()) {
-        let request = request.map(|body| metering::received(handles.clone(), Body::new(body)));
-        return metering::sent(handles, method, Box::pin(route(service, request)).await);
-    }
-    let mut incoming = IncomingRequest::new(request, &handles.limits.bodies);
-    let response = match service.body(&mut incoming).await {
-        Ok(message) => {
-            handles.etcd_metrics.record_received(message.len());
-            let (mut request, began) = (incoming.request.map(|_| message), now());
-            match unary::answer(&service, &mut request).await {
-                Some(response) => {
-                    count(&handles, request.uri().path(), &response, began);
-                    response
-                }
-                None => {
-                    Box::pin(route(
-                        service,
-                        request.map(|message| Body::new(Full::new(message))),
-                    ))
-                    .await
+) -> BoxFuture<'static, Response<Body>> {
+    Box::pin(async move {
+        let (service, method) = (
+            EtcdService::new(handles.clone(), signals),
+            metering::method(request.uri().path()),
+        );
+        metering::start(&handles, method, request.headers());
+        if streams_requests(request.uri().path()) {
+            let request = request.map(|body| metering::received(handles.clone(), Body::new(body)));
+            return metering::sent(handles, method, Box::pin(route(service, request)).await);
+        }
+        let mut incoming = IncomingRequest::new(request, &handles.limits.bodies);
+        let response = match service.body(&mut incoming).await {
+            Ok(message) => {
+                handles.etcd_metrics.record_received(message.len());
+                let (mut request, began) = (incoming.request.map(|_| message), now());
+                match unary::answer(&service, &mut request).await {
+                    Some(response) => {
+                        count(&handles, request.uri().path(), &response, began);
+                        response
+                    }
+                    None => {
+                        Box::pin(route(
+                            service,
+                            request.map(|message| Body::new(Full::new(message))),
+                        ))
+                        .await
+                    }
                 }
             }
-        }
-        Err(status) => status.into_http(),
-    };
-    metering::sent(handles.clone(), method, response)
+            Err(status) => status.into_http(),
+        };
+        metering::sent(handles.clone(), method, response)
+    })
 }
 
 /// Serves a gRPC call without a connection, for the simulation.

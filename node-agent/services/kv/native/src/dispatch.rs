@@ -89,44 +89,46 @@ impl NativeApi {
     ///
     /// # Errors
     /// When the operation is refused.
-    pub async fn respond(
-        &self,
+    pub fn respond<'a>(
+        &'a self,
         mut operation: Operation,
-        terms: &RequestOptions,
-        grant: &Grant,
-        until: &Shutdown,
-    ) -> Result<(NativeResponse, Reserved), Refusal> {
-        let (claim, mut terms) = (self.handles.limits.responses.claim(), *terms);
-        let renewed = self.renew_if_stale(&operation, grant, &mut terms).await?;
-        let grant = renewed.as_ref().unwrap_or(grant);
-        renewed
-            .as_ref()
-            .map(|grant| grant.check_operation(&operation))
-            .transpose()?;
-        let mut has_room = claim.covers(self.expected_bytes(&operation));
-        loop {
-            if !has_room {
-                let deadline = (!terms.blocking).then(|| now() + self.timeout(terms.timeout));
-                claim.wait(deadline).await?;
-                // The token may have been revoked during the wait.
-                let present = self.handles.authenticator.renew(grant)?;
-                present.check_operation(&operation)?;
-                present.check_whole(&operation)?;
-                terms.timeout = deadline.map(|at| at.saturating_duration_since(now()));
+        terms: &'a RequestOptions,
+        grant: &'a Grant,
+        until: &'a Shutdown,
+    ) -> BoxFuture<'a, Result<(NativeResponse, Reserved), Refusal>> {
+        Box::pin(async move {
+            let (claim, mut terms) = (self.handles.limits.responses.claim(), *terms);
+            let renewed = self.renew_if_stale(&operation, grant, &mut terms).await?;
+            let grant = renewed.as_ref().unwrap_or(grant);
+            renewed
+                .as_ref()
+                .map(|grant| grant.check_operation(&operation))
+                .transpose()?;
+            let mut has_room = claim.covers(self.expected_bytes(&operation));
+            loop {
+                if !has_room {
+                    let deadline = (!terms.blocking).then(|| now() + self.timeout(terms.timeout));
+                    claim.wait(deadline).await?;
+                    // The token may have been revoked during the wait.
+                    let present = self.handles.authenticator.renew(grant)?;
+                    present.check_operation(&operation)?;
+                    present.check_whole(&operation)?;
+                    terms.timeout = deadline.map(|at| at.saturating_duration_since(now()));
+                }
+                let again = is_read(&operation).then(|| operation.clone());
+                let reply = self.execute(operation, &terms, grant, until).await;
+                let reply = reply.map_err(|refusal| self.doubting_lost_session(refusal, grant))?;
+                let bytes = match &reply {
+                    NativeResponse::Answer(answer) => memory(answer),
+                    NativeResponse::Outbox(outbox) => outbox.writes.iter().map(|write| write.key.len()).sum(),
+                    NativeResponse::Events(_) => 0,
+                };
+                match again {
+                    Some(read) if !claim.covers(bytes) => (operation, has_room) = (read, false),
+                    _ => return Ok((reply, claim.settle(bytes))),
+                }
             }
-            let again = is_read(&operation).then(|| operation.clone());
-            let reply = self.execute(operation, &terms, grant, until).await;
-            let reply = reply.map_err(|refusal| self.doubting_lost_session(refusal, grant))?;
-            let bytes = match &reply {
-                NativeResponse::Answer(answer) => memory(answer),
-                NativeResponse::Outbox(outbox) => outbox.writes.iter().map(|write| write.key.len()).sum(),
-                NativeResponse::Events(_) => 0,
-            };
-            match again {
-                Some(read) if !claim.covers(bytes) => (operation, has_room) = (read, false),
-                _ => return Ok((reply, claim.settle(bytes))),
-            }
-        }
+        })
     }
 
     /// The client's current rights, if they may have changed since it was authenticated. A member that may not know yet

@@ -6,6 +6,7 @@ mod messages;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -47,43 +48,45 @@ pub fn refuse(refusal: Refusal) -> Response<tonic::body::Body> {
 }
 
 /// Serves a gRPC call.
-pub async fn serve(
+pub fn serve(
     api: Arc<NativeApi>,
     signals: ConnectionSignals,
     request: Request<Incoming>,
-) -> Response<tonic::body::Body> {
-    let Handles {
-        authenticator,
-        limits,
-        ..
-    } = &*api.handles;
-    let bytes_max = 2 * limits.value_bytes_max() + MESSAGE_MARGIN_BYTES;
-    // Every call has exactly one request message, so it is read like an HTTP body, with the same timeout and memory
-    // budget.
-    let mut incoming = IncomingRequest::new(request, &limits.bodies);
-    let message = match incoming
-        .body(bytes_max, |headers| {
-            authenticator.grant(headers, TokenUse::Start).map(drop)
-        })
-        .await
-    {
-        Ok(message) => message,
-        Err(refusal) => return refused_message(refusal).into_http(),
-    };
-    if incoming.request.uri().path().ends_with("/Send") {
-        incoming.make_evictable(&signals.eviction);
-    }
-    let request = incoming.request.map(|_| Full::new(message));
-    let service = GrpcService {
-        api: api.clone(),
-        until: signals.until,
-        eviction: signals.eviction,
-    };
-    let mut server = KvServer::new(service).max_decoding_message_size(bytes_max);
-    match server.call(request).await {
-        Ok(response) => with_streamed_body(response),
-        Err(never) => match never {},
-    }
+) -> BoxFuture<'static, Response<tonic::body::Body>> {
+    Box::pin(async move {
+        let Handles {
+            authenticator,
+            limits,
+            ..
+        } = &*api.handles;
+        let bytes_max = 2 * limits.value_bytes_max() + MESSAGE_MARGIN_BYTES;
+        // Every call has exactly one request message, so it is read like an HTTP body, with the same timeout and memory
+        // budget.
+        let mut incoming = IncomingRequest::new(request, &limits.bodies);
+        let message = match incoming
+            .body(bytes_max, |headers| {
+                authenticator.grant(headers, TokenUse::Start).map(drop)
+            })
+            .await
+        {
+            Ok(message) => message,
+            Err(refusal) => return refused_message(refusal).into_http(),
+        };
+        if incoming.request.uri().path().ends_with("/Send") {
+            incoming.make_evictable(&signals.eviction);
+        }
+        let request = incoming.request.map(|_| Full::new(message));
+        let service = GrpcService {
+            api: api.clone(),
+            until: signals.until,
+            eviction: signals.eviction,
+        };
+        let mut server = KvServer::new(service).max_decoding_message_size(bytes_max);
+        match server.call(request).await {
+            Ok(response) => with_streamed_body(response),
+            Err(never) => match never {},
+        }
+    })
 }
 
 /// Implements the generated gRPC service for one connection.

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::{self, Stream};
 use http_body_util::{Either, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -30,47 +31,54 @@ const BYTES: &str = "application/octet-stream";
 const ACCEL_BUFFERING: &str = "x-accel-buffering";
 
 /// Decodes a request, executes its operation, and encodes the response.
-pub async fn serve(api: &NativeApi, signals: &ConnectionSignals, request: Request<Incoming>) -> HttpResponse {
-    let is_head = request.method() == Method::HEAD;
-    if request.uri().path() == "/v1/openapi.json" && (is_head || request.method() == Method::GET) {
-        return complete(StatusCode::OK, JSON, DESCRIPTION.as_bytes());
-    }
-    let limits = &api.handles.limits;
-    let (started, mut label, mut is_raw) = (now(), metrics::REFUSED, false);
-    let mut incoming = IncomingRequest::new(request, &limits.bodies);
-    let executing = async {
-        let request = &incoming.request;
-        let head = head(request.method(), request.uri().path(), request.uri().query())?;
-        let (mut operation, terms) = (head.operation, head.terms);
-        let grant = api.admit(&operation, request.headers())?;
-        (label, is_raw) = (metrics::operation(&operation), head.raw);
-        match &mut operation {
-            // A HEAD request must not subscribe: it would receive messages and drop them.
-            Operation::Subscribe { .. } if is_head => {
-                return Ok((NativeResponse::Events(stream::empty().boxed()), None));
+pub fn serve<'a>(
+    api: &'a NativeApi,
+    signals: &'a ConnectionSignals,
+    request: Request<Incoming>,
+) -> BoxFuture<'a, HttpResponse> {
+    Box::pin(async move {
+        let is_head = request.method() == Method::HEAD;
+        if request.uri().path() == "/v1/openapi.json" && (is_head || request.method() == Method::GET) {
+            return complete(StatusCode::OK, JSON, DESCRIPTION.as_bytes());
+        }
+        let limits = &api.handles.limits;
+        let (started, mut label, mut is_raw) = (now(), metrics::REFUSED, false);
+        let mut incoming = IncomingRequest::new(request, &limits.bodies);
+        let executing = async {
+            let request = &incoming.request;
+            let head = head(request.method(), request.uri().path(), request.uri().query())?;
+            let (mut operation, terms) = (head.operation, head.terms);
+            let grant = api.admit(&operation, request.headers())?;
+            (label, is_raw) = (metrics::operation(&operation), head.raw);
+            match &mut operation {
+                // A HEAD request must not subscribe: it would receive messages and drop them.
+                Operation::Subscribe { .. } if is_head => {
+                    return Ok((NativeResponse::Events(stream::empty().boxed()), None));
+                }
+                Operation::Watch { from, .. } => {
+                    *from =
+                        last_event_id(request.headers())?.map_or(*from, |seen| Some(seen.saturating_add(1)));
+                }
+                _ => {}
             }
-            Operation::Watch { from, .. } => {
-                *from = last_event_id(request.headers())?.map_or(*from, |seen| Some(seen.saturating_add(1)));
+            if let Some(bytes_max) = body_bytes_max(&operation, limits.value_bytes_max()) {
+                let body = incoming.body(bytes_max, |_| Ok(())).await?;
+                let body = if is_json(&operation) {
+                    without_bom(body)
+                } else {
+                    body
+                };
+                read_body(&mut operation, &body, limits.value_bytes_max())?;
             }
-            _ => {}
-        }
-        if let Some(bytes_max) = body_bytes_max(&operation, limits.value_bytes_max()) {
-            let body = incoming.body(bytes_max, |_| Ok(())).await?;
-            let body = if is_json(&operation) {
-                without_bom(body)
-            } else {
-                body
-            };
-            read_body(&mut operation, &body, limits.value_bytes_max())?;
-        }
-        if matches!(operation, Operation::Send { .. }) {
-            incoming.make_evictable(&signals.eviction);
-        }
-        api.respond(operation, &terms, &grant, &signals.until).await
-    };
-    let executed = executing.await;
-    api.record(label, &executed, started.elapsed());
-    encode(executed, is_raw, &signals.eviction)
+            if matches!(operation, Operation::Send { .. }) {
+                incoming.make_evictable(&signals.eviction);
+            }
+            api.respond(operation, &terms, &grant, &signals.until).await
+        };
+        let executed = executing.await;
+        api.record(label, &executed, started.elapsed());
+        encode(executed, is_raw, &signals.eviction)
+    })
 }
 
 /// Encodes a response; with `is_raw`, only its value.

@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use kv_api::{KEY_BYTES_MAX, STEPS_MAX, Value};
 use kv_store::auth::AuthError;
 use kv_store::{Change, Declined, KvState, NewLease, Outcome, Span, Step, Transaction};
@@ -70,26 +71,32 @@ impl Writes {
     ///
     /// # Errors
     /// When a check fails, the store declines the change, or no quorum commits it in time.
-    pub async fn submit(&self, change: &Change, requester: Requester<'_>) -> Result<Outcome, RequestError> {
-        self.check(change, requester.grant)?;
-        if let Change::KeepAlive { lease } = change
-            && let Some(outcome) = Box::pin(self.renew(*lease, requester)).await?
-        {
-            return Ok(outcome);
-        }
-        let change = &*self.in_group_format(change);
-        let guarded = lease_guard::guard(&self.replica, &self.barrier, change, requester).await?;
-        if let Some(reason) = self.exceeds_quota(change, requester.deadline).await {
-            return self.refuse_over_quota(reason, change, requester).await;
-        }
-        let (outcome, ticket) = self.proposer.commit(&guarded, requester).await?;
-        let outcome = accepted(outcome, change, ticket)?;
-        if requester.awaits_apply
-            && let Outcome::Done { revision } | Outcome::Txn { revision, .. } = outcome
-        {
-            self.wait_until_applied(revision, requester.deadline).await;
-        }
-        Ok(outcome)
+    pub fn submit<'a>(
+        &'a self,
+        change: &'a Change,
+        requester: Requester<'a>,
+    ) -> BoxFuture<'a, Result<Outcome, RequestError>> {
+        Box::pin(async move {
+            self.check(change, requester.grant)?;
+            if let Change::KeepAlive { lease } = change
+                && let Some(outcome) = Box::pin(self.renew(*lease, requester)).await?
+            {
+                return Ok(outcome);
+            }
+            let change = &*self.in_group_format(change);
+            let guarded = lease_guard::guard(&self.replica, &self.barrier, change, requester).await?;
+            if let Some(reason) = self.exceeds_quota(change, requester.deadline).await {
+                return self.refuse_over_quota(reason, change, requester).await;
+            }
+            let (outcome, ticket) = self.proposer.commit(&guarded, requester).await?;
+            let outcome = accepted(outcome, change, ticket)?;
+            if requester.awaits_apply
+                && let Outcome::Done { revision } | Outcome::Txn { revision, .. } = outcome
+            {
+                self.wait_until_applied(revision, requester.deadline).await;
+            }
+            Ok(outcome)
+        })
     }
 
     /// Renews a leader-timed lease. Returns `None` if the renewal needs a log entry.

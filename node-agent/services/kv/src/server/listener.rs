@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use front::{Serve, common_name, handshake_refusal, is_valid_for_any};
-use futures::future::{BoxFuture, FutureExt as _};
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue, ORIGIN};
 use hyper::server::conn::http1;
@@ -139,9 +139,9 @@ impl ClientConnection {
         Admitted(request): Admitted,
     ) -> BoxFuture<'static, hyper::Response<tonic::body::Body>> {
         if kv_etcd_server::is_grpc_path(request.uri().path()) {
-            kv_etcd_server::serve_grpc(self.handles, self.signals, request).boxed()
+            kv_etcd_server::serve_grpc(self.handles, self.signals, request)
         } else {
-            kv_native::grpc::serve(self.native, self.signals, request).boxed()
+            kv_native::grpc::serve(self.native, self.signals, request)
         }
     }
 
