@@ -7,6 +7,7 @@ use e2e::clock::DEADLINE;
 use e2e::machines::{Machines, address};
 use e2e::slow::slow_links;
 use e2e::{Setup, Site as _, eventually};
+use operator_api::verdict::GroupHealth;
 
 fn await_finding(machines: &Machines, reason: &str, member: usize) -> anyhow::Result<()> {
     eventually(reason, DEADLINE, || {
@@ -84,6 +85,23 @@ fn leader_whose_large_packets_are_lost_hands_over_and_is_named() -> anyhow::Resu
         block_calls(machines, leader, "meta length gt 1400")?;
         machines.write("large", &"x".repeat(4000))?;
         machines.await_alarm(leader, Some("MTU"))
+    })
+}
+
+#[test]
+fn only_possible_leader_serves_behind_a_blocked_peer_port_and_is_not_called_down() -> anyhow::Result<()> {
+    Setup::kv().witness().virtual_ip().on_machines(|machines| {
+        let leader = machines.await_leader()?;
+        machines.kill(3 - leader);
+        machines.block(
+            leader,
+            &format!("tcp dport {}", machines.service().local_peer_port()),
+        )?;
+        machines.await_alarm(leader, Some("peer port"))?;
+        machines.write("key", "value")?;
+        let verdict = machines.verdict();
+        ensure!(verdict.health == GroupHealth::Degraded, "{verdict:?}");
+        Ok(())
     })
 }
 

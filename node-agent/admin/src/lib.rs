@@ -315,7 +315,7 @@ impl Admin {
         let (mut status, health) = (self.control.status(), self.control.health());
         let leading = status.serving;
         let not_ready = self.not_ready(&status);
-        status.serving &= !health.is_down() && !health.is_ineligible() && !self.is_witness;
+        status.serving &= health.can_serve_as_leader() && !self.is_witness;
         status.alarm = match (status.alarm, health.alarm()) {
             (Some(node), Some(service)) => Some(format!("{node}; {service}")),
             (node, service) => node.or(service),

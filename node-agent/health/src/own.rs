@@ -101,8 +101,7 @@ impl Monitor {
             serves: status.serving
                 && is_listening
                 && observed.config.lacks().is_none()
-                && !health.is_down()
-                && !health.is_ineligible(),
+                && health.can_serve_as_leader(),
             serves_read_only: *observed.read_only.borrow(),
             is_witness: observed.is_witness,
             is_eligible: node.is_eligible(),

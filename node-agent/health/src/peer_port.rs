@@ -28,7 +28,7 @@ impl PeerPort {
             .blocked_since
             .filter(|since| since.elapsed() >= node.stretch(BLOCKED_AFTER))
         {
-            Some(_) => health.ineligible(
+            Some(_) => health.avoid_leading(
                 HEALTH_PART,
                 "most members cannot reach its peer port: open it in the firewall",
             ),

@@ -27,6 +27,7 @@ struct Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     Nothing,
+    Preference,
     Leading,
     Serving,
 }
@@ -46,6 +47,11 @@ impl Health {
     /// serve.
     pub fn ineligible(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
         self.report(part.into(), reason.into(), Effect::Leading);
+    }
+
+    /// Like [`Health::ineligible`], for a fault that does not keep this member from serving its own clients if it must lead.
+    pub fn avoid_leading(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
+        self.report(part.into(), reason.into(), Effect::Preference);
     }
 
     /// Like [`Health::down`], for a fault that needs the administrator but does not keep the member from serving
@@ -80,10 +86,16 @@ impl Health {
         self.has(Effect::Serving)
     }
 
-    /// Whether a fault was reported with [`Health::ineligible`].
+    /// Whether a fault was reported with [`Health::ineligible`] or [`Health::avoid_leading`].
     #[must_use]
     pub fn is_ineligible(&self) -> bool {
-        self.has(Effect::Leading)
+        self.has(Effect::Leading) || self.has(Effect::Preference)
+    }
+
+    /// Whether no fault keeps this member from serving clients while it leads.
+    #[must_use]
+    pub fn can_serve_as_leader(&self) -> bool {
+        !self.has(Effect::Leading) && !self.is_down()
     }
 
     /// The reason of a fault that keeps this member from serving clients.
