@@ -1,5 +1,6 @@
 //! A client for a member's admin port.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -9,7 +10,14 @@ use tokio::runtime::Runtime;
 use crate::clock::DEADLINE;
 
 /// Request timeout. A paused member accepts the connection and never responds.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+static TIMEOUT_MS: AtomicU64 = AtomicU64::new(500);
+/// The same for slow members: the timeout of `quorate-agent status`.
+const SLOW_TIMEOUT_MS: u64 = 2000;
+
+/// Makes this process's new clients wait for members that are slow on purpose.
+pub(crate) fn expect_slow_members() {
+    TIMEOUT_MS.store(SLOW_TIMEOUT_MS, Ordering::Relaxed);
+}
 
 /// An HTTP client for admin ports.
 #[derive(Debug)]
@@ -37,7 +45,7 @@ impl Admin {
             .build()
             .context("starting a runtime for HTTP")?;
         let client = reqwest::Client::builder()
-            .timeout(ANSWER_WITHIN)
+            .timeout(Duration::from_millis(TIMEOUT_MS.load(Ordering::Relaxed)))
             .no_proxy()
             // Do not reuse connections: a member may close an idle one just as the next request is sent.
             .pool_max_idle_per_host(0)

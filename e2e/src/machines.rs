@@ -420,6 +420,7 @@ impl Machines {
 
     /// Permanently puts an emulated WAN link between a machine and all others.
     pub fn add_wan_link(&self, number: usize, quality: LinkQuality) -> anyhow::Result<WanLink> {
+        crate::admin::expect_slow_members();
         ip(&format!("link set port{number} nomaster"))?;
         ip(&format!("link add far{number} type veth peer name near{number}"))?;
         ip(&format!("link set near{number} master lan"))?;

@@ -53,6 +53,7 @@ impl Throttle {
     /// Starts with this process, if any.
     #[must_use]
     pub fn start(pid: Option<u32>) -> Self {
+        crate::admin::expect_slow_members();
         let target = Arc::new(Mutex::new(pid));
         let watched = Arc::downgrade(&target);
         std::thread::spawn(move || {
