@@ -6,6 +6,7 @@
 mod body;
 mod boot;
 mod config;
+mod connector;
 mod devices;
 mod hub;
 pub mod leader;
@@ -62,7 +63,7 @@ impl std::fmt::Debug for AdminClient {
 /// The timeouts of an [`AdminClient`].
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// Total time for a status request.
+    /// Total time for a status request, apart from its round trips.
     pub status: Duration,
     /// Total time for a membership or recovery request.
     pub membership: Duration,
@@ -443,8 +444,13 @@ impl AdminClient {
         limit: Duration,
         response: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let result = tokio::time::timeout(limit, response).await;
-        result.unwrap_or_else(|_| Err(self.unreachable(body::timed_out(limit))))
+        let mut response = std::pin::pin!(response);
+        if let Ok(result) = tokio::time::timeout(limit, &mut response).await {
+            return result;
+        }
+        let slack = self.transport.round_trip() * ROUND_TRIPS;
+        let result = tokio::time::timeout(slack, response).await;
+        result.unwrap_or_else(|_| Err(self.unreachable(body::timed_out(limit + slack))))
     }
 
     async fn json<T: DeserializeOwned>(
@@ -524,6 +530,9 @@ const ENCODED: &AsciiSet = &CONTROLS
 
 /// Timeout for opening a connection. A member that takes longer is down or partitioned.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A timeout grows by this many round trips: those of TCP, TLS and the request, and one for a large response.
+const ROUND_TRIPS: u32 = 4;
 
 const DEFAULT_TIMEOUTS: Timeouts = Timeouts {
     // A healthy member returns its status immediately, so a slow response means that the member is stalled.

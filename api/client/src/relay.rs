@@ -89,6 +89,10 @@ impl ThroughMember {
 }
 
 impl Transport for ThroughMember {
+    fn round_trip(&self) -> Duration {
+        self.entry.transport.round_trip()
+    }
+
     fn send(
         &self,
         mut request: Request<RequestBody>,

@@ -7,7 +7,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::rt::Executor as _;
 use hyper::{Request, Response, Uri, header};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ring::signature::{ED25519, UnparsedPublicKey};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tower::ServiceExt as _;
 
+use crate::connector::Connector;
 use crate::token_key::TokenKey;
 use crate::transport::{RequestBody, TransportError};
 
@@ -42,13 +42,13 @@ pub(crate) struct Connection {
 
 #[derive(Debug)]
 pub(crate) struct Connections {
-    connector: HttpConnector,
+    pub(crate) connector: Connector,
     kept: Mutex<Vec<Connection>>,
     kept_for: Duration,
 }
 
 impl Connections {
-    pub(crate) fn new(connector: HttpConnector, kept_for: Duration) -> Self {
+    pub(crate) fn new(connector: Connector, kept_for: Duration) -> Self {
         Self {
             connector,
             kept: Mutex::default(),

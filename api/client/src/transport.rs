@@ -9,10 +9,10 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use operator_api::AUTHORIZATION_SCHEME;
 
+use crate::connector::Connector;
 use crate::tls::{Connections, Handshake};
 use crate::token_key::TokenKey;
 
@@ -30,12 +30,17 @@ pub trait Transport: Send + Sync {
         &self,
         request: Request<RequestBody>,
     ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>>;
+
+    /// The longest recent round trip to any member; zero if it is unknown. Timeouts grow with it.
+    fn round_trip(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// HTTP/1.1 over direct TCP connections; proxy settings are ignored. A request with a token uses TLS, unless the member
 /// has none and `QUORATE_REQUIRE_TLS` is unset.
 #[derive(Debug)]
-pub struct Tcp(Client<HttpConnector, RequestBody>, Connections);
+pub struct Tcp(Client<Connector, RequestBody>, Connections);
 
 impl Tcp {
     /// A transport that keeps connections open between requests.
@@ -44,9 +49,10 @@ impl Tcp {
         builder
             .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .pool_timer(TokioTimer::new());
+        let connector = Connector::new(connect_timeout);
         Self(
-            builder.build(connector(connect_timeout)),
-            Connections::new(connector(connect_timeout), POOL_IDLE_TIMEOUT),
+            builder.build(connector.clone()),
+            Connections::new(connector, POOL_IDLE_TIMEOUT),
         )
     }
 
@@ -55,14 +61,19 @@ impl Tcp {
     pub fn unpooled(connect_timeout: Duration) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_max_idle_per_host(0);
+        let connector = Connector::new(connect_timeout);
         Self(
-            builder.build(connector(connect_timeout)),
-            Connections::new(connector(connect_timeout), Duration::ZERO),
+            builder.build(connector.clone()),
+            Connections::new(connector, Duration::ZERO),
         )
     }
 }
 
 impl Transport for Tcp {
+    fn round_trip(&self) -> Duration {
+        self.1.connector.round_trip()
+    }
+
     fn send(
         &self,
         request: Request<RequestBody>,
@@ -104,13 +115,6 @@ const REQUIRE_TLS: &str = "QUORATE_REQUIRE_TLS";
 )]
 fn requires_tls() -> bool {
     std::env::var(REQUIRE_TLS).is_ok_and(|value| !matches!(value.as_str(), "" | "0" | "false"))
-}
-
-fn connector(connect_timeout: Duration) -> HttpConnector {
-    let mut connector = HttpConnector::new();
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(connect_timeout));
-    connector
 }
 
 /// Shorter than the server's idle timeout, so that no request is sent on a connection that the server is closing.

@@ -64,16 +64,19 @@ fn boot_server_on_slow_links_serves_at_its_virtual_ip_before_and_after_a_failove
 }
 
 #[test]
-fn late_responses_of_a_client_port_are_not_blamed_on_a_firewall() -> anyhow::Result<()> {
+fn late_responses_of_client_and_admin_ports_are_not_blamed_on_a_firewall() -> anyhow::Result<()> {
     Setup::tftp().virtual_ip().on_machines(|machines| {
         machines.write("file", "content")?;
         let _links = slow_links(machines, Duration::from_secs(1))?;
         (0..10).try_for_each(|_| machines.await_value("file", "content"))?;
         let (_, said) = machines.cli_outcome("status")?;
         ensure!(
-            said.contains("a round trip") && !said.contains("client port"),
+            said.contains("a round trip") && !said.contains("firewall"),
             "{said}"
         );
+        let follower = machines.await_leader()? % 3 + 1;
+        let (_, said) = machines.at(follower).cli_outcome("members ls")?;
+        ensure!(said.contains("voter") && !said.contains("stale"), "{said}");
         Ok(())
     })
 }
