@@ -185,7 +185,14 @@ impl Verdict {
             }
             Self::judge(&own, &others, 0)
         });
+        let reaches_quorum = verdict
+            .findings
+            .iter()
+            .any(|finding| finding.advice == judge::AWAIT_ELECTION);
         match quorum(statuses.iter().copied()) {
+            // A voter whose admin port is silent is alive if another member reaches it.
+            Quorum::Missing(outage)
+                if reaches_quorum && outage.emptied.is_empty() && !outage.has_majority() => {}
             // All statuses together also show whether the missing members have lost their data.
             Quorum::Missing(outage) if verdict.leader.is_none() => {
                 verdict

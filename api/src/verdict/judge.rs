@@ -6,6 +6,8 @@ use super::{Finding, GroupHealth, MemberReport, SeenMember, Verdict};
 
 /// The reason of the finding that a group has no leader.
 pub(super) const NO_LEADER: &str = "NoLeader";
+/// The advice of a member that reaches a quorum, but knows no leader.
+pub(super) const AWAIT_ELECTION: &str = "if that lasts, check their disks and the network between them";
 
 /// Failures are simulated among at most this many voters; a group has at most 7, and one more during a replacement.
 const SIMULATED_VOTERS_MAX: usize = 12;
@@ -75,11 +77,7 @@ impl View<'_> {
             Finding::new("NotJoined", format!("{name} has not joined a group yet"), "")
         } else if all - missing.len() >= self.quorum() {
             let problem = format!("{reached}, which is a quorum, but no leader is elected");
-            Finding::new(
-                NO_LEADER,
-                problem,
-                "if that lasts, check their disks and the network between them",
-            )
+            Finding::new(NO_LEADER, problem, AWAIT_ELECTION)
         } else {
             let advice = format!(
                 "bring back {}, or see the guide to disaster recovery",

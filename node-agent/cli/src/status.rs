@@ -618,6 +618,19 @@ mod tests {
               tftp-0 needs help: UDP port 69 cannot be opened
         "#]]
         .assert_eq(&shown(&members));
+        // Only the others' admin ports are silent.
+        let mut own = operator_api::verdict::MemberReport::from(&members[0]);
+        own.leader_id = None;
+        own.members
+            .iter_mut()
+            .for_each(|member| member.unreachable = None);
+        members[0].detail.as_mut().unwrap().verdict =
+            Some(operator_api::verdict::Verdict::judge(&own, &[], 0));
+        let said = shown(&members);
+        assert!(
+            said.contains("which is a quorum") && !said.contains("recover"),
+            "{said}"
+        );
     }
 
     #[test]
