@@ -205,10 +205,18 @@ impl Clock {
             .majority(now, |wall| wall.high.saturating_neg())
             .map(i64::saturating_neg);
         match self.majority(now, |wall| wall.low).zip(not_passed) {
-            Some((reached, not_passed)) => logged.max(reached).min(not_passed),
+            Some((reached, not_passed)) => self.nearest_voter(now, logged.max(reached).min(not_passed)),
             None if self.is_set => logged,
             None => now.wall_base(),
         }
+    }
+
+    /// The voter's wall clock that is nearest to `base`. If the voters that respond disagree, no majority tells which of them
+    /// is right, but a time between them is wrong.
+    fn nearest_voter(&self, now: Now, base: i64) -> i64 {
+        let voting = self.all_walls(now).filter(|(id, _)| self.voters.contains(id));
+        let nearest = voting.map(|(_, wall)| base.clamp(wall.low, wall.high));
+        nearest.min_by_key(|wall| wall.abs_diff(base)).unwrap_or(base)
     }
 
     fn wall_offset_ms(&mut self, now: Now) -> i64 {

@@ -191,6 +191,18 @@ fn outage_counts_only_as_far_as_both_remaining_clocks_confirm_it() {
 }
 
 #[test]
+fn bare_quorum_with_one_clock_far_behind_dates_by_the_other_and_names_only_the_first() {
+    let mut model = Model::new(3);
+    model.write();
+    model.time += HOUR;
+    model.machines[0].ahead = -24 * HOUR;
+    (0..2).for_each(|id| model.reboot(id));
+    model.ask(0, 1);
+    assert!(model.write()[1].abs() <= ERROR);
+    assert!(matches!(model.at(0, Clock::wrong_clocks)[..], [(0, _)]));
+}
+
+#[test]
 fn log_that_an_older_version_left_ahead_gets_the_right_wall_time_with_its_first_facts() {
     let mut model = Model::new(1);
     model.log.0 = ((START + 2 * HOUR) / MS).cast_unsigned();
