@@ -25,6 +25,8 @@ const SLACK_STEPS: u32 = 4;
 const SLACK_MAX: Duration = Duration::from_secs(20);
 /// Contact counts as lost after this many of the profile's promises, plus the slack. An election takes less.
 const CONTACT_PROMISES: u32 = 5;
+/// A promise grows to more than this many of the profile's only after three late responses, so no single outage is named.
+const BURSTS_PROMISES: u32 = 4;
 
 /// One member's measurements.
 #[derive(Debug)]
@@ -222,9 +224,12 @@ impl Delays {
     pub(crate) fn slow_parts(&self, me: NodeId) -> Vec<(NodeId, Slowness)> {
         let mut parts = vec![(me, Slowness::Disk(self.flush()))];
         for (id, link) in self.state.lock().responding() {
+            // A starved CPU responds quickly between its pauses, so only the promise shows it. That spans three round trips.
+            let bursts = Some(link.promise).filter(|grown| *grown > self.timers.promise() * BURSTS_PROMISES);
+            let round_trip = link.round_trip.get().max(bursts.unwrap_or_default() / 3);
             parts.extend([
                 (id, Slowness::Disk(link.last.flush)),
-                (id, Slowness::Link(link.round_trip.get())),
+                (id, Slowness::Link(round_trip)),
             ]);
         }
         parts.retain(|(_, Slowness::Disk(time) | Slowness::Link(time))| *time > self.timers.promise() / 2);
@@ -301,6 +306,15 @@ mod tests {
             model.0.slow_parts(1),
             [(2, Slowness::Link(Duration::from_millis(120)))]
         );
+    }
+
+    #[test]
+    fn follower_that_responds_in_bursts_is_named_until_it_is_steady_again() {
+        let mut model = Model::new();
+        model.lapses(&[900, 1, 1, 1].repeat(5));
+        assert!(matches!(model.0.slow_parts(1)[..], [(2, Slowness::Link(_))]));
+        model.lapses(&[1; 200]);
+        assert_eq!(model.0.slow_parts(1), []);
     }
 
     #[test]
