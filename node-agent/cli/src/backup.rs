@@ -1,6 +1,6 @@
 //! `quorate-agent backup`: takes, lists and removes backups.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -103,10 +103,21 @@ async fn execute(args: &Args) -> anyhow::Result<()> {
         return in_archive(args, &Archive::open(&config)?).await;
     }
     let file = args.file.as_ref().context("name a file, or an --archive")?;
+    // Scripts may name any file.
+    anyhow::ensure!(
+        !(std::io::stdin().is_terminal() && ["ls", "list"].iter().any(|verb| file.as_os_str() == *verb)),
+        "this would write a backup to the file {0}: list backups with --archive PLACE --list, or name ./{0}",
+        file.display()
+    );
     let service = args.service().await?;
     backup::check_file_target(service, file)?;
     let (header, size) = backup::save_to_file(&args.target.leader(service)?, file).await?;
     writeln!(output::stdout(), "{}, {size} bytes", backup::describe(&header))?;
+    writeln!(
+        output::stderr(),
+        "quorate-agent: wrote {}",
+        std::path::absolute(file)?.display()
+    )?;
     Ok(())
 }
 
