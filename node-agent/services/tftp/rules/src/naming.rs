@@ -1,6 +1,7 @@
 //! Resolves requested names to the group's files, using the map file and the name rules.
 
 mod access;
+mod guards;
 mod parents;
 
 use std::cell::{Cell, RefCell};
@@ -34,6 +35,8 @@ pub struct Naming {
     pub users: Option<Reloadable<Users>>,
     /// Prefixes of the files that no client may read.
     write_only: Vec<String>,
+    /// Further rules that must allow a download, each with the prefix of its files.
+    guards: Vec<(String, Self)>,
     /// Renders the templates that the rules select.
     pub templates: Templates,
     /// The memory budget of rendered templates and listings.
@@ -52,6 +55,7 @@ impl Naming {
             ignores_case,
             users: None,
             write_only: Vec::new(),
+            guards: Vec::new(),
             templates: Templates::default(),
             memory: ResponseMemory::default(),
             web: None,
@@ -104,6 +108,28 @@ impl Naming {
 
     /// Like [`Naming::resolve_as`], as if the templates that have `declined` the request did not exist.
     pub fn resolve_without(
+        &self,
+        state: &TftpState,
+        asked: NameRequest<'_>,
+        login: &Login,
+        declined: &[FilePath],
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Resolution {
+        let named = self.resolve_own(state, asked, login, declined, note);
+        match &named {
+            Resolution::File(path, _) | Resolution::Missing(Some(path))
+                if !self
+                    .guards_of(path)
+                    .all(|guard| guard.allows(state, (asked, login), path, note)) =>
+            {
+                Resolution::Refused
+            }
+            _ => named,
+        }
+    }
+
+    /// Resolves a request by this resolver's own rules.
+    fn resolve_own(
         &self,
         state: &TftpState,
         asked: NameRequest<'_>,

@@ -29,13 +29,16 @@ impl Naming {
         self.write_only.iter().any(|prefix| {
             name.starts_with(prefix)
                 || self.ignores_case && name.to_lowercase().starts_with(&prefix.to_lowercase())
-        })
+        }) || self.guards_of(path).any(|guard| guard.is_write_only(path))
     }
 
     /// Whether any rule can keep a client from a file. If not, all files are [public](Self::is_public).
     #[must_use]
     pub fn has_access_rules(&self) -> bool {
-        self.map_file.is_some() || self.names.restrict() || !self.write_only.is_empty()
+        self.map_file.is_some()
+            || self.names.restrict()
+            || !self.write_only.is_empty()
+            || !self.guards.is_empty()
     }
 
     /// Whether `path` is unrestricted for `client`: a request for it yields either exactly that file, unmodified, or a
@@ -69,7 +72,9 @@ impl Naming {
             // An edge cache with its own access rules enforces them itself. It also needs the tables that clients
             // may not read, to render its templates.
             withholds: Box::new(move |path, cache_has_rules| {
-                naming.is_write_only(path) || !cache_has_rules && naming.names.refuse_to_all(path)
+                let mut sets = naming.guards_of(path).chain([&*naming]);
+                naming.is_write_only(path)
+                    || !cache_has_rules && sets.any(|set| set.names.refuse_to_all(path))
             }),
         });
     }
