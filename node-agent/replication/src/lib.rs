@@ -37,7 +37,7 @@ mod transport;
 pub use compat::*;
 pub use contract::config::{
     CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeepsConfig,
-    KeyChange,
+    KeyChange, RestoreConfig,
 };
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
@@ -62,7 +62,7 @@ pub use member::quarantine::KEEPS_NODE_ID;
 pub use member::recent::RecentEntry;
 pub use membership::recovery::disk::RECOVERY_FAILED;
 pub use node::Node;
-pub use node::log_export::{ExportError, ExportedLog};
+pub use node::log_export::{Continuity, ExportError, ExportedLog};
 pub use node::replica::Replica;
 pub use node::reports::ReportError;
 pub use node::service::Service;
@@ -74,6 +74,7 @@ pub use storage::backup::{
 };
 pub use storage::data_dir::has_trace_of_group;
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};
+pub use storage::log_hash::{LogHash, LogPoint};
 pub use storage::replacement::SET_ASIDE_DIR;
 pub use storage::replay::{ArchivedChange, ArchivedEntry, Replay};
 pub use storage::space::no_space_for_first_start;

@@ -33,7 +33,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::contract::config::{ConfigVersion, ExportConfig, ExportTo, KeepsConfig};
+use crate::contract::config::{ConfigVersion, ExportConfig, ExportTo, RestoreConfig};
 use crate::contract::eligibility::Eligibility;
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
@@ -147,7 +147,7 @@ pub(crate) struct Hooks {
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
     /// The first log index that continuous backup still needs; 0 if it is off.
     pub(crate) first_unarchived: AtomicU64,
-    pub(crate) keeps_config: OnceLock<KeepsConfig>,
+    pub(crate) restore_config: OnceLock<RestoreConfig>,
     pub(crate) check_in: OnceLock<HearCheckIn>,
     pub(crate) export_config: OnceLock<ExportConfig>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.

@@ -87,6 +87,10 @@ pub enum ConfigError {
 /// the restore.
 pub type KeepsConfig = Arc<dyn Fn(&ConfigVersion) -> Result<bool, String> + Send + Sync>;
 
+/// Turns the configuration in a backup, which may be empty, into the versions that the restored group begins with. An error
+/// stops the restore until its next attempt. It runs on a blocking thread.
+pub type RestoreConfig = Arc<dyn Fn(&ConfigHistory) -> Result<Vec<ConfigVersion>, String> + Send + Sync>;
+
 impl ConfigHistory {
     pub(crate) fn new(versions: Vec<ConfigVersion>, keys: &[u8]) -> Self {
         Self {

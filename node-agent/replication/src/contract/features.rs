@@ -65,6 +65,10 @@ features! {
     DeclaredRecords = 12, "devices and profiles that a Kubernetes resource owns", "their resources wait";
     GroupFacts = 13, "the group's format in its log; wall time apart from the clock of TTLs",
         "features wait after a restart until all members have responded; a leader's wrong clock can end TTLs early";
+    LogHash = 14, "a running hash of the log, in backups and archived segments",
+        "continuous backup notices reverted disks only while the group's log is shorter than the archived one";
+    FormerRules = 14, "a boot server's former rules, which protect restored files",
+        "`files restore` is refused if the rules have changed since";
 }
 
 #[cfg(test)]

@@ -81,7 +81,7 @@ pub(crate) async fn backup(
             unix_ms: stamp.wall_ms,
             secret,
         };
-        TakenBackup::with_config(header, stamp.wall_offset_ms(), config, state)
+        TakenBackup::with_config(header, stamp.wall_offset_ms(), view.log_hash, config, state)
     };
     let taken = blocking(take)
         .await

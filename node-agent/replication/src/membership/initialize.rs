@@ -38,7 +38,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
                 read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
             let (header, state) = (
                 &backup.header,
-                (kept_config(member, backup.state.config.clone())?, state),
+                (restored_config(member, backup.state.config.clone()).await?, state),
             );
             info!(
                 file = %from.file.display(),
@@ -65,13 +65,15 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
     Ok(stored.identity)
 }
 
-/// The part of a backup's configuration that the restored group gets: all or nothing.
-fn kept_config(member: &Member, config: ConfigHistory) -> Result<ConfigHistory, MembershipError> {
-    let (Some(newest), Some(keeps)) = (config.newest(), member.hooks.keeps_config.get()) else {
+/// The configuration that a group begins with, given that in its backup.
+async fn restored_config(member: &Member, config: ConfigHistory) -> Result<ConfigHistory, MembershipError> {
+    let Some(restore) = member.hooks.restore_config.get().cloned() else {
         return Ok(config);
     };
-    let is_kept = keeps(newest).map_err(MembershipError::Invalid)?;
-    Ok(if is_kept { config } else { ConfigHistory::default() })
+    let restored = blocking(move || Ok(ConfigHistory::new(restore(&config)?, config.keys()))).await;
+    restored
+        .unwrap_or_else(|error| Err(error.to_string()))
+        .map_err(MembershipError::Invalid)
 }
 
 /// Fetches the backup to restore. Returns `None` if the group starts empty or exists already.

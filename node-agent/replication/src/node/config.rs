@@ -12,7 +12,7 @@ use tracing::debug;
 use super::Node;
 use crate::contract::config::{
     CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeepsConfig,
-    KeyChange,
+    KeyChange, RestoreConfig,
 };
 use crate::contract::errors::ProposeError;
 use crate::contract::features::Feature;
@@ -121,10 +121,22 @@ impl Node {
         self.member.hooks.export_config.get_or_init(|| export);
     }
 
-    /// Sets who decides whether a restored group keeps the configuration in its backup. By default it does. Call it
-    /// before the group is bootstrapped. Only the first call has an effect.
+    /// Sets who decides the configuration of a restored group. By default it is that in the backup. Call it before the
+    /// group is bootstrapped. Only the first call has an effect.
+    pub fn restore_config_with(&self, restore: RestoreConfig) {
+        self.member.hooks.restore_config.get_or_init(|| restore);
+    }
+
+    /// Like [`Node::restore_config_with`], for a choice between all of the backup's configuration and none.
     pub fn restore_config_if(&self, keeps: KeepsConfig) {
-        self.member.hooks.keeps_config.get_or_init(|| keeps);
+        self.restore_config_with(std::sync::Arc::new(move |history| {
+            let is_kept = history.newest().map_or(Ok(true), |newest| keeps(newest))?;
+            Ok(if is_kept {
+                history.versions().to_vec()
+            } else {
+                Vec::new()
+            })
+        }));
     }
 
     /// On an edge cache: copies each version of the followed group's configuration into the cache's own log, where it

@@ -10,8 +10,10 @@ use crate::contract::config::{ConfigVersion, ExportTo, KeyChange};
 use crate::contract::errors::MembershipError;
 use crate::member::Member;
 use crate::member::take_backup::{BackupUse, UNDECRYPTABLE, backup, exported};
+use crate::raft::running::Running;
 use crate::storage::backup::TakenBackup;
 use crate::storage::codec;
+use crate::storage::log_hash::{LogHash, LogPoint};
 use crate::storage::replay::{ArchivedChange, ArchivedEntry};
 
 /// A range of the committed log.
@@ -24,6 +26,21 @@ pub struct ExportedLog {
     pub entries: Vec<ArchivedEntry>,
     /// The secret that the commands need; see [`BackupHook::secret`](crate::BackupHook::secret).
     pub secret: Option<String>,
+    /// Each index at which the log's hash changes, with the new hash.
+    pub hashes: Vec<(u64, LogHash)>,
+}
+
+/// Whether a member's log continues from a [`LogPoint`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Continuity {
+    /// The point's hash and the later entries give the member's own hash.
+    Continues,
+    /// The point belongs to another history.
+    Diverges,
+    /// The member has compacted the entries after the point, so it cannot tell.
+    Compacted,
+    /// The member has yet to apply the point's entry.
+    Pending,
 }
 
 /// Why entries cannot be exported.
@@ -39,39 +56,76 @@ pub enum ExportError {
 }
 
 impl Node {
-    /// Reads the applied entries after the index `after`, until they exceed `bytes_max`. Blocks on the disk.
+    /// Like [`Node::export_log_after`], without [`ExportedLog::hashes`].
+    ///
+    /// # Errors
+    /// As that function.
+    pub fn export_log(&self, after: u64, bytes_max: usize) -> Result<ExportedLog, ExportError> {
+        let point = LogPoint {
+            index: after,
+            ..LogPoint::default()
+        };
+        self.export_log_after(point, bytes_max).map(|log| ExportedLog {
+            hashes: Vec::new(),
+            ..log
+        })
+    }
+
+    /// Reads the applied entries after `point`, until they exceed `bytes_max`. Blocks on the disk.
     ///
     /// # Errors
     /// When an entry is gone, damaged, or cannot be decrypted.
-    pub fn export_log(&self, after: u64, bytes_max: usize) -> Result<ExportedLog, ExportError> {
+    pub fn export_log_after(&self, point: LogPoint, bytes_max: usize) -> Result<ExportedLog, ExportError> {
         let (member, applied) = (&self.member, *self.member.applied.index().borrow());
         let mut log = ExportedLog {
-            last: after,
+            last: point.index,
             entries: Vec::new(),
             secret: member.backup_hook().and_then(|hook| hook.secret()),
+            hashes: Vec::new(),
         };
-        let Some(running) = member.running().filter(|_| applied > after) else {
+        let Some(running) = member.running().filter(|_| applied > point.index) else {
             return Ok(log);
         };
-        let entries = running
-            .wal
-            .entries(after + 1..applied + 1, bytes_max)
-            .map_err(|error| {
-                // The scrub replaces damaged entries by a snapshot.
-                running.damage.notify_one();
-                unreadable(error)
-            })?;
-        if entries
-            .first()
-            .is_none_or(|first| first.position.index != after + 1)
-        {
-            return Err(ExportError::Compacted(after + 1));
-        }
-        for entry in &entries {
+        let mut before = point;
+        for entry in &read(running, point.index, applied, bytes_max)? {
             log.entries.extend(export(member, entry)?);
-            log.last = entry.position.index;
+            let after = step(before, entry)?;
+            log.hashes
+                .extend((after.hash != before.hash).then_some((after.index, after.hash)));
+            (log.last, before) = (after.index, after);
         }
         Ok(log)
+    }
+
+    /// Whether this leader's log continues from `point`. Blocks while it reads all later entries.
+    ///
+    /// # Errors
+    /// When an entry is damaged.
+    pub fn continues(&self, mut point: LogPoint) -> Result<Continuity, ExportError> {
+        let Some(running) = self.member.running() else {
+            return Ok(Continuity::Pending);
+        };
+        let own = self.member.applied.log_point();
+        if point.index > own.index {
+            // A leader's log has every committed entry.
+            let has_index = running.wal.last().is_some_and(|last| last.index >= point.index);
+            return Ok(if has_index {
+                Continuity::Pending
+            } else {
+                Continuity::Diverges
+            });
+        }
+        while point.index < own.index {
+            match read(running, point.index, own.index, HASHED_AT_ONCE_BYTES) {
+                Err(ExportError::Compacted(_)) => return Ok(Continuity::Compacted),
+                entries => point = entries?.iter().try_fold(point, step)?,
+            }
+        }
+        Ok(if point == own {
+            Continuity::Continues
+        } else {
+            Continuity::Diverges
+        })
     }
 
     /// Makes compaction keep the entries after this index: up to 256 MiB, and at most a quarter of the free disk space.
@@ -111,6 +165,35 @@ impl Node {
             BackupUse::Replay,
         ))
     }
+}
+
+/// How much of the log [`Node::continues`] holds in memory.
+const HASHED_AT_ONCE_BYTES: usize = 4 << 20;
+
+/// At least one of the entries after the index `after`, up to `last`.
+fn read(running: &Running, after: u64, last: u64, bytes_max: usize) -> Result<Vec<wal::Entry>, ExportError> {
+    let entries = running
+        .wal
+        .entries(after + 1..last + 1, bytes_max)
+        .map_err(|error| {
+            // The scrub replaces damaged entries by a snapshot.
+            running.damage.notify_one();
+            unreadable(error)
+        })?;
+    match entries.first() {
+        Some(first) if first.position.index == after + 1 => Ok(entries),
+        _ => Err(ExportError::Compacted(after + 1)),
+    }
+}
+
+/// The point after the next `entry`.
+fn step(point: LogPoint, entry: &wal::Entry) -> Result<LogPoint, ExportError> {
+    let index = entry.position.index;
+    let hash = match codec::decode(&entry.payload).map_err(unreadable)? {
+        EntryPayload::Normal(proposal) => point.hash.after(index, &proposal),
+        _ => point.hash,
+    };
+    Ok(LogPoint { index, hash })
 }
 
 fn export(member: &Member, entry: &wal::Entry) -> Result<Option<ArchivedEntry>, ExportError> {

@@ -23,6 +23,7 @@ use crate::raft::clock::Clock;
 use crate::storage::codec;
 use crate::storage::envelope::StateBytes;
 use crate::storage::facts::Facts;
+use crate::storage::log_hash::{LogHash, LogPoint};
 use crate::storage::snapshot::{
     InstallState, Snapshot, SnapshotData, SnapshotFile, StateView, describe_damage,
 };
@@ -60,6 +61,8 @@ pub(crate) trait Machine: Send + Sync {
     fn clock(&self) -> MutexGuard<'_, Clock>;
     /// The last applied log id, and the membership as of then.
     fn position(&self) -> (Option<LogId>, StoredMembership);
+    /// The last applied index, and the hash of the log up to it.
+    fn log_point(&self) -> LogPoint;
     /// Applies the next entry, unless that would block or take long.
     fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred>;
     /// Applies the next entry. Waits for current readers, and blocks new ones.
@@ -111,6 +114,7 @@ struct VersionedState<S> {
     membership: StoredMembership,
     clock_ms: u64,
     facts: Facts,
+    log_hash: LogHash,
     /// Changed only under the state's write lock, so that a snapshot has the configuration as of its log index.
     config: watch::Sender<ConfigHistory>,
 }
@@ -137,6 +141,7 @@ impl<S: State> Applied<S> {
             membership: StoredMembership::default(),
             clock_ms: 0,
             facts: Facts::default(),
+            log_hash: LogHash::default(),
         };
         Arc::new(Self {
             held: RwLock::new(held),
@@ -197,6 +202,14 @@ impl<S: State> Machine for Applied<S> {
         (held.last, held.membership.clone())
     }
 
+    fn log_point(&self) -> LogPoint {
+        let held = self.held.read();
+        LogPoint {
+            index: held.last.map_or(0, |id| id.index),
+            hash: held.log_hash,
+        }
+    }
+
     fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred> {
         let mut held = self.held.try_write_for(SHORT_READ_MAX).ok_or(Deferred::Read)?;
         match held.decode(id, payload) {
@@ -238,6 +251,7 @@ impl<S: State> Machine for Applied<S> {
             },
             clock_ms: held.clock_ms,
             facts: held.facts,
+            log_hash: held.log_hash,
             config: held.config.borrow().clone(),
             state: held.state.freeze(),
         }
@@ -262,6 +276,7 @@ impl<S: State> Machine for Applied<S> {
             membership: snapshot.meta.last_membership.clone(),
             clock_ms: snapshot.clock_ms,
             facts: snapshot.facts,
+            log_hash: snapshot.log_hash,
             config: self.config.clone(),
         };
         held.set_wall_offset(snapshot.facts.wall_offset_ms);
@@ -357,8 +372,12 @@ impl<S: State> VersionedState<S> {
     /// Applies an entry. `change` is the result of [`VersionedState::decode`] for its payload.
     fn apply(&mut self, id: LogId, payload: &EntryPayload, change: Change<S::Command>) -> Reply {
         self.last = Some(id);
-        if let EntryPayload::Membership(membership) = payload {
-            self.membership = StoredMembership::new(Some(id), membership.clone());
+        match payload {
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(id), membership.clone());
+            }
+            EntryPayload::Normal(proposal) => self.log_hash = self.log_hash.after(id.index, proposal),
+            EntryPayload::Blank => {}
         }
         match change {
             Change::Raft => Reply(None),

@@ -8,6 +8,7 @@
 //!
 //! Numbers are little-endian. In format 2, the state starts with the group's configuration; see `envelope.rs`.
 //! Formats 3 and 4 are 1 and 2 with `wallOffsetMs` in the header. Only a group whose wall clocks were set writes them.
+//! Formats 5 and 6 are 1 and 2 with `logHash`, and may have `wallOffsetMs`. A group writes them from log format 14 on.
 //!
 //! A group that is restored from a backup never reuses a number of the old group, even one issued after the backup was
 //! taken. Its log indexes, and thus its node ids and versions, start at the time of the restore in microseconds since
@@ -29,6 +30,7 @@ use crate::contract::config::ConfigHistory;
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
 use crate::storage::envelope::{ChecksumVerifier, Content, STATE_BYTES_MAX, StateBytes};
+use crate::storage::log_hash::{LogHash, LogPoint};
 
 /// The header of a backup: what it holds and where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,11 +61,15 @@ struct StoredHeader<H> {
     header: H,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     wall_offset_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    log_hash: Option<LogHash>,
 }
 
 /// What a wall offset adds to the format in the file.
 const FORMAT_STEP_OFFSET: u32 = 2;
-const FORMAT_MAX: u32 = BackupHeader::FORMAT_WITH_CONFIG + FORMAT_STEP_OFFSET;
+/// What a log hash adds instead.
+const FORMAT_STEP_HASH: u32 = 4;
+const FORMAT_MAX: u32 = BackupHeader::FORMAT_WITH_CONFIG + FORMAT_STEP_HASH;
 
 /// Lets a service include data from outside the replicated state in backups and restores. An example is a shared secret
 /// without which a part of the state is unreadable.
@@ -152,12 +158,14 @@ impl TakenBackup {
     /// # Errors
     /// When serialising `state` fails.
     pub fn new(header: &BackupHeader, state: Frozen) -> io::Result<Self> {
-        Self::with_config(header.clone(), 0, ConfigHistory::default(), state)
+        let (config, hash) = (ConfigHistory::default(), LogHash::default());
+        Self::with_config(header.clone(), 0, hash, config, state)
     }
 
     pub(crate) fn with_config(
         mut header: BackupHeader,
         wall_offset_ms: i64,
+        log_hash: LogHash,
         config: ConfigHistory,
         state: Frozen,
     ) -> io::Result<Self> {
@@ -165,11 +173,17 @@ impl TakenBackup {
             header.format = BackupHeader::FORMAT_WITH_CONFIG;
         }
         let wall_offset_ms = (wall_offset_ms != 0).then_some(wall_offset_ms);
-        header.format += wall_offset_ms.map_or(0, |_| FORMAT_STEP_OFFSET);
+        let log_hash = log_hash.has_begun().then_some(log_hash);
+        header.format += match (log_hash, wall_offset_ms) {
+            (Some(_), _) => FORMAT_STEP_HASH,
+            (None, Some(_)) => FORMAT_STEP_OFFSET,
+            (None, None) => 0,
+        };
         let mut taken = Self {
             header: serde_json::to_vec(&StoredHeader {
                 header,
                 wall_offset_ms,
+                log_hash,
             })?,
             config,
             state,
@@ -230,6 +244,17 @@ impl BackupCheck {
         self.header().map(|(stored, _)| stored.header)
     }
 
+    /// The end of the log that the backup holds.
+    ///
+    /// # Errors
+    /// As [`BackupCheck::unverified_header`].
+    pub fn unverified_point(&self) -> Result<LogPoint, BackupError> {
+        self.header().map(|(stored, _)| LogPoint {
+            index: stored.header.index,
+            hash: stored.log_hash.unwrap_or_default(),
+        })
+    }
+
     /// Verifies the checksum, and returns the header and the offset of the state.
     fn read(&self) -> Result<(StoredHeader<BackupHeader>, u64), BackupError> {
         if self.0.begins_with(&Backup::MARK) && !self.0.is_whole() {
@@ -260,16 +285,19 @@ impl BackupCheck {
         let StoredHeader {
             header,
             wall_offset_ms,
+            log_hash,
         } = serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
         let mut header: BackupHeader =
             serde_json::from_value(header).map_err(|error| damaged(&error.to_string()))?;
-        if format > BackupHeader::FORMAT_WITH_CONFIG {
-            header.format -= FORMAT_STEP_OFFSET;
-        }
+        header.format = match format % 2 {
+            1 => BackupHeader::FORMAT,
+            _ => BackupHeader::FORMAT_WITH_CONFIG,
+        };
         Ok((
             StoredHeader {
                 header,
                 wall_offset_ms,
+                log_hash,
             },
             state_at,
         ))
@@ -367,6 +395,7 @@ impl Backup {
     fn of(stored: StoredHeader<BackupHeader>, mut state: StateBytes) -> Result<Self, BackupError> {
         let header = stored.header;
         state.wall_offset_ms = stored.wall_offset_ms.unwrap_or_default();
+        state.log_hash = stored.log_hash.unwrap_or_default();
         if header.format == BackupHeader::FORMAT_WITH_CONFIG {
             let split = state.split_config();
             state = split.map_err(|error| BackupError::Damaged(error.to_string()))?;
@@ -482,11 +511,11 @@ mod tests {
     #[test]
     fn a_backup_of_a_newer_format_or_another_service_says_so() {
         let mut newer = header();
-        newer.format = 5;
+        newer.format = 7;
         let error = Backup::decode(&encode(&newer)).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the backup has format 5: this version reads formats up to 4; restore it with the Quorate version that \
+            "the backup has format 7: this version reads formats up to 6; restore it with the Quorate version that \
              wrote it"
         );
         let error = header().check_service("tftp").unwrap_err();
@@ -496,11 +525,23 @@ mod tests {
     #[test]
     fn backup_with_a_wall_offset_has_this_header() {
         let (state, mut bytes): (Frozen, _) = (Box::new(|_| Ok(())), Vec::new());
-        let taken = TakenBackup::with_config(header(), -2, ConfigHistory::default(), state);
+        let taken =
+            TakenBackup::with_config(header(), -2, LogHash::default(), ConfigHistory::default(), state);
         taken.unwrap().write(&mut bytes).unwrap();
         let text = r#"{"format":3,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5,"wallOffsetMs":-2}"#;
         assert_eq!(&bytes[16..], text.as_bytes());
         let backup = Backup::decode(&bytes.into()).unwrap();
         assert_eq!((backup.clock_ms(), backup.header), (7, header()));
+    }
+
+    #[test]
+    fn backup_with_a_log_hash_has_this_header() {
+        let (state, mut bytes): (Frozen, _) = (Box::new(|_| Ok(())), Vec::new());
+        let taken = TakenBackup::with_config(header(), 0, LogHash(8), ConfigHistory::default(), state);
+        taken.unwrap().write(&mut bytes).unwrap();
+        let text = r#"{"format":5,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5,"logHash":8}"#;
+        assert_eq!(&bytes[16..], text.as_bytes());
+        let backup = Backup::decode(&bytes.into()).unwrap();
+        assert_eq!((backup.state.log_hash, backup.header), (LogHash(8), header()));
     }
 }

@@ -100,7 +100,7 @@ pub(crate) fn decode_command(payload: &Bytes) -> Result<(Stamp, Bytes), PayloadU
     Ok((Stamp { clock_ms, wall_ms }, rest))
 }
 
-fn is_command(payload: &[u8]) -> bool {
+pub(crate) fn is_command(payload: &[u8]) -> bool {
     matches!(
         (payload.first(), payload.len()),
         (Some(&KIND_COMMAND), COMMAND_HEADER_BYTES..) | (Some(&KIND_DATED_COMMAND), DATED_HEADER_BYTES..)

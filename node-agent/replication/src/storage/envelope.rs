@@ -21,6 +21,7 @@ use bytes::Bytes;
 
 use crate::contract::config::{ConfigHistory, HISTORY_BYTES_MAX, KEYS_BYTES_MAX};
 use crate::contract::state::Frozen;
+use crate::storage::log_hash::LogHash;
 
 const PREFIX_BYTES: usize = 16;
 /// Offset of the checksum, which covers all bytes after it.
@@ -47,6 +48,8 @@ pub struct StateBytes {
     pub(crate) config: ConfigHistory,
     /// In a backup: the header's wall time minus the log's clock, to which the state's deadlines refer.
     pub(crate) wall_offset_ms: i64,
+    /// In a backup: the hash of the log up to the header's index.
+    pub(crate) log_hash: LogHash,
 }
 
 #[derive(Debug, Clone)]
@@ -62,6 +65,7 @@ impl StateBytes {
             location: StateLocation::File { file, from },
             config: ConfigHistory::default(),
             wall_offset_ms: 0,
+            log_hash: LogHash::default(),
         }
     }
 
@@ -113,6 +117,7 @@ impl<T: Into<Bytes>> From<T> for StateBytes {
             location: StateLocation::Memory(bytes.into()),
             config: ConfigHistory::default(),
             wall_offset_ms: 0,
+            log_hash: LogHash::default(),
         }
     }
 }

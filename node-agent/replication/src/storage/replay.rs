@@ -12,6 +12,7 @@ use crate::contract::recoverable::{Credentials, Recoverable, StateChange};
 use crate::contract::state::{Frozen, LogTime, RestoreError, State};
 use crate::storage::backup::{Backup, BackupHeader, TakenBackup};
 use crate::storage::facts::Stamp;
+use crate::storage::log_hash::LogHash;
 
 /// A committed log entry that matters to a restore. Archives store it with postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +94,7 @@ pub struct Replay {
     header: BackupHeader,
     /// The times of the last command.
     stamp: Stamp,
+    log_hash: LogHash,
     config: ConfigHistory,
     state: Box<dyn AnyState>,
     mode: Mode,
@@ -114,6 +116,7 @@ impl Replay {
         Ok(Self {
             header: backup.header.clone(),
             stamp: Stamp::new(backup.clock_ms(), backup.state.wall_offset_ms),
+            log_hash: backup.state.log_hash,
             config: backup.state.config.clone(),
             state: Box::new(S::read(&mut *backup.state.open())?),
             mode: Mode::Apply,
@@ -169,6 +172,17 @@ impl Replay {
             .map(drop)
     }
 
+    /// The hash of the log in the backup, or the one that [`Replay::set_log_hash`] has set.
+    #[must_use]
+    pub const fn log_hash(&self) -> LogHash {
+        self.log_hash
+    }
+
+    /// Sets the hash of the log up to the last applied entry. An archived entry lacks the bytes that were hashed.
+    pub const fn set_log_hash(&mut self, hash: LogHash) {
+        self.log_hash = hash;
+    }
+
     /// The wall time minus the log's clock at the last command, in milliseconds.
     #[must_use]
     pub const fn wall_offset_ms(&self) -> i64 {
@@ -214,6 +228,16 @@ impl Replay {
         (&*self.state as &dyn Any).downcast_ref()
     }
 
+    /// Like [`Replay::state()`], for a change that no command makes.
+    pub fn state_mut<S: State>(&mut self) -> Option<&mut S> {
+        (&mut *self.state as &mut dyn Any).downcast_mut()
+    }
+
+    /// Replaces the group's configuration.
+    pub fn set_config(&mut self, versions: Vec<ConfigVersion>) {
+        self.config = ConfigHistory::new(versions, &[]);
+    }
+
     /// See [`Recoverable::client_revision`].
     #[must_use]
     pub fn revision(&self) -> Option<u64> {
@@ -241,7 +265,8 @@ impl Replay {
             format: BackupHeader::FORMAT,
             ..self.header.clone()
         };
-        TakenBackup::with_config(header, self.wall_offset_ms(), self.config.clone(), self.freeze())
+        let (config, state) = (self.config.clone(), self.freeze());
+        TakenBackup::with_config(header, self.wall_offset_ms(), self.log_hash, config, state)
     }
 }
 

@@ -9,7 +9,7 @@
 //!
 //! With the mark `QRSNAP02`, the state starts with the group's configuration, and with `QRSNAP03` also with its data
 //! keys; see `envelope.rs`. With `QRSNAP04`, the header continues with the group's `Facts`, and with a byte that says
-//! whether the state starts with a configuration.
+//! whether the state starts with a configuration. With `QRSNAP05`, the log's running hash follows that byte.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -32,6 +32,7 @@ use crate::storage::envelope::{
     ChecksumVerifier, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, SyncingFile,
 };
 use crate::storage::facts::Facts;
+use crate::storage::log_hash::LogHash;
 use crate::storage::types::{
     LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -40,6 +41,7 @@ const MAGIC: &[u8; 8] = b"QRSNAP01";
 const MAGIC_WITH_CONFIG: &[u8; 8] = b"QRSNAP02";
 const MAGIC_WITH_KEYS: &[u8; 8] = b"QRSNAP03";
 const MAGIC_WITH_FACTS: &[u8; 8] = b"QRSNAP04";
+const MAGIC_WITH_HASH: &[u8; 8] = b"QRSNAP05";
 const PREFIX_BYTES: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +58,7 @@ pub(crate) struct StateView {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
     pub(crate) facts: Facts,
+    pub(crate) log_hash: LogHash,
     pub(crate) config: ConfigHistory,
     pub(crate) state: Frozen,
 }
@@ -72,6 +75,7 @@ pub(crate) struct SnapshotData {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
     pub(crate) facts: Facts,
+    pub(crate) log_hash: LogHash,
     pub(crate) state: StateBytes,
     file: Arc<File>,
     /// The temporary file, until it is renamed to `snapshot`.
@@ -108,6 +112,7 @@ impl StateView {
             meta,
             clock_ms,
             facts: Facts::default(),
+            log_hash: LogHash::default(),
             config,
             state,
         })
@@ -120,9 +125,13 @@ impl StateView {
             membership: codec::encode_membership(self.meta.last_membership.membership()),
             clock_ms: self.clock_ms,
         };
-        let bytes = match self.facts == Facts::default() {
-            true => postcard::to_allocvec(&header),
-            false => postcard::to_allocvec(&(header, self.facts, self.config != ConfigHistory::default())),
+        let has_config = self.config != ConfigHistory::default();
+        let bytes = if self.log_hash.has_begun() {
+            postcard::to_allocvec(&(header, self.facts, has_config, self.log_hash))
+        } else if self.facts != Facts::default() {
+            postcard::to_allocvec(&(header, self.facts, has_config))
+        } else {
+            postcard::to_allocvec(&header)
         };
         bytes.expect("numbers and bytes in memory always serialise")
     }
@@ -132,7 +141,8 @@ impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
     pub(crate) fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
         let has_config = check.begins_with(MAGIC_WITH_CONFIG) || check.begins_with(MAGIC_WITH_KEYS);
-        let has_facts = check.begins_with(MAGIC_WITH_FACTS);
+        let has_hash = check.begins_with(MAGIC_WITH_HASH);
+        let has_facts = has_hash || check.begins_with(MAGIC_WITH_FACTS);
         if !has_facts && !has_config && !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
@@ -140,11 +150,15 @@ impl SnapshotData {
             return Err(bad("its checksum does not match"));
         }
         let (header, state_at) = check.header().ok_or_else(|| bad("its header is truncated"))?;
-        let header: Result<(HeaderV1, Facts, bool), _> = match has_facts {
-            true => postcard::from_bytes(header),
-            false => postcard::from_bytes(header).map(|header| (header, Facts::default(), has_config)),
+        let none = LogHash::default();
+        let header: Result<((HeaderV1, Facts, bool), LogHash), _> = if has_hash {
+            postcard::from_bytes(header)
+        } else if has_facts {
+            postcard::from_bytes(header).map(|header| (header, none))
+        } else {
+            postcard::from_bytes(header).map(|header| ((header, Facts::default(), has_config), none))
         };
-        let (header, facts, has_config) = header.map_err(|error| bad(&error.to_string()))?;
+        let ((header, facts, has_config), log_hash) = header.map_err(|error| bad(&error.to_string()))?;
         let membership =
             codec::decode_membership(&header.membership).map_err(|error| bad(&error.to_string()))?;
         let file = Arc::new(file);
@@ -155,6 +169,7 @@ impl SnapshotData {
             },
             clock_ms: header.clock_ms,
             facts,
+            log_hash,
             state: state_in(&file, state_at, has_config)?,
             file,
             staged: Arc::new(Mutex::new(staged)),
@@ -392,6 +407,7 @@ impl SnapshotFile {
         let (header, has_config) = (view.header(), view.config != ConfigHistory::default());
         let content = Content {
             mark: match (view.config.versions(), view.config.keys()) {
+                _ if view.log_hash.has_begun() => MAGIC_WITH_HASH,
                 _ if view.facts != Facts::default() => MAGIC_WITH_FACTS,
                 ([], []) => MAGIC,
                 (_, []) => MAGIC_WITH_CONFIG,
@@ -406,6 +422,7 @@ impl SnapshotFile {
             meta: view.meta.clone(),
             clock_ms: view.clock_ms,
             facts: view.facts,
+            log_hash: view.log_hash,
             state: state_in(&file, (PREFIX_BYTES + header.len()) as u64, has_config)?,
             file,
             staged: Arc::new(Mutex::new(Some(staged))),
@@ -464,6 +481,7 @@ mod tests {
             },
             clock_ms: 5,
             facts: Facts::default(),
+            log_hash: LogHash::default(),
             state: Box::new(|to| to.write_all(b"state")),
         }
     }
@@ -594,5 +612,20 @@ mod tests {
         file.write(&view).unwrap();
         let read = file.open().unwrap().unwrap();
         assert_eq!((read.facts, read.state.config), (view.facts, view.config));
+    }
+
+    #[test]
+    fn snapshot_with_a_log_hash_has_these_bytes() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, mut view) = (SnapshotFile::new(directory.path()), view(9));
+        (view.facts.format, view.log_hash) = (14, LogHash(7));
+        file.write(&view).unwrap();
+        let bytes = bytes(directory.path());
+        assert_eq!(&bytes[..8], b"QRSNAP05");
+        assert_eq!(
+            &bytes[12..],
+            b"\x0e\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05\x0e\0\0\0\x07state"
+        );
+        assert_eq!(file.open().unwrap().unwrap().log_hash, view.log_hash);
     }
 }

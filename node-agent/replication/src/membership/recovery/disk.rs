@@ -137,7 +137,7 @@ pub(crate) fn write_successor(
     };
     let (old_view, voters) = (applied.view(), BTreeMap::from([(identity.node_id, own)]));
     let mut view = StateView::of_new_group(index, clock_ms, (old_view.config, old_view.state), voters)?;
-    view.facts = facts;
+    (view.facts, view.log_hash) = (facts, old_view.log_hash);
 
     SnapshotFile::new(new.path()).replace(&view)?;
     let (log, _) = Wal::open(&new.log(), wal::Options::default()).map_err(io::Error::other)?;

@@ -20,6 +20,7 @@ fn snapshot_of(index: u64) -> StateView {
         },
         clock_ms: 0,
         facts: crate::storage::facts::Facts::default(),
+        log_hash: crate::LogHash::default(),
         config: crate::ConfigHistory::default(),
         state: Ledger::default().freeze(),
     }
