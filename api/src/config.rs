@@ -5,6 +5,7 @@ pub(crate) mod archive;
 mod declaration;
 pub mod group;
 mod kubernetes;
+pub mod read_rules;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ pub use crate::services::tftp::sources::{FileSource, LOCAL_ROOT};
 pub use crate::services::tftp::uploads::UploadRule;
 pub use crate::services::tftp::{TftpOptions, TftpSettings};
 pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
-pub use archive::{ArchiveConfig, ArchivedBackup, ContinuousBackup};
+pub use archive::{ArchiveConfig, ArchivedBackup, ContinuousBackup, OWN_ARCHIVE_VARIABLE};
 pub use declaration::Declaration;
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 
@@ -138,6 +139,18 @@ settings! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [machine]
         pub restore_to: Option<String>,
+        /// With `restoreArchived`: take the credentials and the configuration of the restored moment, not the latest ones.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        [machine]
+        pub restore_credentials_of_moment: bool,
+        /// With `restoreArchived`: the paths of a boot server's files to leave out, because the archive has lost them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        [machine]
+        pub restore_skip_files: Vec<String>,
+        /// Restore only the data, and not the group's configuration in the backup.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        [machine]
+        pub restore_without_config: bool,
         /// Streams every change to an archive, for point-in-time recovery.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         [live, members_only, of_pod]
@@ -183,6 +196,9 @@ impl MemberConfig {
             accepts_backup: false,
             restore_archived: None,
             restore_to: None,
+            restore_credentials_of_moment: false,
+            restore_skip_files: Vec::new(),
+            restore_without_config: false,
             continuous_backup: None,
             service,
         }

@@ -86,8 +86,7 @@ impl Args {
             check: services::check,
             inherits_sockets: sockets.len() > 0,
             // A custom resource, or the options of `local`, describe the new group.
-            restores_config: !self.at_bootstrap.restore_without_config
-                && own.deployment() == Deployment::Machine,
+            restores_config: !own.restore_without_config && own.deployment() == Deployment::Machine,
         })
     }
 }
@@ -147,6 +146,7 @@ impl Member {
         let has_addresses = addresses::check(config)?;
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
+        explain_restore(config);
         let sockets = ListenFd::from_env();
         let setup = args.setup(config, machine.as_ref(), &sockets)?;
         let listener = admin_server::server::bind(config.admin.listen).await?;
@@ -171,7 +171,7 @@ impl Member {
         let started = started
             .await
             .with_context(|| format!("starting the {kind} service"))?;
-        let archived = archived(config, &started.node, machine.is_some())?;
+        let archived = archived(&args, config, &started.node, machine.is_some())?;
         let reloads = reload::follow(hangups, args, machine.as_ref(), &started);
         let mut background = BackgroundTasks::start(Start {
             setup: &setup,
@@ -353,18 +353,35 @@ fn admin_of(
     }
 }
 
+/// Logs what the restore options will not do.
+fn explain_restore(config: &MemberConfig) {
+    match (&config.restore_from, &config.restore_archived) {
+        (None, _) => {}
+        // These options are meant to stay.
+        (_, Some(from)) if from.optional && config.restore_to.is_none() => {}
+        _ if replication::has_trace_of_group(&config.data_dir) => tracing::warn!(
+            "the restore options are ignored, because this member has data: a restore needs empty disks on all members"
+        ),
+        (_, None) => tracing::warn!("{}", backup::CREDENTIALS_OF_FILE),
+        _ => {}
+    }
+}
+
 /// Makes the node fetch a backup from an archive when it bootstraps the group, if the configuration names one.
-fn archived(config: &MemberConfig, node: &Node, has_seeds: bool) -> anyhow::Result<Option<Arc<Archived>>> {
-    let Some((from, file)) = config.restore_archived.clone().zip(config.restore_from.clone()) else {
+fn archived(
+    args: &Args,
+    config: &MemberConfig,
+    node: &Node,
+    has_seeds: bool,
+) -> anyhow::Result<Option<Arc<Archived>>> {
+    let Some((selection, file)) = args
+        .at_bootstrap
+        .selection(config)?
+        .zip(config.restore_from.clone())
+    else {
         return Ok(None);
     };
-    let to = config
-        .restore_to
-        .as_deref()
-        .map(str::parse)
-        .transpose()
-        .map_err(|why| anyhow::anyhow!("field restoreTo: {why}"))?;
-    let archived = Arc::new(Archived::new(from, file, has_seeds).up_to(to));
+    let archived = Arc::new(Archived::new(selection, file, has_seeds));
     node.fetch_backup_with(archived.clone());
     Ok(Some(archived))
 }

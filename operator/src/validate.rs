@@ -235,6 +235,8 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
     if let Some((backup, _)) = archive_access(resource) {
         archive::add_identity(backup, &mut pod.env);
     }
+    pod.env
+        .extend(archived(resource).and_then(|(backup, from)| archive::own_place(backup, from, &names)));
     let storage = storage(spec)?;
     let service = service_shape(spec, settings.ip_family);
     let ports = std::iter::once(ClientPort::of(resource)?).chain(resource.web_port()?);
@@ -388,6 +390,10 @@ fn agent_config<K: Group>(
         .is_some_and(|from| from.type_ == RestoreType::Upload);
     config.restore_archived = archived(resource).map(|(archive, from)| archive::backup(archive, from, names));
     config.restore_to = archived(resource).and_then(|(_, from)| from.to.clone());
+    if let Some((_, from)) = archived(resource) {
+        config.restore_credentials_of_moment = from.credentials_of_moment;
+        config.restore_skip_files.clone_from(&from.skip_files);
+    }
     config.continuous_backup = spec
         .backup
         .as_ref()

@@ -6,6 +6,7 @@ use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, KeysStatus, Origins,
 };
 use operator_api::admin::tokens::AdminToken;
+use operator_api::config::read_rules::ReadRules;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -41,6 +42,22 @@ impl AdminClient {
     /// `POST /v1/config/confirm`, to the leader: keeps the change that is being tried. Returns the group's version.
     pub async fn confirm_config(&self) -> Result<u64, ClientError> {
         self.change(&["v1", "config", "confirm"], &()).await
+    }
+
+    /// `GET /v1/config/former-rules`, to any member: the rules that the group enforces besides its own.
+    pub async fn former_rules(&self) -> Result<Vec<ReadRules>, ClientError> {
+        self.get(&["v1", "config", "former-rules"], MESSAGE_BYTES_MAX)
+            .await
+    }
+
+    /// `POST /v1/config/former-rules`, to the leader: enforces these rules too. Returns the group's version.
+    pub async fn add_former_rules(&self, sets: &[ReadRules]) -> Result<u64, ClientError> {
+        self.change(&["v1", "config", "former-rules"], &sets).await
+    }
+
+    /// `POST /v1/config/former-rules/drop`, to the leader. Returns the group's version.
+    pub async fn drop_former_rules(&self) -> Result<u64, ClientError> {
+        self.change(&["v1", "config", "former-rules", "drop"], &()).await
     }
 
     /// `GET /v1/config/origins`, to any member.

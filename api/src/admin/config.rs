@@ -123,6 +123,10 @@ pub struct EditConfig {
     pub dry_run: bool,
     /// Roll the change back after this many seconds, unless `POST /v1/config/confirm` has confirmed it.
     pub try_seconds: Option<u32>,
+    /// Keep enforcing the boot server's rules that this change replaces, as former rules. A member asks for that when it
+    /// cannot tell whether its file is newer than the group's configuration.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rules: bool,
 }
 
 /// The response to [`EditConfig`].

@@ -4,6 +4,10 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+/// The environment variable with the place of a pod's own archive, if the pod restores from another group's. It is no field,
+/// because an older member would refuse that.
+pub const OWN_ARCHIVE_VARIABLE: &str = "QUORATE_OWN_ARCHIVE";
+
 /// A group's backup archive: a directory or an S3 prefix. Each group has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -54,6 +54,15 @@ pub struct RestoreSpec {
         )
     )]
     pub to: Option<String>,
+    /// With type `Archive`: take the users, passwords and bans of the restored moment. Default: false, which takes the
+    /// latest ones in the archive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub credentials_of_moment: bool,
+    /// With type `Archive`: the paths of a boot server's files to leave out, because the archive has lost them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 100), inner(length(min = 1, max = 512)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub skip_files: Vec<String>,
 }
 
 /// Selects a backup in an archive.

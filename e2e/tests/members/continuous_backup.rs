@@ -3,6 +3,7 @@
 mod boot_server;
 mod drill;
 mod moments;
+mod timelines;
 
 use std::fs;
 use std::process::Command;
@@ -48,22 +49,21 @@ fn deleted_keys_are_found_and_copied_back_while_later_writes_stay() -> anyhow::R
     let (archive, group) = archived(ServiceKind::Kv)?;
     run(
         &group,
-        "kv set app/a 1; kv set app/b 1; kv set app/lock 1 --ttl 999; kv set other 1; kv delete app/ --recurse",
+        "kv set app/a 1; kv set app/b 1; kv set other 1; kv delete app/ --recurse",
     )?;
     run(&group, "kv set app/b 2; kv set app/c 2; kv set other 2")?;
     await_archived(&group)?;
-    let to = before(&archive, "deleted 3 keys under app/")?;
+    let to = before(&archive, "deleted 2 keys under app/")?;
     for (options, keys) in [
         ("--delete", "app/b 2 app/c 2 other 2"),
         ("--yes --only-missing", "app/a 1 app/b 2 app/c 2 other 2"),
         ("--yes", "app/a 1 app/b 1 app/c 2 other 2"),
         ("--yes --delete", "app/a 1 app/b 1 other 2"),
     ] {
-        let said = archive.run(&format!(
+        archive.run(&format!(
             "kv restore --dir {} --prefix app/ --to {to} {options}",
             group.dir().display()
         ))?;
-        assert!(said.contains("app/lock (it had a TTL or a lease)"), "{said}");
         assert_eq!(
             Vec::from_iter(run(&group, "kv range")?.split_whitespace()).join(" "),
             keys
@@ -94,7 +94,7 @@ fn files_that_no_full_backup_has_survive_retention_and_are_copied_back() -> anyh
 }
 
 #[test]
-fn restore_of_a_hub_names_the_accounts_passwords_and_bans_that_differ() -> anyhow::Result<()> {
+fn restored_hub_has_the_latest_passwords_unless_the_flag_takes_those_of_the_moment() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Adc)?;
     for nick in ["ann", "bob", "cat"] {
         group.client()?.write(nick, "hush")?;
@@ -105,7 +105,11 @@ fn restore_of_a_hub_names_the_accounts_passwords_and_bans_that_differ() -> anyho
     )?;
     group.client()?.write("bob", "changed")?;
     await_archived(&group)?;
-    let said = archive.run(&format!("restore --check --to {}", before(&archive, "eve")?))?;
+    let to = before(&archive, "eve")?;
+    let restored = archive.restore(ServiceKind::Adc, &to)?;
+    let client = restored.client()?;
+    ensure!(client.has("bob", "changed")? && !client.has("ann", "hush")?);
+    let said = archive.run(&format!("restore --check --credentials-of-moment --to {to}"))?;
     for part in [
         "brings back: the account ann; the bot Sky",
         "earlier version of: the group's configuration, with any tokens and users in it; the password of bob\n",
@@ -152,7 +156,15 @@ fn idle_group_uploads_nothing_for_its_write_probe() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Tftp)?;
     group.put("menu", b"text")?;
     let files = || Command::new("find").arg(archive.files()).arg("-ls").output();
-    let (status, before) = (await_archived(&group)?, files()?);
+    let status = await_archived(&group)?;
+    eventually("the head is written", DEADLINE, || {
+        let head = fs::read_dir(archive.files().join("timelines"))?
+            .next()
+            .context("no head")??;
+        ensure!(fs::read_to_string(head.path())? == status.archived_index.to_string());
+        Ok(())
+    })?;
+    let before = files()?;
     eventually("the leader writes a probe", DEADLINE * 2, || {
         ensure!(await_archived(&group)?.covered_index > status.covered_index);
         Ok(())

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use backup::{Purpose, RecoveryTarget, discard};
+use backup::{Purpose, RecoveryTarget, Selection, discard};
 use futures::future::BoxFuture;
-use operator_api::config::ArchivedBackup;
 use replication::{BackupSource, Fetched};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -17,8 +16,7 @@ use super::{Admin, ErrorResponse};
 
 /// The archived backup that a new group is restored from, and the state of its download.
 pub struct Archived {
-    from: ArchivedBackup,
-    to: Option<RecoveryTarget>,
+    selection: Selection,
     /// Where the downloaded backup is kept until the group exists.
     file: PathBuf,
     /// Whether a missing archive directory is an error rather than an empty archive. It is an error on a plain machine,
@@ -42,10 +40,9 @@ struct Download {
 
 impl Archived {
     /// Prepares the download of a backup into `file`.
-    pub fn new(from: ArchivedBackup, file: PathBuf, must_exist: bool) -> Self {
+    pub fn new(selection: impl Into<Selection>, file: PathBuf, must_exist: bool) -> Self {
         Self {
-            from,
-            to: None,
+            selection: selection.into(),
             file,
             must_exist,
             download: Mutex::default(),
@@ -54,8 +51,9 @@ impl Archived {
 
     /// Selects the moment up to which the archived log is replayed.
     #[must_use]
-    pub fn up_to(self, to: Option<RecoveryTarget>) -> Self {
-        Self { to, ..self }
+    pub fn up_to(mut self, to: Option<RecoveryTarget>) -> Self {
+        self.selection.to = to;
+        self
     }
 
     /// Succeeds once the download is complete. After an error, the caller retries.
@@ -78,11 +76,12 @@ impl Archived {
         }
         if download.task.is_empty() {
             if self.must_exist {
-                backup::expect_directory(&self.from.archive.place).map_err(|why| failed(&why.to_string()))?;
+                backup::expect_directory(&self.selection.from.archive.place)
+                    .map_err(|why| failed(&why.to_string()))?;
             }
-            let (from, to, file) = (self.from.clone(), self.to, self.file.clone());
+            let (selection, file) = (self.selection.clone(), self.file.clone());
             download.task.spawn(async move {
-                let name = backup::fetch_moment(&from, to, &file, Purpose::Restore).await?;
+                let name = selection.fetch(&file, Purpose::Restore).await?;
                 anyhow::ensure!(
                     name.is_some() || !file.exists(),
                     "the archive has no backup, but an earlier start downloaded {}: correct the archive, \
@@ -108,7 +107,7 @@ impl Archived {
                 Ok(Fetched::Backup)
             }
             Ok(None) => {
-                let archive = &self.from.archive.place;
+                let archive = &self.selection.from.archive.place;
                 tracing::warn!(archive, "the archive has no backup: the group bootstraps empty");
                 download.found_nothing = true;
                 Ok(Fetched::Nothing)
@@ -155,7 +154,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
-    use operator_api::config::ArchiveConfig;
+    use operator_api::config::{ArchiveConfig, ArchivedBackup};
 
     use super::*;
 

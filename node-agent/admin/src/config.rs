@@ -12,6 +12,7 @@ use member_config::{ChangeError, LiveConfig};
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, Origins,
 };
+use operator_api::config::read_rules::ReadRules;
 use replication::{CONFIG_BYTES_MAX, ConfigError, ProposeError};
 use serde::Deserialize;
 
@@ -28,6 +29,11 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/config/origins", get(origins))
         .route("/v1/config/edit", post(edit))
         .route("/v1/config/confirm", post(confirm))
+        .route(
+            "/v1/config/former-rules",
+            get(former_rules).post(add_former_rules),
+        )
+        .route("/v1/config/former-rules/drop", post(drop_former_rules))
 }
 
 #[derive(Debug, Deserialize)]
@@ -104,6 +110,22 @@ async fn edit(
 
 async fn confirm(State(admin): Shared, _: Authorized) -> Result<Json<u64>, ErrorResponse> {
     respond(&admin, live(&admin)?.confirm().await)
+}
+
+async fn former_rules(State(admin): Shared, _: Authorized) -> Result<Json<Vec<ReadRules>>, ErrorResponse> {
+    Ok(Json(live(&admin)?.former_rules()))
+}
+
+async fn add_former_rules(
+    State(admin): Shared,
+    _: Authorized,
+    Body(sets): Body<Vec<ReadRules>, REQUEST_BYTES_MAX>,
+) -> Result<Json<u64>, ErrorResponse> {
+    respond(&admin, live(&admin)?.add_former_rules(sets).await)
+}
+
+async fn drop_former_rules(State(admin): Shared, _: Authorized) -> Result<Json<u64>, ErrorResponse> {
+    respond(&admin, live(&admin)?.drop_former_rules().await)
 }
 
 pub(super) fn respond<T>(admin: &Admin, changed: Result<T, ChangeError>) -> Result<Json<T>, ErrorResponse> {

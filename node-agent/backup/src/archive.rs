@@ -5,8 +5,9 @@
 //! 20261221T093615.250Z_before-upgrade.backup   the same, with a name that the user gave it
 //! content/<64 hex digits>                      the bytes of a TFTP group's files, each content once, by its SHA-256
 //! content-<8 hex digits>/<64 hex digits>       the same, encrypted with the key that has this fingerprint
-//! log/<group UUID>/*.log                       the group's log, with continuous backup (`continuous.rs`)
-//! timelines/<group UUID>                       how far that log has reached
+//! log/<timeline UUID>/*.log                    the group's log, with continuous backup (`continuous.rs`)
+//! timelines/<timeline UUID>                    how far that log has reached
+//! timelines/succession.json                    the order of the timelines (`succession.rs`)
 //! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
 //! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```
@@ -27,6 +28,7 @@ use super::continuous::timeline::RecoveryTarget;
 use super::encryption::{self, ArchiveKey, Fingerprint, OpenError};
 use super::lock::{Lock, LockTimers};
 use super::names::BackupName;
+use super::selection::Selection;
 use super::storage::Storage;
 
 /// The command-line options that select an archive.
@@ -59,6 +61,14 @@ pub struct BackupSelection {
 }
 
 impl BackupSelection {
+    /// What these options select; `None` without `--archive`.
+    pub fn selection(&self) -> Option<Selection> {
+        Some(Selection {
+            to: self.to,
+            ..self.config(false)?.into()
+        })
+    }
+
     /// The moment of `--to`.
     pub const fn target(&self) -> Option<RecoveryTarget> {
         self.to
@@ -151,6 +161,11 @@ impl Archive {
         self.keys.first().map(ArchiveKey::fingerprint)
     }
 
+    /// Whether a restore takes a backup with this key. An archive with a key refuses unencrypted ones.
+    pub(super) const fn accepts(&self, key: KeyId) -> bool {
+        key.is_some() || self.keys.is_empty()
+    }
+
     /// The fingerprints of all keys in the key file.
     pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
         self.keys.iter().map(ArchiveKey::fingerprint)
@@ -185,9 +200,9 @@ impl Archive {
     pub(super) async fn backup(&self, name: &BackupName) -> anyhow::Result<(KeyId, ChunkStream)> {
         let (key, chunks) = self.inspect(name).await?;
         ensure!(
-            key.is_some() || self.keys.is_empty(),
+            self.accepts(key),
             "the backup {name} is not encrypted, although the archive has a key: if it is older than the key, restore it \
-             without one"
+             without one, and with --credentials-of-moment"
         );
         Ok((key, chunks))
     }

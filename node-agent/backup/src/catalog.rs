@@ -5,26 +5,31 @@
 //! read, and a missing or damaged catalog is rebuilt.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 
 use anyhow::Context;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
-use replication::{BackupCheck, BackupError};
+use replication::{BackupCheck, BackupError, LogPoint};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::archive::Archive;
+use super::archive::{Archive, KeyId};
 use super::chunks::{from_bytes, peek, read_to_end};
 use super::encryption::{Fingerprint, OpenError};
 use super::history::{ArchiveEntry, BackupOrigin, History, Unreadable};
 use super::names::BackupName;
 use super::note;
 use super::storage::META;
+use super::succession::Succession;
 
 /// The origin of each backup in an archive, or the reason why it is unreadable.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
     stored: CatalogFile,
     unreadable: BTreeMap<BackupName, Unreadable>,
+    /// The timelines that have a head, and the order of all.
+    timelines: (BTreeSet<Uuid>, Succession),
 }
 
 /// The content of `meta/catalog.json`. Unknown fields are ignored, so that later versions can add some.
@@ -46,6 +51,8 @@ impl Catalog {
     /// Reloads the catalog and the file listing, which other writers may have changed.
     pub(super) async fn refresh(&mut self, archive: &Archive) -> anyhow::Result<()> {
         let names: BTreeSet<_> = archive.backups().await?.into_iter().collect();
+        // A turn is written before its backups, so this has the turn of each listed one.
+        self.timelines = archive.timelines().await?;
         let cached = load(archive).await.unwrap_or_default();
         self.stored.keys.extend(cached.keys);
         self.stored.backups.extend(cached.backups);
@@ -114,7 +121,7 @@ impl Catalog {
             name: name.clone(),
             origin,
         });
-        History::new(entries.collect(), Timestamp::now())
+        History::new(entries.collect(), self.timelines.clone(), Timestamp::now())
     }
 }
 
@@ -129,6 +136,16 @@ pub(super) fn unreadable(error: &anyhow::Error) -> Unreadable {
     }
 }
 
+/// Whether a file was read, and its bytes are wrong.
+pub(super) fn is_damage(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(BackupError::Damaged(_)))
+        || matches!(error.downcast_ref(), Some(OpenError::CutOff | OpenError::Renamed))
+        || error
+            .chain()
+            .filter_map(|cause| cause.downcast_ref::<io::Error>())
+            .any(|error| matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof))
+}
+
 async fn load(archive: &Archive) -> anyhow::Result<CatalogFile> {
     let chunks = archive.storage.read(&format!("{META}/{FILE}")).await?;
     Ok(serde_json::from_slice(
@@ -137,11 +154,24 @@ async fn load(archive: &Archive) -> anyhow::Result<CatalogFile> {
 }
 
 async fn read_origin(archive: &Archive, name: &BackupName) -> anyhow::Result<BackupOrigin> {
-    let (key, chunks) = archive.inspect(name).await?;
-    let (head, _) = peek(chunks, HEAD_BYTES).await.context("reading its header")?;
-    let mut check = BackupCheck::default();
-    check.take(&head);
+    let (key, check) = archive.start_of(name).await?;
     Ok(BackupOrigin::new(&check.unverified_header()?, key))
+}
+
+impl Archive {
+    /// The end of the log in a backup. The catalog is not encrypted, so it must not have that hash.
+    pub(super) async fn point_of(&self, name: &BackupName) -> anyhow::Result<LogPoint> {
+        Ok(self.start_of(name).await?.1.unverified_point()?)
+    }
+
+    /// Reads as much of a backup as its header needs.
+    async fn start_of(&self, name: &BackupName) -> anyhow::Result<(KeyId, BackupCheck)> {
+        let (key, chunks) = self.inspect(name).await?;
+        let (head, _) = peek(chunks, HEAD_BYTES).await.context("reading its header")?;
+        let mut check = BackupCheck::default();
+        check.take(&head);
+        Ok((key, check))
+    }
 }
 
 const FILE: &str = "catalog.json";

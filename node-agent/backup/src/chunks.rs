@@ -98,7 +98,9 @@ pub(super) fn checked(chunks: ChunkStream, group: Uuid) -> (ChunkStream, Verifie
             return Ok(None);
         };
         let Some(chunk) = chunks.try_next().await? else {
-            let header = check.end().map_err(io::Error::other)?;
+            let header = check
+                .end()
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
             if header.group_id != group {
                 let found = header.group_id;
                 return Err(io::Error::other(format!(

@@ -64,9 +64,10 @@ pub(super) fn verify_digest(hash: ContentDigest, chunks: Chunks<'_>) -> Chunks<'
                     Ok(Some((chunk, (chunks, hasher))))
                 }
                 None if ContentDigest(hasher.finalize().into()) == hash => Ok(None),
-                None => Err(io::Error::other(format!(
-                    "the content does not match its SHA-256 {hash}"
-                ))),
+                None => Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("the content does not match its SHA-256 {hash}"),
+                )),
             }
         },
     );

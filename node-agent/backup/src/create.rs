@@ -1,6 +1,6 @@
 //! Writes a new backup to an archive, and then applies retention.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use operator_api::admin::BackupDone;
 use operator_api::config::ContinuousBackup;
 use replication::{Backup, BackupHeader};
+use uuid::Uuid;
 
 use super::archive::Archive;
 use super::catalog::Catalog;
@@ -54,7 +55,7 @@ impl CreateArgs {
     pub(super) async fn run(&self, archive: &Archive, members: &SourceMembers) -> anyhow::Result<BackupDone> {
         if self.recoverable_days.is_none() && self.name.as_deref() == Some(names::BASE) {
             ensure!(
-                archive.heads().await?.is_empty(),
+                archive.timelines().await?.0.is_empty(),
                 "this archive's continuous backup uses the name {}: choose another",
                 names::BASE
             );
@@ -69,6 +70,10 @@ impl CreateArgs {
         let write = async |lock: &Lock| {
             catalog.refresh(archive).await?;
             admit(&catalog)?;
+            let is_base = self.recoverable_days.is_some();
+            archive
+                .take_turn(lock, &mut catalog, (members.group, members.timeline), is_base)
+                .await?;
             let name = BackupName::new(members.now(), self.name.clone());
             let (header, bytes) = self.take(archive, lock, members, &name).await?;
             catalog.add(name.clone(), BackupOrigin::new(&header, archive.key()));
@@ -170,6 +175,46 @@ impl CreateArgs {
             sound.extend(stored.into_iter().flatten());
         }
         bail!("the group's files changed {ATTEMPTS_MAX} times during the backup: try again")
+    }
+}
+
+impl Archive {
+    /// Makes a timeline of `group` the archive's current one, before the group writes a backup. By default that is the
+    /// group's newest timeline. The caller has refreshed `catalog` under `lock`.
+    pub(super) async fn take_turn(
+        &self,
+        lock: &Lock,
+        catalog: &mut Catalog,
+        (group, timeline): (Uuid, Option<Uuid>),
+        is_base: bool,
+    ) -> anyhow::Result<()> {
+        let history = catalog.history();
+        let (mut next, known) = (
+            history.succession.clone(),
+            history.succession.timeline_of(group, None),
+        );
+        let timeline = timeline.unwrap_or(known);
+        let names = Vec::from_iter(history.entries().iter().map(|entry| entry.name.clone()));
+        let newest = history
+            .entries()
+            .last()
+            .map_or(Some(known), |newest| history.timeline_of(newest));
+        if timeline != known || newest != Some(timeline) || self.rival(&history).await?.is_some() {
+            let mut ends = BTreeMap::new();
+            for other in history.logged.iter().filter(|other| **other != timeline) {
+                ends.insert(*other, self.end_of(&history, *other).await?);
+            }
+            next.begin((group, timeline), &names, ends);
+        }
+        if is_base && history.logged.is_empty() {
+            next.named_by_users
+                .extend(names.into_iter().filter(BackupName::is_base));
+        }
+        if next != history.succession {
+            self.put_succession(lock, &next).await?;
+            catalog.refresh(self).await?;
+        }
+        Ok(())
     }
 }
 

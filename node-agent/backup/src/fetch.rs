@@ -1,24 +1,31 @@
-//! Downloads a backup from an archive, for a restore. Readers take no lock.
+//! The one pipeline of every restore from an archive. Readers take no lock.
+//!
+//! 1. Select a full backup, and replay the log on it (`continuous/recovery.rs`). A full backup alone is a replay of nothing.
+//! 2. Give that state the archive's latest credentials (`continuous/access.rs`).
+//! 3. Verify the content of its files.
+//! 4. Write it as a backup file.
+//!
+//! A check, a trial, `local`, machines and pods differ only in what they do with that file. Copying a prefix (`part.rs`)
+//! ends after the first step.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::Context;
 use base::atomic::{Fsync, StagedFile};
 use futures::{StreamExt, TryStreamExt, stream};
-use jiff::Timestamp;
-use operator_api::config::ArchivedBackup;
-use replication::{Backup, same_lineage};
+use replication::same_lineage;
 
 use super::archive::{Archive, CONTENT, KeyId};
 use super::catalog::Catalog;
 use super::chunks::{checked, drain, stream_of};
-use super::contents::{Content, ContentDigest, contents, verify_digest, verify_file};
-use super::continuous::access::carry_over;
+use super::contents::{Content, ContentDigest, verify_digest, verify_file};
+use super::continuous::access::{carry_over, differences};
 use super::continuous::recovery::Recovery;
+use super::continuous::replay::Replayed;
 use super::continuous::timeline::RecoveryTarget;
-use super::names::BackupName;
-use super::services::replayed_contents;
+use super::selection::Selection;
+use super::services::{leave_out, replayed_contents};
 use super::{disk, note};
 
 /// What a backup is fetched for.
@@ -32,151 +39,132 @@ pub enum Purpose {
     Check,
 }
 
-/// Downloads a backup to `file`, and the content of TFTP files to the folder [`CONTENT`] next to it. Everything is
-/// verified, and `file` appears last. Returns the backup's name; `None` if it is optional and the archive is empty.
-pub async fn fetch(from: &ArchivedBackup, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
-    fetch_moment(from, None, file, purpose).await
+impl Selection {
+    /// Writes the selected state to `file`, and the content of TFTP files to the folder [`CONTENT`] next to it. Everything
+    /// is verified, and `file` appears last. Returns what was read, in words; `None` if the backup is optional and the
+    /// archive is empty.
+    ///
+    /// # Errors
+    /// When the archive cannot restore exactly that state. The message names the nearest possible moment.
+    pub async fn fetch(&self, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
+        let (selection, file, runtime) = (self.clone(), file.to_owned(), tokio::runtime::Handle::current());
+        // A replay computes for seconds without a pause.
+        base::blocking(move || runtime.block_on(run(&selection, &file, purpose))).await?
+    }
 }
 
-/// Like [`fetch`], and replays the archived log up to `to`. Without `to` it replays all of the log, unless `from` selects
-/// a backup. Fails, naming the nearest possible moment, if the archive cannot restore exactly that one.
-pub async fn fetch_moment(
-    from: &ArchivedBackup,
-    to: Option<RecoveryTarget>,
-    file: &Path,
-    purpose: Purpose,
-) -> anyhow::Result<Option<String>> {
-    let (from, file, runtime) = (from.clone(), file.to_owned(), tokio::runtime::Handle::current());
-    // A replay computes for seconds without a pause.
-    base::blocking(move || runtime.block_on(select_and_fetch(&from, to, &file, purpose))).await?
-}
-
-async fn select_and_fetch(
-    from: &ArchivedBackup,
-    to: Option<RecoveryTarget>,
-    file: &Path,
-    purpose: Purpose,
-) -> anyhow::Result<Option<String>> {
-    let (archive, named) = (&Archive::open(&from.archive)?, from.name.as_deref());
-    let before = from.before.as_deref().map(time).transpose()?;
-    ensure!(
-        to.is_none() || before.is_none(),
-        "`before` selects a full backup, and cannot be combined with a moment to restore"
-    );
+async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
+    let selection = &source_of(selection).await?;
+    let archive = &Archive::open(&selection.from.archive)?;
     let history = &Catalog::read(archive).await?.history();
-    let is_newest = to.is_none_or(|to| to == RecoveryTarget::Latest);
     let recovery = Recovery {
         archive,
         history,
         scratch: file,
     };
-    if from.optional && is_newest && history.entries().is_empty() {
-        return recovery.has_later_log().await.map(|_| None);
+    let names_moment = selection.to.is_some_and(|to| to != RecoveryTarget::Latest);
+    if selection.from.optional && !names_moment && history.entries().is_empty() {
+        return recovery.expect_no_lost_timeline().await.map(|()| None);
     }
-    let matching = history.clone().matching(named, before, archive.place())?;
-    match matching.expect_one_choice() {
-        _ if !is_newest => {}
-        Err(doubt) if purpose != Purpose::Restore => note(format_args!(
-            "a real restore would refuse to choose this backup: {doubt}"
-        )),
-        chosen => chosen?,
+    if purpose == Purpose::Trial && selection.is_latest() {
+        recovery
+            .verify()
+            .await?
+            .inspect(|compared| note(format_args!("{compared}")));
     }
-    if before.is_some() && !history.timelines().is_empty() {
-        note(format_args!(
-            "`before` selects a full backup alone; `to` also replays the archived log"
-        ));
-    }
-    let is_default = named.is_none() && before.is_none();
-    if purpose == Purpose::Trial
-        && is_default
-        && is_newest
-        && let Some(group) = recovery
-            .group_of(None)
-            .ok()
-            .filter(|group| history.timelines().contains(group))
-    {
-        note(format_args!("{}", recovery.verify(group).await?));
-    }
-    let staged = StagedFile::at(file.with_added_extension("fetched"));
-    disk::remove_partials_of(staged.path());
-    let name = if to.is_some() || is_default && recovery.has_later_log().await? {
-        replay(
-            recovery,
-            to.unwrap_or(RecoveryTarget::Latest),
-            named,
-            staged.path(),
-            purpose,
-        )
-        .await?
-    } else {
-        let name = matching.newest()?;
-        download(archive, name, staged.path(), purpose)
-            .await
-            .with_context(|| format!("fetching the backup {name}"))?;
-        name.to_string()
+    let mut state = match selection.is_latest() {
+        true => recovery.state(selection).await?,
+        false => earlier_state(recovery, selection).await?,
     };
-    staged
-        .commit(file, Fsync::IfSupported)
-        .with_context(|| format!("writing {}", file.display()))?;
-    Ok(Some(name))
-}
-
-/// Writes the state at `to` as a backup file, and says how its credentials differ from the latest ones.
-async fn replay(
-    recovery: Recovery<'_>,
-    to: RecoveryTarget,
-    named: Option<&str>,
-    file: &Path,
-    purpose: Purpose,
-) -> anyhow::Result<String> {
-    let chosen = named.map(|name| recovery.group_of(Some(name))).transpose()?;
-    if chosen.is_none() && to != RecoveryTarget::Latest {
-        // A drill's access rules may be outdated.
-        recovery.expect_no_fork().await?;
-    }
-    // The latest state comes first, so that only one state is in memory at a time.
-    let latest = match to {
-        RecoveryTarget::Latest => None,
-        _ => Some(
-            recovery
-                .latest_access(&|group| chosen.is_none_or(|chosen| chosen == group))
-                .await,
-        ),
-    };
-    let mut state = recovery.state_at(to, named).await?;
-    if let Some(mut latest) = latest.transpose()? {
-        let restored = state.replay.header().group_id;
-        // Another group may have adopted the archive.
-        if !same_lineage(latest.group, restored) {
-            latest = recovery
-                .latest_access(&|group| same_lineage(group, restored))
-                .await?;
-        }
-        for line in carry_over(&latest, &mut state.replay)? {
-            note(format_args!("{line}"));
-        }
+    for path in &selection.exceptions.skip_files {
+        leave_out(&mut state.replay, path)?;
     }
     let wanted = replayed_contents(&state.replay);
     let beside = content_dir(file, purpose, &wanted)?;
-    state
-        .fetch_contents(recovery.archive, wanted, beside.as_deref())
-        .await?;
+    let fetched = state.fetch_contents(archive, wanted, beside.as_deref()).await;
+    fetched.with_context(|| {
+        let name = &state.base;
+        format!("fetching the files of {name} (--skip-file leaves out one that is lost)")
+    })?;
+    write(&state, file)
+        .await
+        .with_context(|| format!("writing {}", file.display()))?;
+    Ok(Some(state.describe(selection.target())))
+}
+
+/// A group's own archive wins over the source that the group once came from, which its manifest may still name.
+async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
+    let (mut own, Some(place)) = (selection.clone(), &selection.own_place) else {
+        return Ok(selection.clone());
+    };
+    own.from.archive.place.clone_from(place);
+    let history =
+        async |of: &Selection| anyhow::Ok(Catalog::read(&Archive::open(&of.from.archive)?).await?.history());
+    let (backups, sources) = (history(&own).await?, history(selection).await?);
+    let is_foreign =
+        |group| !sources.entries().is_empty() && sources.entries().iter().all(|entry| !entry.is_of(group));
+    let mut origins = backups.entries().iter().map(|entry| entry.origin.as_ref());
+    if origins.all(|origin| origin.is_ok_and(|origin| is_foreign(origin.group_id))) {
+        return Ok(selection.clone());
+    }
+    let source = &selection.from.archive.place;
+    anyhow::ensure!(
+        selection.is_latest(),
+        "this group has its own backups in {place}, which a moment of {source} would replace: stop naming that source, or \
+         move the group's own archive away"
+    );
+    note(format_args!(
+        "the group's own archive {place} is restored, not its former source {source}"
+    ));
+    Ok(own)
+}
+
+/// The selected state, with the latest credentials of its lineage.
+async fn earlier_state(recovery: Recovery<'_>, selection: &Selection) -> anyhow::Result<Replayed> {
+    // The latest state comes first, so that only one state is in memory at a time.
+    let mut latest = recovery.latest_access(selection.name(), None).await;
+    let mut state = recovery.state(selection).await?;
+    let group = state.replay.header().group_id;
+    // Another group may have adopted the archive.
+    if !latest
+        .as_ref()
+        .is_ok_and(|latest| same_lineage(latest.group, group))
+    {
+        drop(state);
+        latest = recovery.latest_access(selection.name(), Some(group)).await;
+        state = recovery.state(selection).await?;
+    }
+    let lines = match latest {
+        Ok(latest) if selection.exceptions.credentials_of_moment => differences(&latest, &state.replay)?,
+        Err(error) if selection.exceptions.credentials_of_moment => {
+            vec![format!(
+                "warning: credentials that were revoked since may return: {error:#}"
+            )]
+        }
+        latest => latest
+            .and_then(|latest| carry_over(&latest, &mut state.replay))
+            .context(
+                "the latest credentials cannot be restored (--credentials-of-moment does without them)",
+            )?,
+    };
+    for line in lines {
+        note(format_args!("{line}"));
+    }
+    Ok(state)
+}
+
+async fn write(state: &Replayed, file: &Path) -> std::io::Result<()> {
+    let staged = StagedFile::at(file.with_added_extension("fetched"));
+    disk::remove_partials_of(staged.path());
     let (chunks, _) = checked(
         stream_of(state.replay.to_backup()?),
         state.replay.header().group_id,
     );
-    disk::write_file(file, chunks)
-        .await
-        .with_context(|| format!("writing {}", file.display()))?;
-    let reached = if to == RecoveryTarget::Latest {
-        RecoveryTarget::Time(state.unix_ms)
-    } else {
-        to
-    };
-    Ok(format!("{}, and the log up to {reached}", state.base))
+    disk::write_file(staged.path(), chunks).await?;
+    staged.commit(file, Fsync::IfSupported)
 }
 
-/// Removes what [`fetch`] wrote. A [`CONTENT`] folder that existed before the fetch is kept, because it may belong to a
+/// Removes what [`Selection::fetch`] wrote. A [`CONTENT`] folder that existed before the fetch is kept, because it may belong to a
 /// member or an archive.
 #[expect(clippy::disallowed_methods, reason = "the archive has the originals")]
 pub fn discard(file: &Path) {
@@ -185,15 +173,6 @@ pub fn discard(file: &Path) {
     if beside.join(OWN_FOLDER).exists() {
         std::fs::remove_dir_all(beside).ok();
     }
-}
-
-async fn download(archive: &Archive, name: &BackupName, file: &Path, purpose: Purpose) -> anyhow::Result<()> {
-    let (key, chunks) = archive.backup(name).await?;
-    let written = disk::write_file(file, chunks).await;
-    written.with_context(|| format!("copying it to {}", file.display()))?;
-    let wanted = contents(&Backup::read(file)?)?;
-    let beside = content_dir(file, purpose, &wanted)?;
-    archive.fetch_contents(key, wanted, beside.as_deref()).await
 }
 
 /// Creates the folder for file content beside `file`, if any is to be stored.
@@ -256,11 +235,7 @@ async fn fetch_content(
     written.with_context(|| format!("copying it to {}", file.display()))
 }
 
-pub(super) fn time(text: &str) -> anyhow::Result<Timestamp> {
-    parse::time(text, None).map_err(|why| anyhow!(why))
-}
-
-/// Marker file in a [`CONTENT`] folder that [`fetch`] created, and that [`discard`] may therefore remove.
+/// Marker file in a [`CONTENT`] folder that [`Selection::fetch`] created, and that [`discard`] may therefore remove.
 const OWN_FOLDER: &str = ".fetched";
 
 /// Maximum number of files that are downloaded concurrently.

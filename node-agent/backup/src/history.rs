@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::archive::KeyId;
 use super::names::BackupName;
+use super::succession::Succession;
 
 /// The group that wrote a backup, the backup's log index, and its encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,9 +48,14 @@ pub(super) struct ArchiveEntry {
     pub(super) origin: Result<BackupOrigin, Unreadable>,
 }
 
-/// All backups of an archive, oldest first.
+/// All backups of an archive, oldest first, and the timelines that they belong to.
 #[derive(Debug, Clone)]
-pub(super) struct History(Vec<ArchiveEntry>);
+pub(super) struct History {
+    entries: Vec<ArchiveEntry>,
+    pub(super) succession: Succession,
+    /// The timelines that have a head, and so have had a log.
+    pub(super) logged: BTreeSet<Uuid>,
+}
 
 /// The retention policy. The new backup, named backups and backups of other groups are always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
@@ -91,42 +97,72 @@ impl ArchiveEntry {
 }
 
 impl History {
-    /// Sorts backups by the time in their names, and corrects for wrong clocks. Within one group, a backup with a lower
-    /// log index never sorts as newer than one with a higher index. A backup dated after `now` is also compared with
-    /// the backups of groups that were restored from its group.
-    pub(super) fn new(mut entries: Vec<ArchiveEntry>, now: Timestamp) -> Self {
+    /// Sorts backups by their turns, and those of one timeline by their log indexes.
+    ///
+    /// Versions up to cdc92fe8 recorded no turns, so one turn may have backups of several groups. The times in their names
+    /// then decide. A backup dated after `now` still comes before those of the groups that were restored from its group.
+    pub(super) fn new(
+        mut entries: Vec<ArchiveEntry>,
+        (logged, succession): (BTreeSet<Uuid>, Succession),
+        now: Timestamp,
+    ) -> Self {
         let index = |entry: &ArchiveEntry| entry.origin.as_ref().map_or(0, |origin| origin.index);
         entries.sort_by_cached_key(|entry| Reverse((index(entry), entry.name.clone())));
-        // For each group, the earliest time among its backups with a higher index.
-        let mut earliest = BTreeMap::<Uuid, Timestamp>::new();
-        let mut times = BTreeMap::new();
+        // For each turn and group, the earliest time among its backups with a higher index.
+        let mut earliest = BTreeMap::<(usize, Uuid), Timestamp>::new();
+        let mut places = BTreeMap::new();
         for ArchiveEntry { name, origin } in &entries {
-            let mut time = name.taken();
-            if let Ok(BackupOrigin { group_id, .. }) = origin {
-                let bounds = earliest.iter().filter(|(other, _)| {
-                    *other == group_id || (name.taken() > now && same_lineage(**other, *group_id))
+            let (turn, mut time) = (succession.turn_of(name), name.taken());
+            if let Ok(BackupOrigin { group_id, .. }) = *origin {
+                let bounds = earliest.range((turn, Uuid::nil())..=(turn, Uuid::max()));
+                let bounds = bounds.filter(|((_, other), _)| {
+                    *other == group_id || (name.taken() > now && same_lineage(*other, group_id))
                 });
                 time = bounds.map(|(_, bound)| *bound).fold(time, Timestamp::min);
-                earliest.insert(*group_id, time);
+                earliest.insert((turn, group_id), time);
             }
-            times.insert(name.clone(), time);
+            places.insert(name.clone(), (turn, time));
         }
-        entries.sort_by_cached_key(|entry| (times[&entry.name], index(entry), entry.name.clone()));
-        Self(entries)
+        entries.sort_by_cached_key(|entry| (places[&entry.name], index(entry), entry.name.clone()));
+        Self {
+            entries,
+            succession,
+            logged,
+        }
     }
 
     pub(super) fn entries(&self) -> &[ArchiveEntry] {
-        &self.0
+        &self.entries
+    }
+
+    /// The timeline that a backup belongs to; `None` if it cannot be read.
+    pub(super) fn timeline_of(&self, entry: &ArchiveEntry) -> Option<Uuid> {
+        let (group, turn) = (
+            entry.origin.as_ref().ok()?.group_id,
+            self.succession.turn_of(&entry.name),
+        );
+        Some(self.succession.timeline_of(group, Some(turn)))
+    }
+
+    /// The last log index that `timeline` had when the turn of this backup began, if that was recorded.
+    pub(super) fn end_before(&self, name: &BackupName, timeline: Uuid) -> Option<u64> {
+        self.succession
+            .end_before(self.succession.turn_of(name), timeline)
+    }
+
+    /// Whether continuous backup took this backup.
+    pub(super) fn is_base(&self, name: &BackupName) -> bool {
+        name.is_base() && !self.succession.named_by_users.contains(name)
     }
 
     /// Checks that `group` may write to the archive, and fails if the archive belongs to another group. A group may
     /// write if it, or a group related to it through restores, already has a backup here. That group was then the first
     /// writer, adopted the archive, or wrote before this check existed.
     pub(super) fn admit(&self, group: Uuid, place: &str) -> anyhow::Result<()> {
-        if self.0.iter().any(|entry| entry.is_of(group)) {
+        if self.entries.iter().any(|entry| entry.is_of(group)) {
             return Ok(());
         }
-        for ArchiveEntry { name, origin } in self.0.iter().rev() {
+        for ArchiveEntry { name, origin } in self.entries.iter().rev() {
             match origin {
                 Ok(BackupOrigin { group_id, .. }) => bail!(
                     "the archive {place} holds backups of another group ({group_id}; the newest is {name}), and this group \
@@ -152,22 +188,22 @@ impl History {
         before: Option<Timestamp>,
         place: &str,
     ) -> anyhow::Result<Self> {
-        ensure!(!self.0.is_empty(), "the archive {place} has no backup");
-        self.0.retain(|entry| {
+        ensure!(!self.entries.is_empty(), "the archive {place} has no backup");
+        self.entries.retain(|entry| {
             name.is_none_or(|name| entry.name.matches(name))
                 && before.is_none_or(|before| entry.name.taken() <= before)
         });
         let of_name = name.map_or_else(String::new, |name| format!(" `{}`", name.escape_debug()));
         let of_time = before.map_or_else(String::new, |before| format!(" of {before} or before"));
         ensure!(
-            !self.0.is_empty(),
+            !self.entries.is_empty(),
             "the archive {place} has no backup{of_name}{of_time}"
         );
         Ok(self)
     }
 
     pub(super) fn newest(&self) -> anyhow::Result<&BackupName> {
-        Ok(&self.0.last().context("there is no backup")?.name)
+        Ok(&self.entries.last().context("there is no backup")?.name)
     }
 
     /// Fails if the newest backup may not be the one that the user wants: its group was bootstrapped empty, and the
@@ -176,14 +212,18 @@ impl History {
         let Some(ArchiveEntry {
             name: newest,
             origin: Ok(origin),
-        }) = self.0.last()
+        }) = self.entries.last()
         else {
             return Ok(());
         };
         if origin.is_restored() {
             return Ok(());
         }
-        let others = self.0.iter().rev().filter(|entry| !entry.is_of(origin.group_id));
+        let others = self
+            .entries
+            .iter()
+            .rev()
+            .filter(|entry| !entry.is_of(origin.group_id));
         for ArchiveEntry { name, origin: other } in others {
             match other {
                 Ok(other) => bail!(
@@ -206,25 +246,17 @@ impl History {
     /// The backups that retention applies to, oldest first: those without a user-given name, from `group` or a group
     /// related to it through restores.
     pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &BackupName> {
-        let own = self.0.iter().filter(move |entry| entry.is_of(group));
+        let own = self.entries.iter().filter(move |entry| entry.is_of(group));
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
-    }
-
-    /// The backups of `group` with their log indexes, oldest first.
-    pub(super) fn indexes(&self, group: Uuid) -> impl DoubleEndedIterator<Item = (&BackupName, u64)> {
-        self.0.iter().filter_map(move |entry| {
-            let origin = entry.origin.as_ref().ok()?;
-            (origin.group_id == group).then_some((&entry.name, origin.index))
-        })
     }
 
     /// The base backups that no moment of the `days` before the base backup `new` needs, oldest first.
     pub(super) fn expired_bases(&self, days: u32, group: Uuid, new: &BackupName) -> Vec<BackupName> {
         let bases = self
-            .0
+            .entries
             .iter()
             .rev()
-            .filter(|entry| entry.is_of(group) && entry.name.is_base());
+            .filter(|entry| entry.is_of(group) && self.is_base(&entry.name));
         let newest_first = Vec::from_iter(bases.map(|entry| &entry.name));
         let old = older_than(
             SignedDuration::from_hours(i64::from(days) * 24),
@@ -255,7 +287,14 @@ impl History {
         let old = window.map_or_else(BTreeSet::new, |window| older_than(window, new, &newest_first));
         // Without a leader, the new backup may come from a lagging member. It must not displace backups with a higher
         // log index.
-        let indexes: BTreeMap<_, _> = self.indexes(group).collect();
+        let timeline = self.succession.timeline_of(group, None);
+        let own = self
+            .entries
+            .iter()
+            .filter(|entry| self.timeline_of(entry) == Some(timeline));
+        let indexes = BTreeMap::from_iter(
+            own.filter_map(|entry| Some((&entry.name, entry.origin.as_ref().ok()?.index))),
+        );
         let holds_more =
             |name: &BackupName| indexes.contains_key(new) && indexes.get(name) > indexes.get(new);
         let gone = newest_first.into_iter().enumerate().skip(1).rev();
@@ -328,7 +367,7 @@ mod tests {
                 unix_ms: None,
             }),
         });
-        History::new(entries.collect(), name("20261231").taken())
+        History::new(entries.collect(), Default::default(), name("20261231").taken())
     }
 
     fn expired(history: &History, keep: (Option<u32>, Option<u32>), new: &str) -> Vec<String> {
@@ -420,9 +459,9 @@ mod tests {
         all.admit(SUCCESSOR, "a").unwrap();
         let refused = |all: &History| all.admit(OTHER, "a").unwrap_err().to_string();
         assert!(refused(&all).contains("holds backups of another group"));
-        all.0[0].origin = Err(Unreadable::OtherKey);
+        all.entries[0].origin = Err(Unreadable::OtherKey);
         assert!(refused(&all).contains("holds backups of another group"));
-        all.0[0].origin = Err(Unreadable::Failed("timed out".to_owned()));
+        all.entries[0].origin = Err(Unreadable::Failed("timed out".to_owned()));
         assert!(refused(&all).contains("timed out"));
         let shared = history(&[("20261201", LOST, 5), ("20261202", OTHER, RESTORED)]);
         shared.admit(OTHER, "a").unwrap();

@@ -1,6 +1,7 @@
 //! Backups of a group: single files, and archives in a directory or an S3 bucket, with encryption and retention.
 //!
-//! `create.rs` writes to an archive, `fetch.rs` reads from it, and `history.rs` makes their decisions. `restore.rs` reads
+//! `create.rs` writes to an archive, `fetch.rs` reads from it, and `history.rs` and `succession.rs` make their
+//! decisions. `restore.rs` reads
 //! the file that a group is restored from. `continuous.rs` archives and replays the log. Only `services.rs`, `part.rs`
 //! and `etcd.rs` know a service's state.
 
@@ -30,8 +31,10 @@ mod names;
 mod part;
 mod prune;
 mod restore;
+mod selection;
 mod services;
 mod storage;
+mod succession;
 
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -40,26 +43,29 @@ use std::path::Path;
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use operator_api::admin::BackupDone;
-use operator_api::config::ServiceKind;
+use operator_api::config::{ArchiveConfig, ServiceKind};
 use replication::BackupHeader;
+use uuid::Uuid;
 
 pub use archive::{Archive, ArchiveArgs, BackupSelection, CONTENT};
 pub use bootstrap::BootstrapArgs;
 use catalog::Catalog;
 pub use chunks::stream_of;
-pub use compat::reader;
-pub use continuous::access::{access_rules, interim_rules_warning};
+pub use compat::{fetch, fetch_moment, reader};
 pub use continuous::archiver::Archiver;
 pub use continuous::changes::ChangesArgs;
 pub use continuous::timeline::RecoveryTarget;
 pub use create::CreateArgs;
 pub use disk::expect_directory;
-pub use fetch::{Purpose, discard, fetch, fetch_moment};
+pub use fetch::{Purpose, discard};
 use lock::Lock;
 use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
 pub use part::{NameFilter, Part};
-pub use restore::{convert_etcd_snapshot, load, read, service_of, verify_contents_beside};
+pub use restore::{
+    CREDENTIALS_OF_FILE, convert_etcd_snapshot, load, read, service_of, verify_contents_beside,
+};
+pub use selection::{Exceptions, Selection};
 pub use services::{describe_users, verify_state};
 
 /// Writes a backup of the group to `file`. Returns its header, and its size in bytes.
@@ -99,19 +105,23 @@ pub async fn save_to_archive(
 pub async fn print_list(archive: &Archive, json: bool) -> anyhow::Result<()> {
     let history = Catalog::read(archive).await?.history();
     let mut periods = Vec::new();
-    for group in history.timelines() {
-        periods.extend(
-            archive
-                .periods(&history.bases(group))
-                .await?
-                .into_iter()
-                .map(|period| (group, period)),
-        );
+    for timeline in history.timelines() {
+        let own = archive.periods(&history.starts(timeline)).await?;
+        periods.extend(own.into_iter().map(|period| (timeline, period)));
     }
     match json {
         true => listing::print_json(&history, &periods),
         false => Ok(listing::print(&history, &periods)?),
     }
+}
+
+/// The last log index of `group` in the archive, in a full backup or in its newest timeline; 0 if it has none.
+pub async fn last_archived_index(config: &ArchiveConfig, group: Uuid) -> anyhow::Result<u64> {
+    let archive = Archive::open_existing(config)?;
+    let history = Catalog::read(&archive).await?.history();
+    archive
+        .end_of(&history, history.succession.timeline_of(group, None))
+        .await
 }
 
 /// Removes the newest backup that matches `name`, and the content that only it needs. Returns its full name.

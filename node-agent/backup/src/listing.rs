@@ -20,24 +20,25 @@ pub(super) fn print(history: &History, periods: &[(Uuid, Period)]) -> std::io::R
         }
         writeln!(std::io::stdout(), "{}", entry.name)?;
     }
-    for (group, period) in periods {
-        writeln!(std::io::stderr(), "# group {group} is recoverable {period}")?;
+    for (timeline, period) in periods {
+        writeln!(std::io::stderr(), "# timeline {timeline} is recoverable {period}")?;
     }
     Ok(())
 }
 
 /// Prints one line of JSON for each backup, oldest first.
 pub(super) fn print_json(history: &History, periods: &[(Uuid, Period)]) -> anyhow::Result<()> {
-    for ArchiveEntry { name, origin } in history.entries() {
+    for entry @ ArchiveEntry { name, origin } in history.entries() {
+        let timeline = history.timeline_of(entry);
         let mut line = match origin {
             Ok(origin) => serde_json::to_value(origin)?,
             Err(why) => json!({"unreadable": why.to_string()}),
         };
         if let Ok(origin) = origin
-            && name.is_base()
+            && history.is_base(name)
             && let Some((_, period)) = periods
                 .iter()
-                .rfind(|(group, period)| *group == origin.group_id && period.first_index <= origin.index)
+                .rfind(|(own, period)| Some(*own) == timeline && period.first_index <= origin.index)
         {
             line["recoverable"] = serde_json::to_value(period)?;
         }
@@ -67,8 +68,10 @@ fn heading(history: &History, entry: &ArchiveEntry) -> String {
     let key = origin
         .key
         .map_or_else(|| "not encrypted".to_owned(), |key| format!("key {key}"));
+    let timeline = history.timeline_of(entry).filter(|own| *own != origin.group_id);
+    let timeline = timeline.map_or_else(String::new, |own| format!(", timeline {own}"));
     format!(
-        "{} group {}{descent}; {key}",
+        "{} group {}{descent}{timeline}; {key}",
         origin.service.escape_debug(),
         origin.group_id
     )

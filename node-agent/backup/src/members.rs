@@ -50,6 +50,8 @@ pub(super) struct SourceMembers {
     pub(super) service: ServiceKind,
     /// The group's UUID. State of any other group is refused.
     pub(super) group: Uuid,
+    /// The timeline of a base backup. Any other backup belongs to the group's newest.
+    pub(super) timeline: Option<Uuid>,
     members: Vec<AdminClient>,
     /// The minimum log index that the backup must include.
     at_least: u64,
@@ -58,10 +60,11 @@ pub(super) struct SourceMembers {
 }
 
 impl SourceMembers {
-    pub(super) fn local(member: LocalMember) -> Self {
+    pub(super) fn local(member: LocalMember, timeline: Uuid) -> Self {
         Self {
             service: member.service,
             group: member.group,
+            timeline: Some(timeline),
             members: Vec::new(),
             local: Some(member),
             at_least: 0,
@@ -96,6 +99,7 @@ impl SourceMembers {
         Ok(Self {
             service: status.service,
             group,
+            timeline: None,
             members: others.iter().map(|address| leader.client_at(address)).collect(),
             at_least: status.commit_index,
             local: None,
@@ -123,6 +127,7 @@ impl SourceMembers {
         Ok(Self {
             service: furthest.service,
             group: *group,
+            timeline: None,
             members: members.into_iter().map(|(.., client)| client).collect(),
             at_least: 0,
             local: None,

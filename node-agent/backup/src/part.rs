@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use operator_api::config::read_rules::ReadRules;
 
 use crate::archive::{Archive, BackupSelection};
 use crate::catalog::Catalog;
+use crate::continuous::access::label_of;
 use crate::continuous::recovery::Recovery;
 use crate::continuous::replay::Replayed;
 
@@ -46,30 +48,22 @@ pub struct Part {
 impl Part {
     /// Replays the archive up to the selected moment, or reads the selected backup. `dir` holds temporary files.
     pub async fn read(selection: &BackupSelection, names: NameFilter, dir: &Path) -> anyhow::Result<Self> {
-        let from = selection.config(false).context("name an --archive")?;
+        let selection = selection.selection().context("name an --archive")?;
         ensure!(
             names.prefix.is_some(),
             "name a --prefix; an empty one selects everything"
         );
-        let archive = Archive::open_existing(&from.archive)?;
-        let (history, scratch) = (Catalog::read(&archive).await?.history(), &dir.join("backup"));
-        let state = if let Some(to) = selection.target() {
-            Recovery {
-                archive: &archive,
-                history: &history,
-                scratch,
-            }
-            .state_at(to, from.name.as_deref())
-            .await?
-        } else {
-            ensure!(
-                from.name.is_some() || from.before.is_some(),
-                "name the moment with --to, or a full backup with --backup or --before"
-            );
-            let before = from.before.as_deref().map(crate::fetch::time).transpose()?;
-            let matching = history.matching(from.name.as_deref(), before, archive.place())?;
-            Replayed::open(&archive, matching.newest()?, scratch).await?
+        ensure!(
+            selection.to.is_some() || selection.target().is_none(),
+            "name the moment with --to, or a full backup with --backup or --before"
+        );
+        let archive = Archive::open_existing(&selection.from.archive)?;
+        let recovery = Recovery {
+            archive: &archive,
+            history: &Catalog::read(&archive).await?.history(),
+            scratch: &dir.join("backup"),
         };
+        let state = recovery.state(&selection).await?;
         Ok(Self {
             archive,
             state,
@@ -82,14 +76,13 @@ impl Part {
         crate::describe(self.state.replay.header())
     }
 
-    /// The moment, in milliseconds since the Unix epoch.
-    pub fn unix_ms(&self) -> u64 {
-        self.state.replay.header().unix_ms
-    }
-
-    /// The access rules at that moment.
-    pub fn access_rules(&self) -> Vec<keys::Restriction> {
-        crate::access_rules(self.state.replay.config())
+    /// The rules that protected the selected files at that moment.
+    pub fn read_rules(&self) -> Vec<ReadRules> {
+        let label = label_of(self.state.replay.config()).unwrap_or_default();
+        let sets = label
+            .all_rules()
+            .filter_map(|set| set.within(self.names.prefix()));
+        sets.collect()
     }
 
     /// Each key with its value, in key order. The value is `None` if the key had a TTL or a lease. Fails unless the archive

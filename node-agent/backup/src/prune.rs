@@ -26,17 +26,17 @@ pub(super) async fn remove(
     }
     let history = catalog.history();
     // Segments go first, because only a base backup leads a later run to its timeline.
-    for group in history.timelines() {
-        let bases = history.bases(group);
+    for timeline in history.timelines() {
+        let bases = history.bases(timeline);
         // An unreadable backup may be a base backup that needs them.
         let is_certain = history
             .entries()
             .iter()
             .all(|entry| entry.origin.is_ok() || !entry.name.is_base());
-        if is_certain && names.contains(&bases[0].name) {
+        if is_certain && bases.first().is_some_and(|first| names.contains(&first.name)) {
             let kept = bases.iter().find(|base| !names.contains(&base.name));
             archive
-                .remove_segments(lock, group, kept.map_or(u64::MAX, |base| base.index))
+                .remove_segments(lock, timeline, kept.map_or(u64::MAX, |base| base.index))
                 .await?;
         }
     }

@@ -23,6 +23,9 @@ pub(super) enum EtcdUsers {
     Drop,
 }
 
+/// What the administrator is told when a group is restored from a single file.
+pub const CREDENTIALS_OF_FILE: &str = "a single backup file knows no later credentials: tokens, users and passwords that were revoked since are valid again";
+
 /// Reads the whole file and verifies its checksum.
 pub fn load(file: &Path) -> anyhow::Result<Backup> {
     checked(file, read)

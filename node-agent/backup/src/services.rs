@@ -131,6 +131,90 @@ fn decode<S: State>(backup: &Backup) -> anyhow::Result<S> {
     Ok(S::read(&mut *backup.state.open())?)
 }
 
+/// Removes a file from a boot server's state, if it has that file.
+#[cfg_attr(
+    not(feature = "tftp"),
+    expect(unused_variables, reason = "only TFTP has files")
+)]
+pub(super) fn leave_out(replay: &mut Replay, path: &str) -> anyhow::Result<()> {
+    #[cfg(feature = "tftp")]
+    if let Some(state) = replay.state::<tftp::state::TftpState>() {
+        let path = tftp::path::FilePath::try_new(path)?;
+        if state.lookup(&path).is_some() {
+            super::note(format_args!("warning: the file {path} is left out"));
+            replay.amend(postcard::to_allocvec(&tftp::state::Command::Remove { path })?.into())?;
+        }
+        return Ok(());
+    }
+    anyhow::bail!("only a boot server has files to skip")
+}
+
+/// The credentials in a service's state.
+pub(super) enum Accounts {
+    #[cfg(feature = "kv")]
+    Store(std::sync::Arc<kv::state::auth::Auth>),
+    /// With the keys of its passwords, separated by commas.
+    #[cfg(feature = "adc")]
+    Hub(adc::state::AccountsAndBans, Option<String>),
+    /// A boot server's are all in the configuration.
+    None,
+}
+
+#[cfg_attr(
+    not(any(feature = "kv", feature = "adc")),
+    expect(
+        unused_variables,
+        clippy::unnecessary_wraps,
+        reason = "a boot server has none"
+    )
+)]
+impl Accounts {
+    pub(super) fn of(replay: &Replay) -> Self {
+        #[cfg(feature = "kv")]
+        if let Some(store) = replay.state::<kv::state::KvState>() {
+            return Self::Store(store.auth().clone());
+        }
+        #[cfg(feature = "adc")]
+        if let Some(hub) = replay.state::<adc::state::AdcState>() {
+            return Self::Hub(hub.accounts_and_bans(), replay.header().secret.clone());
+        }
+        Self::None
+    }
+
+    /// Replaces the credentials of an earlier state by these. A store that required authentication keeps requiring it.
+    pub(super) fn put_into(&self, earlier: &mut Replay) -> anyhow::Result<()> {
+        match self {
+            #[cfg(feature = "kv")]
+            Self::Store(latest) => {
+                let store: &mut kv::state::KvState = state_of(earlier)?;
+                let mut auth = (**latest).clone();
+                auth.is_enabled |= store.auth().is_enabled;
+                anyhow::ensure!(
+                    !auth.is_enabled || auth.is_root(kv::state::auth::ROOT),
+                    "this moment requires authentication, and the latest users include no `root`"
+                );
+                if auth != **store.auth() {
+                    *store = std::mem::take(store).with_auth(auth);
+                }
+            }
+            #[cfg(feature = "adc")]
+            Self::Hub(latest, secrets) => {
+                state_of::<adc::state::AdcState>(earlier)?.set_accounts_and_bans(latest.clone());
+                for secret in secrets.iter().flat_map(|secrets| secrets.split(',')) {
+                    earlier.add_secret(secret);
+                }
+            }
+            Self::None => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(any(feature = "kv", feature = "adc"))]
+fn state_of<S: State>(replay: &mut Replay) -> anyhow::Result<&mut S> {
+    anyhow::Context::context(replay.state_mut(), "the moment belongs to another service")
+}
+
 /// The content that the files of a TFTP backup refer to.
 #[cfg(feature = "tftp")]
 pub(super) fn tftp_contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest, Content>> {

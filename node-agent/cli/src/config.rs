@@ -69,6 +69,12 @@ enum Command {
     },
     /// Keep the change that `--try` would roll back.
     Confirm,
+    /// Print, as JSON, the rules that protected a boot server's restored files. The group enforces them besides its own.
+    FormerRules {
+        /// Stop enforcing them. Clients can then read whatever the group's own rules allow.
+        #[arg(long)]
+        drop: bool,
+    },
     /// List the newest versions.
     History,
     /// Apply an earlier version again, as a new one.
@@ -136,6 +142,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
                 .await?;
             format!("version {version} stays in force\n")
         }
+        Command::FormerRules { drop } => former_rules(&args.group().await?, *drop).await?,
         Command::History => history(&args.group().await?, args.json).await?,
         Command::Rollback { version, yes } => {
             change::rollback(&args.group().await?, *version, *yes, check).await?
@@ -143,6 +150,18 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
     };
     output::stdout().write_all(&base::bytes::unescape(&text))?;
     Ok(code)
+}
+
+async fn former_rules(group: &Leader, drops: bool) -> anyhow::Result<String> {
+    if drops {
+        let version = group.ask(|client, _| async move { client.drop_former_rules().await });
+        return Ok(format!(
+            "version {} has only the group's own rules\n",
+            version.await?
+        ));
+    }
+    let sets = group.read(|client| async move { client.former_rules().await });
+    Ok(serde_json::to_string_pretty(&sets.await?)? + "\n")
 }
 
 impl Args {

@@ -27,6 +27,8 @@ pub(super) struct OwnFiles {
     pub(super) edits: Digests,
     /// The edited options that differ only in what each machine decides for itself. They need no majority.
     pub(super) local: BTreeSet<String>,
+    /// The edited rules of files that the group has never seen, as after a restore. They may be older than the group's.
+    pub(super) undated: BTreeSet<String>,
     /// The digests of unedited options whose value in the group should come from the files, and differs from this one's.
     pub(super) stale: Digests,
     pub(super) running: Option<Digests>,

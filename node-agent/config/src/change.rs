@@ -1,13 +1,12 @@
 //! Validates and commits new versions of the group's configuration.
 
-use std::time::Duration;
-
 use anyhow::{Context, ensure};
 use base::blocking;
 use operator_api::admin::config::{
     ApplyConfig, ConfigApplied, ConfigEdited, EditConfig, OptionChange, Writer,
 };
 use operator_api::config::group::{GroupConfig, STORED, Scope};
+use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Declaration, Deployment};
 use replication::{ConfigError, Feature};
 
@@ -16,9 +15,6 @@ use crate::effects::effects;
 use crate::live::LiveConfig;
 use crate::version::{Rollback, Version};
 use crate::writers::{self, SOURCES, Writers};
-
-/// How long a probe of a new virtual IP waits for a response.
-const PROBE_TIME: Duration = Duration::from_millis(500);
 
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
@@ -157,6 +153,7 @@ impl LiveConfig {
             let expected = if_version.filter(|version| *version > 0 || !next.writers.are_all_files());
             let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
+            next.drop_repeated_rules();
             let is_new = stored.as_ref() != Some(&next);
             // A rollback's alarm shows its version's comment, so a later version must not inherit the mark.
             if stored.is_some_and(|stored| stored.rollback == next.rollback)
@@ -245,6 +242,9 @@ impl LiveConfig {
             .kept
             .retain(|option, _| edit.writer == Writer::Apply && !named.contains(option));
         (next.config, next.writers) = (Some(config), writers);
+        if edit.keeps_rules {
+            self.keep_rules(next, Vec::from_iter(ReadRules::of(&current)))?;
+        }
         Ok(edited)
     }
 
@@ -275,14 +275,13 @@ impl LiveConfig {
         let wanted = Effective::of(&self.own(), Some(config), &Writers::default(), Part::Member)?.config;
         crate::usable_virtual_ips(&wanted)?;
         let held = &self.effective().config.addresses;
-        for new in wanted.addresses.iter().filter(|address| !held.contains(address)) {
-            let probed = address::Addresses::parse(std::slice::from_ref(new), wanted.interface.clone())?;
-            ensure!(
-                !address::is_claimed(&probed, PROBE_TIME)?,
-                "field addresses: another host already has {new}"
-            );
+        let new = wanted.addresses.iter().filter(|address| !held.contains(address));
+        match crate::check::first_taken(new, wanted.interface.as_ref())? {
+            Some(taken) => Err(anyhow::anyhow!(
+                "field addresses: another host already has {taken}"
+            )),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Completes `config` with the files that it keeps from `current`, and checks that this member could run it.

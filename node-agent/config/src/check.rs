@@ -1,5 +1,7 @@
 //! The checks of a configuration that need the service's code, or this machine's network interfaces.
 
+use std::time::Duration;
+
 use address::Addresses;
 use anyhow::{Context, anyhow, ensure};
 use operator_api::MemberConfig;
@@ -53,3 +55,20 @@ pub fn usable_virtual_ips(config: &MemberConfig) -> anyhow::Result<Option<Addres
         .context("field addresses")?;
     Ok(addresses)
 }
+
+/// The first of `addresses` that another host has. Blocks for half a second for each.
+pub(super) fn first_taken<'a>(
+    addresses: impl IntoIterator<Item = &'a String>,
+    interface: Option<&String>,
+) -> anyhow::Result<Option<&'a String>> {
+    for address in addresses {
+        let probed = Addresses::parse(std::slice::from_ref(address), interface.cloned())?;
+        if address::is_claimed(&probed, PROBE_TIME)? {
+            return Ok(Some(address));
+        }
+    }
+    Ok(None)
+}
+
+/// How long another host has to respond to the probe for an address.
+const PROBE_TIME: Duration = Duration::from_millis(500);

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use base::TextInput;
 use operator_api::MemberConfig;
-use operator_api::config::group::{GroupConfig, STORED, Scope};
+use operator_api::config::group::{GroupConfig, STORED, Scope, placeholder};
+use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Declaration, Deployment, ServiceKind};
 use serde_json::Value;
 
-use crate::effects::{NAMES, READ_RULES, guarded_names};
+use crate::effects::READ_RULES;
 use crate::writers::{KIND, SOURCES, Writers};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
@@ -49,6 +50,8 @@ pub struct Effective {
     pub config: MemberConfig,
     /// The content of each stored file, by its option.
     files: BTreeMap<String, Arc<str>>,
+    /// See [`Effective::guards()`].
+    pub(super) guards: Vec<ReadRules>,
 }
 
 impl Effective {
@@ -57,6 +60,7 @@ impl Effective {
         Self {
             config,
             files: BTreeMap::new(),
+            guards: Vec::new(),
         }
     }
 
@@ -70,13 +74,11 @@ impl Effective {
         let Some(mut group) = group.cloned() else {
             return Ok(Self::own(own.clone()));
         };
-        let mut named = GroupConfig::of_member(own, false);
-        if part == Part::Cache && writers.leave_to_files(NAMES) && named.options.contains_key(NAMES) {
-            group
-                .options
-                .insert(NAMES.to_owned(), guarded_names(&named, &group));
-            named.options.remove(NAMES);
-        }
+        let named = GroupConfig::of_member(own, false);
+        let is_replaced =
+            |option: &&str| named.options.contains_key(*option) && writers.leave_to_files(option);
+        let has_own_rules = part == Part::Cache && ReadRules::OPTIONS.iter().any(is_replaced);
+        let guards = Vec::from_iter(ReadRules::of(&group).filter(|_| has_own_rules));
         if writers.leave_to_files(SOURCES) {
             use_own_directories(&mut group, &named);
         }
@@ -97,6 +99,7 @@ impl Effective {
         Ok(Self {
             config,
             files: files.collect(),
+            guards,
         })
     }
 
@@ -116,6 +119,24 @@ impl Effective {
             config: config.map_err(|why| anyhow!(why))?,
             ..wanted.clone()
         })
+    }
+
+    /// The further rules that must allow each download from a boot server: the group's former rules, and on an edge cache
+    /// with rules of its own, the group's. Each set has the prefix of its files, and a configuration with only its rules.
+    pub fn guards(&self) -> anyhow::Result<Vec<(&str, Self)>> {
+        let blank: MemberConfig = serde_json::from_value(placeholder(ServiceKind::Tftp))?;
+        let guards = self.guards.iter().map(|set| {
+            let config = set
+                .config
+                .overlay_on(&blank, |option, _| ReadRules::OPTIONS.contains(&option));
+            let mut guard = Self::own(config.map_err(|why| anyhow!(why))?);
+            let files = set.config.files.iter();
+            guard
+                .files
+                .extend(files.map(|(option, text)| (option.clone(), text.as_str().into())));
+            Ok((set.prefix.as_str(), guard))
+        });
+        guards.collect()
     }
 
     /// Where to read the file that `option` names with `path`.

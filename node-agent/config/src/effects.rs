@@ -1,16 +1,15 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
-use keys::{RefusedClients, Restriction};
 use operator_api::config::group::{GroupConfig, MAP_FILE};
+use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
 
-use crate::baseline::digests;
 use crate::writers::SOURCES;
 
 /// The options that decide who may read a file or a key. Edge caches inherit them.
 pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignoreCase", CLIENT_HOSTS];
 
-pub(super) const NAMES: &str = "service.names";
+const NAMES: &str = "service.names";
 const UPLOADS: &str = "service.uploads";
 const TOKENS: &str = "service.tokensFile";
 const USERS: &str = "service.usersFile";
@@ -37,33 +36,14 @@ const WHEN_UNSET: [(&str, &str); 11] = [
 
 /// Whether a configuration keeps some clients from some data.
 pub(super) fn restricts_access(config: &GroupConfig) -> bool {
-    !restrictions(config).is_empty()
+    closing_options(config).next().is_some() || ReadRules::of(config).is_some()
 }
 
-/// Each option and rule that keeps some clients from some data. Backups store the names, so they must not change.
-pub fn restrictions(config: &GroupConfig) -> Vec<Restriction> {
-    let options = [TOKENS, REGISTERED_ONLY, MAP_FILE, CLIENT_HOSTS]
-        .into_iter()
-        .filter(|option| config.options.contains_key(*option));
-    let texts = |list: &Value| list.as_array().into_iter().flatten().map(text).collect();
-    let rules = access_rules(config).map(|rule| Restriction {
-        name: format!("the access rule for `{}`", text(&rule["pattern"])),
-        clients: Some(RefusedClients {
-            from: texts(&rule["from"]),
-            except: if rule["refuse"] == true {
-                Vec::new()
-            } else {
-                texts(&rule["users"])
-            },
-        }),
-    });
-    options
-        .map(|option| format!("`{option}`"))
-        .chain(write_only(config).map(|prefix| format!("the write-only prefix `{}`", text(prefix))))
-        .chain(refusing_lines(config).map(|line| format!("the map file's line `{line}`")))
-        .map(Restriction::named)
-        .chain(rules)
-        .collect()
+/// The options of `config` that close a whole service to clients without credentials.
+pub(super) fn closing_options(config: &GroupConfig) -> impl Iterator<Item = String> {
+    let all = [TOKENS, REGISTERED_ONLY, CLIENT_HOSTS].into_iter();
+    all.filter(|option| config.options.contains_key(*option))
+        .map(str::to_owned)
 }
 
 /// The flags and the pattern of each line of the map file that aborts a request.
@@ -112,11 +92,9 @@ pub fn effects(
         ));
     }
     if next.files.contains_key(MAP_FILE) {
-        effects.extend(
-            lost_rules(MAP_FILE, current, next)
-                .iter()
-                .map(|line| format!("removes {line}")),
-        );
+        let kept = Vec::from_iter(refusing_lines(next));
+        let lost = refusing_lines(current).filter(|line| !kept.contains(line));
+        effects.extend(lost.map(|line| format!("removes the map file's line `{line}`")));
     }
     for prefix in gone(write_only(current), write_only(next)) {
         effects.push(format!(
@@ -135,45 +113,11 @@ pub fn effects(
     effects
 }
 
-/// Whether `option` in a member's `own` files would weaken a rule of the group's `current` version, or admit someone whom only
-/// an `earlier` one admitted. Files that only close more do not: they may be newer than a restored backup.
-pub(super) fn reopens(option: &str, own: &GroupConfig, current: &GroupConfig, earlier: &GroupConfig) -> bool {
-    match option {
-        TOKENS | USERS | CLIENT_HOSTS => {
-            let [own, current, earlier] = [own, current, earlier].map(|config| grants(config, option));
-            gone(own.iter(), current.iter()).any(|grant| earlier.contains(grant))
-        }
-        NAMES | UPLOADS => !lost_rules(option, current, own).is_empty(),
-        // Any line of a map file can change what a later line refuses.
-        MAP_FILE => {
-            digests(own).get(option) == digests(earlier).get(option)
-                || !lost_rules(option, current, own).is_empty()
-        }
-        _ => false,
-    }
-}
-
-/// The rules in `option` of `former` that `next` lacks or weakens.
-pub(super) fn lost_rules(option: &str, former: &GroupConfig, next: &GroupConfig) -> Vec<Restriction> {
-    let [former, next] = [former, next].map(|config| {
-        let mut only = GroupConfig::default();
-        only.copy(option, config);
-        restrictions(&only)
-    });
-    Restriction::lost(former, &next)
-}
-
-/// The options in which `next` admits tokens, users or host names that `former` does not.
-pub(super) fn further_grants(former: &GroupConfig, next: &GroupConfig) -> Vec<&'static str> {
-    let admits_more = |option: &&str| {
-        gone(grants(next, option).iter(), grants(former, option).iter())
-            .next()
-            .is_some()
-    };
-    [TOKENS, USERS, CLIENT_HOSTS]
-        .into_iter()
-        .filter(admits_more)
-        .collect()
+/// Whether `option` in a member's `own` files would admit a token, user or host name that an `earlier` version of the group
+/// admitted, and its `current` one does not. A new one does not count: the files may be newer than a restored backup.
+pub(super) fn revives(option: &str, own: &GroupConfig, current: &GroupConfig, earlier: &GroupConfig) -> bool {
+    let [own, current, earlier] = [own, current, earlier].map(|config| grants(config, option));
+    gone(own.iter(), current.iter()).any(|grant| earlier.contains(grant))
 }
 
 /// The tokens, users or host names that `option` admits.
@@ -190,34 +134,12 @@ fn grants(config: &GroupConfig, option: &str) -> Vec<Value> {
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .map(Value::from)
             .collect(),
-        _ => items(config, option).cloned().collect(),
+        CLIENT_HOSTS => items(config, option).cloned().collect(),
+        _ => Vec::new(),
     }
 }
 
-/// An edge cache's own `names`, between two copies of the group's access rules. The first copy has the rules that the cache
-/// lacks. The second judges the names that the cache has rewritten.
-pub(super) fn guarded_names(own: &GroupConfig, group: &GroupConfig) -> Value {
-    let lacking = gone(access_rules(group), access_rules(own));
-    let bypassed = access_rules(group).filter(|guard| {
-        // A rewrite that follows the rule in the group too is meant to lead past it.
-        gone(rewrites_after(own, guard), rewrites_after(group, guard))
-            .next()
-            .is_some()
-    });
-    let after = bypassed.cloned().map(|mut guard| {
-        guard.as_object_mut().and_then(|fields| fields.remove("to"));
-        guard
-    });
-    lacking.chain(items(own, NAMES)).cloned().chain(after).collect()
-}
-
-/// The rules that rewrite a name after `guard` has judged it; all that rewrite if `config` lacks `guard`.
-fn rewrites_after<'a>(config: &'a GroupConfig, guard: &'a Value) -> impl Iterator<Item = &'a Value> {
-    let later = items(config, NAMES).rev().take_while(move |rule| *rule != guard);
-    later.filter(|rule| rule["to"].as_array().is_some_and(|to| !to.is_empty()))
-}
-
-fn items<'a>(config: &'a GroupConfig, option: &str) -> impl DoubleEndedIterator<Item = &'a Value> + use<'a> {
+fn items<'a>(config: &'a GroupConfig, option: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     config
         .options
         .get(option)
@@ -265,11 +187,10 @@ mod tests {
     }
 
     #[test]
-    fn outdated_files_reopen_access_and_newer_files_do_not() {
-        for option in [TOKENS, USERS, CLIENT_HOSTS, NAMES, UPLOADS] {
+    fn outdated_files_revive_credentials_and_newer_files_do_not() {
+        for option in [TOKENS, USERS, CLIENT_HOSTS] {
             // A configuration under which these of the letters a, b and c are open.
             let config = |open: &str| -> GroupConfig {
-                let closed = "abc".chars().filter(|name| !open.contains(*name));
                 let (value, text): (Value, Option<String>) = match option {
                     TOKENS => (
                         json!("file"),
@@ -278,18 +199,6 @@ mod tests {
                     USERS => (
                         json!("file"),
                         Some(open.chars().flat_map(|name| [name, '\n']).collect()),
-                    ),
-                    NAMES => (
-                        closed
-                            .map(|name| json!({"pattern": name, "refuse": true}))
-                            .collect(),
-                        None,
-                    ),
-                    UPLOADS => (
-                        closed
-                            .map(|name| json!({"prefix": name, "writeOnly": true}))
-                            .collect(),
-                        None,
                     ),
                     _ => (open.chars().map(String::from).collect(), None),
                 };
@@ -301,46 +210,11 @@ mod tests {
             for (earlier, current, own, expected) in [
                 ("ab", "a", "ab", true),
                 ("a", "ab", "a", false),
-                ("a", "b", "c", [NAMES, UPLOADS].contains(&option)),
+                ("a", "b", "c", false),
             ] {
-                let found = reopens(option, &config(own), &config(current), &config(earlier));
+                let found = revives(option, &config(own), &config(current), &config(earlier));
                 assert_eq!(found, expected, "{option}: {earlier}, {current}, {own}");
             }
-        }
-    }
-
-    #[test]
-    fn rewrite_of_an_edge_cache_passes_a_rule_only_if_it_does_in_the_group() {
-        let (guard, rewrite) = (
-            &json!({"pattern": "^a/", "users": ["u"]}),
-            &json!({"pattern": "^b/", "to": ["a/"]}),
-        );
-        let fallback = &json!({"pattern": "^a/", "users": ["u"], "to": ["$0", "c/"]});
-        let config = |names| serde_json::from_value(json!({"options": {NAMES: names}})).unwrap();
-        for (group, own, guarded) in [
-            (json!([guard]), json!([rewrite]), json!([guard, rewrite, guard])),
-            (
-                json!([guard]),
-                json!([guard, rewrite]),
-                json!([guard, rewrite, guard]),
-            ),
-            (
-                json!([rewrite, guard]),
-                json!([guard, rewrite]),
-                json!([guard, rewrite, guard]),
-            ),
-            (
-                json!([fallback]),
-                json!([rewrite]),
-                json!([fallback, rewrite, guard]),
-            ),
-            (
-                json!([guard, rewrite]),
-                json!([guard, rewrite]),
-                json!([guard, rewrite]),
-            ),
-        ] {
-            assert_eq!(guarded_names(&config(own), &config(group)), guarded);
         }
     }
 

@@ -183,6 +183,11 @@ pub fn validate(config: &MemberConfig) -> anyhow::Result<()> {
         config.restore_archived.is_some() || config.restore_to.is_none(),
         "field restoreTo: only an archive has a log to replay, so set restoreArchived"
     );
+    ensure!(
+        config.restore_archived.is_some()
+            || !config.restore_credentials_of_moment && config.restore_skip_files.is_empty(),
+        "the fields restoreCredentialsOfMoment and restoreSkipFiles are for an archive, so set restoreArchived"
+    );
     if let Some(continuous) = &config.continuous_backup {
         continuous
             .validate()

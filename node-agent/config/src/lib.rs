@@ -11,6 +11,7 @@
 //! | `change.rs`, `rollback.rs` | on the leader: validate and commit a change, and take it back |
 //! | `own_files.rs`, `baseline.rs` | find the edits in the member's files |
 //! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
+//! | `former_rules.rs` | the rules that protected a boot server's restored files |
 //! | `tokens.rs` | the admin tokens with a scope |
 //! | `startup.rs` | what a member must know before it can read its log |
 //! | `document.rs`, `lines.rs` | validate a file for `quorate-agent config`, and find the line of a mistake |
@@ -22,6 +23,7 @@ pub mod document;
 mod effective;
 mod effects;
 pub mod file;
+mod former_rules;
 mod history;
 mod lines;
 mod live;
@@ -40,7 +42,6 @@ pub use baseline::Digests;
 pub use change::ChangeError;
 pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
-pub use effects::{effects, restrictions};
-pub use keys::Restriction;
+pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
 pub use startup::timing;

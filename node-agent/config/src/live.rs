@@ -20,7 +20,7 @@ use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
 use super::effects::CLIENT_HOSTS;
-use super::restore::{ConfigSource, config_source, export};
+use super::restore::{export, restore};
 use super::startup::Hints;
 use super::version::Version;
 
@@ -88,8 +88,8 @@ pub(super) struct State {
     awaits_edits: bool,
     /// Whether it has started without data.
     is_new: bool,
-    /// Set on the member that has restored a backup with a configuration.
-    config_source: Option<ConfigSource>,
+    /// See [`LiveConfig::has_checked_files`].
+    has_checked_files: bool,
     /// Whether this is a store's edge cache whose rules decide about client certificates.
     checks_certificates: bool,
     is_reloaded: bool,
@@ -145,10 +145,10 @@ impl LiveConfig {
             export(&keys, bytes, to).map(Into::into)
         }));
         let state = live.0.state.clone();
-        node.restore_config_if(Arc::new(move |newest| {
-            let source = config_source(newest, &setup.keys, &setup.own, setup.restores_config)?;
-            state.send_modify(|state| state.config_source = Some(source));
-            Ok(source == ConfigSource::Backup)
+        node.restore_config_with(Arc::new(move |history| {
+            let restored = restore(history, &setup.keys, &setup.own, setup.restores_config)?;
+            state.send_modify(|state| state.has_checked_files = restored.needs_own_files);
+            Ok(restored.versions)
         }));
         live
     }
@@ -163,10 +163,10 @@ impl LiveConfig {
         self.0.state.borrow().is_new
     }
 
-    /// Whether a restore has found the backup's access rules in this member's files. They must become the first version,
-    /// because other members' files may lack them.
+    /// Whether a restore relies on this member's files to protect the backup's data. They must become the group's options,
+    /// because other members' files may differ.
     pub fn has_checked_files(&self) -> bool {
-        self.0.state.borrow().config_source == Some(ConfigSource::CheckedFiles)
+        self.0.state.borrow().has_checked_files
     }
 
     /// Lets the member serve although the edits in its file are not committed.
@@ -183,6 +183,18 @@ impl LiveConfig {
     pub(super) fn in_force(&self) -> (u64, Arc<Version>) {
         let state = self.0.state.borrow();
         (state.status.version, state.version.clone())
+    }
+
+    /// Whether one of the stored versions has changed `option` at or after `unix_ms`, by the group's wall time.
+    pub fn has_changed_since(&self, option: &str, unix_ms: u64) -> bool {
+        let history = self.0.node.config().borrow().clone();
+        let later = history
+            .versions()
+            .iter()
+            .filter(|version| version.unix_ms >= unix_ms);
+        later
+            .flat_map(|version| self.open(version))
+            .any(|version| version.changed.iter().any(|changed| changed == option))
     }
 
     /// See [`Setup::inherits_sockets`].
@@ -365,6 +377,7 @@ impl LiveConfig {
             info!(version, ?needs_restart, "the configuration is in force");
         }
         self.0.effective.send_replace(Arc::new(next));
+        self.report_former_rules(&stored);
         self.0.state.send_modify(|state| {
             state.version = Arc::new(stored);
             state.status = ConfigStatus {
@@ -381,15 +394,14 @@ impl LiveConfig {
             .map(|newest| self.open(newest))
             .transpose()?
             .unwrap_or_default();
-        Ok((
-            Effective::of(
-                &self.own(),
-                version.config.as_ref(),
-                &version.writers,
-                self.0.part,
-            )?,
-            version,
-        ))
+        let mut wanted = Effective::of(
+            &self.own(),
+            version.config.as_ref(),
+            &version.writers,
+            self.0.part,
+        )?;
+        wanted.guards.extend(version.former_rules.iter().cloned());
+        Ok((wanted, version))
     }
 
     pub(super) fn open(&self, version: &ConfigVersion) -> anyhow::Result<Version> {

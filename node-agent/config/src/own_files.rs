@@ -4,11 +4,12 @@
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
+use operator_api::config::read_rules::ReadRules;
 use replication::NoRules;
 
 use crate::baseline::{self, Digests, OwnFiles};
 use crate::effective::{Part, read_own_files};
-use crate::effects::{reopens, restricts_access};
+use crate::effects::{restricts_access, revives};
 use crate::live::LiveConfig;
 use crate::version::Version;
 use crate::writers::{SOURCES, Writers};
@@ -69,6 +70,7 @@ impl LiveConfig {
         }
         (edit.writer, edit.flags, edit.if_version) =
             (Writer::File, self.0.flags.clone(), Some(files.version));
+        edit.keeps_rules = !edit.named.is_disjoint(&files.undated);
         edit.comment = format!("the files of {}", self.own().name);
         (!edit.named.is_empty()).then_some(edit)
     }
@@ -146,6 +148,9 @@ impl LiveConfig {
                     ));
                     continue;
                 }
+                if !base.contains_key(&option) && is_rule_of(group, &option) {
+                    files.undated.insert(option.clone());
+                }
                 files.edited.copy(&option, &named);
                 files
                     .edits
@@ -175,13 +180,13 @@ impl LiveConfig {
         problems
     }
 
-    /// Whether `option` in the `own` files [`reopens`] access, as on a machine that was rebuilt from an old image.
+    /// Whether `option` in the `own` files [`revives`] a credential, as on a machine that was rebuilt from an old image.
     fn is_outdated(&self, option: &str, own: &GroupConfig, group: &GroupConfig) -> bool {
         let history = self.node().config().borrow().versions().to_vec();
         let mut earlier = history
             .iter()
             .filter_map(|version| self.open(version).ok()?.config);
-        group.options.contains_key(option) && earlier.any(|earlier| reopens(option, own, group, &earlier))
+        group.options.contains_key(option) && earlier.any(|earlier| revives(option, own, group, &earlier))
     }
 
     fn running_digests(&self, version: &Version) -> Option<Digests> {
@@ -222,4 +227,9 @@ impl LiveConfig {
         }
         baseline::digests_with(&group, |text| self.keys().digest(text))
     }
+}
+
+/// Whether `option` is one of a boot server's rules, and `group` has set it.
+fn is_rule_of(group: &GroupConfig, option: &str) -> bool {
+    ReadRules::OPTIONS.contains(&option) && group.options.contains_key(option)
 }

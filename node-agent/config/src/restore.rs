@@ -1,14 +1,16 @@
-//! How the configuration leaves a group, and what a restored group does with it.
+//! How the configuration leaves a group, and what a restored group begins with.
 
-use keys::{Keys, Restriction, Unreadable};
+use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
-use replication::{ConfigVersion, ExportTo};
+use operator_api::config::read_rules::ReadRules;
+use replication::{ConfigHistory, ConfigVersion, ExportTo};
 use tracing::warn;
 
-use crate::effective::read_own_files;
-use crate::effects::{further_grants, lost_rules, restrictions};
+use crate::check::first_taken;
+use crate::effective::{Effective, Part, read_own_files};
+use crate::effects::{closing_options, restricts_access};
 use crate::version::Version;
 
 /// Implements [`replication::ExportConfig`].
@@ -17,131 +19,128 @@ pub(super) fn export(keys: &Keys, bytes: &[u8], to: ExportTo) -> Option<Vec<u8>>
     match Version::open(&keys.of_config()?, bytes) {
         Ok(version) if !version.is_exported() => exported.clear(),
         Ok(version) if to == ExportTo::Backup && version.restricts_access() => {
-            exported = keys::with_restrictions(&exported, &rules_of(&version));
+            exported = keys::with_label(&exported, &completed(Label::default(), &version));
         }
         _ => {}
     }
     Some(exported)
 }
 
-fn rules_of(version: &Version) -> Vec<Restriction> {
-    version.config.iter().flat_map(restrictions).collect()
+/// A `label` with all that the decrypted `version` adds to it.
+fn completed(mut label: Label, version: &Version) -> Label {
+    label.required.remove(Label::UNNAMED);
+    label
+        .required
+        .extend(version.config.iter().flat_map(closing_options));
+    label.rules = version.config.as_ref().and_then(ReadRules::of);
+    label.former_rules.splice(..0, version.former_rules.clone());
+    label
 }
 
-/// The rules that protected the data of a point-in-time recovery, and that its later configuration lacks or weakens.
-fn removed(labelled: &ConfigVersion, version: &Version) -> Vec<Restriction> {
-    Restriction::lost(
-        keys::restrictions_of(&labelled.bytes).unwrap_or_default(),
-        &rules_of(version),
-    )
+/// The configuration of a restored group.
+pub(super) struct Restored {
+    pub(super) versions: Vec<ConfigVersion>,
+    /// Whether this member's files must become the group's options, because only they are known to protect its data.
+    pub(super) needs_own_files: bool,
 }
 
-/// Where a restored group gets its configuration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ConfigSource {
-    Backup,
-    /// The restoring member's files, because only they are known to have the backup's access rules.
-    CheckedFiles,
-    /// The files that most members have.
-    AgreedFiles,
-}
-
-/// Chooses the restored group's configuration, given the backup's `newest` version. An error stops the restore.
-pub(super) fn config_source(
-    newest: &ConfigVersion,
+/// Decides what a group begins with that is restored from a backup with this `history`. An error stops the restore. Blocks.
+pub(super) fn restore(
+    history: &ConfigHistory,
     keys: &Keys,
     own: &MemberConfig,
     restores_config: bool,
-) -> Result<ConfigSource, String> {
+) -> Result<Restored, String> {
+    let newest = history.newest().cloned().unwrap_or_default();
+    let (mut label, mut kept) = (keys::label_of(&newest.bytes).unwrap_or_default(), None);
     let opened = keys.of_config().map_or(Err(Unreadable::OtherKey), |keys| {
         Version::open(&keys, &newest.bytes)
     });
-    let (files, _) = read_own_files(own);
-    // A restore trial has neither the secret nor the rules, and only its own machine can reach it.
-    let is_private = own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback();
-    let former = match &opened {
-        Ok(version) => version
-            .restricts_access()
-            .then(|| [rules_of(version), removed(newest, version)].concat()),
-        Err(_) => keys::restrictions_of(&newest.bytes).filter(|_| !is_private),
-    };
     match opened {
-        Ok(version) if restores_config => match &removed(newest, &version)[..] {
-            [] if own.deployment() == Deployment::Pod => Ok(ConfigSource::Backup),
-            [] => check_files(&version, &files).map(|()| ConfigSource::Backup),
-            rules => Err(format!(
-                "the new group would lack {}, which protected this moment's data: put all options into the members' files, and \
-                 add --restore-without-config",
-                Restriction::list(rules)
-            )),
-        },
-        Err(why) if restores_config => Err(format!(
-            "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
-             --restore-without-config"
-        )),
-        opened => {
-            if let Some(former) = &former {
-                check_rules(former, &restrictions(&files))?;
-            }
-            if let Ok(Version {
-                config: Some(config), ..
-            }) = opened
-            {
-                for option in further_grants(&config, &files) {
-                    warn!(
-                        "{option} admits clients that the backup's group did not: check it for revoked ones"
-                    );
-                }
-            }
-            warn!(
-                "the group's configuration in the backup is not restored: only the new group's own access rules apply"
-            );
-            Ok(former.map_or(ConfigSource::AgreedFiles, |_| ConfigSource::CheckedFiles))
-        }
-    }
-}
-
-/// Fails if an option in the member's `files` both weakens and adds rules. Either value would then open something.
-fn check_files(version: &Version, files: &GroupConfig) -> Result<(), String> {
-    let Some(stored) = &version.config else {
-        return Ok(());
-    };
-    for option in files
-        .options
-        .keys()
-        .filter(|option| version.writers.leave_to_files(option))
-    {
-        let (lost, added) = (
-            lost_rules(option, stored, files),
-            lost_rules(option, files, stored),
-        );
-        if !lost.is_empty() && !added.is_empty() {
+        _ if history.newest().is_none() => {}
+        Ok(version) => (label, kept) = (completed(label, &version), restores_config.then_some(version)),
+        Err(why) if restores_config => {
             return Err(format!(
-                "this machine's {option} lacks {}, and the backup lacks {}: put both into the members' files",
-                Restriction::list(&lost),
-                Restriction::list(&added)
+                "the backup holds the group's configuration, but {why}: use the former group's secret, or add \
+                 --restore-without-config"
             ));
         }
+        // A trial has neither the secret nor the tokens, and only its own machine can reach it.
+        Err(_) if own.deployment() == Deployment::Local && own.service.listen().ip().is_loopback() => {
+            label.required.clear();
+        }
+        Err(_) => {}
     }
-    Ok(())
-}
-
-/// Checks that a new group keeps the access rules of a restricted backup. A backup of format 2 does not name them.
-fn check_rules(former: &[Restriction], kept: &[Restriction]) -> Result<(), String> {
-    let lost = Restriction::lost(former.to_vec(), kept);
-    if !lost.is_empty() {
-        return Err(format!(
-            "the new group would lack {}, which the backup's group had: add that to its options",
-            Restriction::list(&lost)
-        ));
-    }
-    if kept.is_empty() {
-        return Err(
-            "the backup's group had access rules, and the new group would have none: add them to its options"
-                .to_owned(),
+    let stored = kept.as_ref().and_then(|kept| kept.config.clone());
+    let needs_own_files = stored.is_none() && label != Label::default();
+    let present = stored.unwrap_or_else(|| read_own_files(own).0);
+    expect_closed(&label, &present)?;
+    expect_free_addresses(kept.as_ref(), own)?;
+    if kept.is_none() && history.newest().is_some() {
+        warn!(
+            "the backup's configuration is not restored: check the new group's tokens and users for revoked ones"
         );
     }
-    Ok(())
+    let mut versions = kept
+        .as_ref()
+        .map_or_else(Vec::new, |_| history.versions().to_vec());
+    let (mut next, mut former_rules) = (kept.unwrap_or_default(), label.former_rules);
+    former_rules.extend(label.rules);
+    ReadRules::retain_distinct(&mut former_rules, &present);
+    if former_rules != next.former_rules {
+        (next.former_rules, next.changed) = (former_rules, Vec::new());
+        "the rules that protected the restored files".clone_into(&mut next.comment);
+        let keys = keys
+            .of_config()
+            .ok_or("this member needs a tokenFile to store the backup's access rules")?;
+        versions.push(ConfigVersion {
+            version: versions.last().map_or(0, |last| last.version) + 1,
+            unix_ms: newest.unix_ms,
+            bytes: next.seal(&keys).into(),
+        });
+    }
+    Ok(Restored {
+        versions,
+        needs_own_files,
+    })
+}
+
+/// Fails if the `present` configuration would open a whole service that was closed.
+fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
+    let is_set = |option: &&String| match option.as_str() {
+        Label::UNNAMED => restricts_access(present),
+        option => present.options.contains_key(option),
+    };
+    label.required.iter().find(|option| !is_set(option)).map_or(Ok(()), |option| {
+        Err(format!(
+            "the new group would lack {}, which protected the backup's data: add that to the resource, or to the members' \
+             files with --restore-without-config",
+            base::printable(option)
+        ))
+    })
+}
+
+/// Fails while another host has a virtual IP that the restored group would take. The group may be a drill, and the host the
+/// original's leader.
+fn expect_free_addresses(kept: Option<&Version>, own: &MemberConfig) -> Result<(), String> {
+    let addresses = match kept {
+        // An address in the members' files replaces one that came from files.
+        Some(version) if own.addresses.is_empty() || !version.writers.leave_to_files("addresses") => {
+            let effective = Effective::of(own, version.config.as_ref(), &version.writers, Part::Member);
+            effective
+                .map(|effective| effective.config.addresses)
+                .unwrap_or_default()
+        }
+        _ => own.addresses.clone(),
+    };
+    // A machine that cannot probe an address, as in another subnet, cannot take it either.
+    let is_taken = |address: &&String| matches!(first_taken([*address], own.interface.as_ref()), Ok(Some(_)));
+    addresses.iter().find(is_taken).map_or(Ok(()), |taken| {
+        Err(format!(
+            "another host has the virtual IP {taken}, so the original group may be alive: stop it, or restore a copy with \
+             other addresses and --restore-without-config"
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -149,28 +148,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_both_add_and_lack_rules_stop_the_restore() {
-        let refusing = |names: &str| -> GroupConfig {
-            let rules = Vec::from_iter(
-                names
-                    .chars()
-                    .map(|name| serde_json::json!({"pattern": name, "refuse": true})),
+    fn group_without_the_option_that_closed_its_backup_is_refused() {
+        let mut closed = GroupConfig::default();
+        closed.store("service.tokensFile", String::new());
+        for label in [&b"\x02"[..], b"\x03`service.tokensFile`\0"] {
+            let label = keys::label_of(label).unwrap();
+            assert!(
+                expect_closed(&label, &GroupConfig::default())
+                    .unwrap_err()
+                    .contains("would lack")
             );
-            serde_json::from_value(serde_json::json!({"options": {"service.names": rules}})).unwrap()
-        };
-        let version = Version {
-            config: Some(refusing("ab")),
-            writers: crate::writers::Writers::of_files(&refusing("ab"), &[].into()),
-            ..Version::default()
-        };
-        let passes = ["a", "ab", "abc", "ac"].map(|names| check_files(&version, &refusing(names)).is_ok());
-        assert_eq!(passes, [true, true, true, false]);
-    }
-
-    #[test]
-    fn restricted_backup_of_format_2_is_refused_by_a_group_without_rules() {
-        let former = keys::restrictions_of(&[2]).unwrap();
-        assert!(check_rules(&former, &[]).unwrap_err().contains("would have none"));
-        check_rules(&former, &[Restriction::named("a rule")]).unwrap();
+            expect_closed(&label, &closed).unwrap();
+        }
     }
 }

@@ -3,6 +3,7 @@
 use keys::{DataKeys, Unreadable};
 use operator_api::admin::tokens::AdminToken;
 use operator_api::config::group::GroupConfig;
+use operator_api::config::read_rules::ReadRules;
 use serde::{Deserialize, Serialize};
 
 use crate::effects::restricts_access;
@@ -24,6 +25,9 @@ pub(super) struct Version {
     pub(super) rollback: Rollback,
     #[serde(default)]
     pub(super) tokens: Tokens,
+    /// Since log format 14; see `former_rules.rs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) former_rules: Vec<ReadRules>,
 }
 
 /// When the group returns to the version `to`. Times are milliseconds since the Unix epoch.
@@ -63,7 +67,15 @@ impl Version {
     }
 
     pub(super) fn restricts_access(&self) -> bool {
-        self.config.as_ref().is_some_and(restricts_access)
+        self.config.as_ref().is_some_and(restricts_access) || !self.former_rules.is_empty()
+    }
+
+    /// Drops the former rules that equal the present ones.
+    pub(super) fn drop_repeated_rules(&mut self) {
+        ReadRules::retain_distinct(
+            &mut self.former_rules,
+            self.config.as_ref().unwrap_or(&GroupConfig::default()),
+        );
     }
 
     pub(super) fn seal(&self, keys: &DataKeys) -> Vec<u8> {

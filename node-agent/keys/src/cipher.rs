@@ -8,7 +8,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 
-use crate::Restriction;
+use crate::Label;
 
 pub(crate) type Key = [u8; 32];
 
@@ -17,8 +17,10 @@ const FORMAT: u8 = 1;
 const FORMAT_RESTRICTED: u8 = 2;
 /// Names those rules too: a line for each, a zero byte, and then all of [`FORMAT`].
 const FORMAT_LABELLED: u8 = 3;
-/// Like [`FORMAT_LABELLED`], but each line is a [`Restriction`] in JSON.
+/// Like [`FORMAT_LABELLED`], but each line is JSON.
 const FORMAT_DETAILED: u8 = 4;
+/// Like [`FORMAT_LABELLED`], with a [`Label`] in JSON in place of the lines.
+const FORMAT_WITH_RULES: u8 = 5;
 /// HKDF salt, which separates these keys from other uses of the token. Stored configurations depend on it.
 const SALT: &[u8] = b"quorate group configuration 1";
 /// Length of a digest. It only has to tell a few values apart.
@@ -68,33 +70,25 @@ pub(super) fn seal(key: &Key, mut bytes: Vec<u8>) -> Vec<u8> {
     [&[FORMAT], &nonce[..], &bytes].concat()
 }
 
-/// Adds its access rules, unencrypted, to an encrypted configuration. Commit 693aa96 cannot read the result.
-pub fn with_restrictions(sealed: &[u8], rules: &[Restriction]) -> Vec<u8> {
-    let lines = Vec::from_iter(rules.iter().map(|rule| serde_json::json!(rule).to_string()));
-    [
-        &[FORMAT_DETAILED],
-        lines.join("\n").as_bytes(),
-        &[0],
-        split_label(sealed).1,
-    ]
-    .concat()
+/// Gives an encrypted configuration this label, unencrypted. Versions up to cdc92fe8 cannot read the result.
+pub fn with_label(sealed: &[u8], label: &Label) -> Vec<u8> {
+    let text = serde_json::json!(label).to_string();
+    [&[FORMAT_WITH_RULES], text.as_bytes(), &[0], split_label(sealed).1].concat()
 }
 
-/// The rules that [`with_restrictions`] has added; `None` if no access rules are known. The oldest backups name none.
-pub fn restrictions_of(sealed: &[u8]) -> Option<Vec<Restriction>> {
-    let label = String::from_utf8_lossy(split_label(sealed).0);
-    // An unreadable line becomes a rule that no group has, which stops a restore.
-    let parse = |line| serde_json::from_str(line).unwrap_or_else(|_| Restriction::named(line));
+/// The label of an encrypted configuration; `None` if nothing is known to have protected the backup's data.
+pub fn label_of(sealed: &[u8]) -> Option<Label> {
+    let text = String::from_utf8_lossy(split_label(sealed).0);
     match *sealed.first()? {
-        FORMAT_RESTRICTED | FORMAT_LABELLED => Some(label.lines().map(Restriction::named).collect()),
-        FORMAT_DETAILED => Some(label.lines().map(parse).collect()),
+        FORMAT_RESTRICTED | FORMAT_LABELLED | FORMAT_DETAILED => Some(Label::of_lines(&text)),
+        FORMAT_WITH_RULES => Some(serde_json::from_str(&text).unwrap_or_else(|_| Label::unnamed())),
         _ => None,
     }
 }
 
 fn split_label(bytes: &[u8]) -> (&[u8], &[u8]) {
     match (bytes, bytes.iter().position(|byte| *byte == 0)) {
-        ([FORMAT_LABELLED | FORMAT_DETAILED, ..], Some(end)) => (&bytes[1..end], &bytes[end + 1..]),
+        ([FORMAT_LABELLED..=FORMAT_WITH_RULES, ..], Some(end)) => (&bytes[1..end], &bytes[end + 1..]),
         _ => (&[], bytes),
     }
 }
@@ -120,25 +114,30 @@ mod tests {
 
     #[test]
     fn configuration_of_each_format_opens_and_names_its_rules_without_the_key() {
-        let (key, names) = ([7; 32], ["a", "b"].map(Restriction::named).to_vec());
+        let (key, mut label) = ([7; 32], Label::default());
         let plain = seal(&key, b"options".to_vec());
-        let mut rules = names.clone();
-        rules[1].clients = Some(crate::RefusedClients {
-            from: vec!["::/0".to_owned()],
-            except: vec!["u\0\n".to_owned()],
-        });
-        let stored = br#"{"name":"a"}
-{"name":"b","clients":{"from":["::/0"],"except":["u\u0000\n"]}}"#;
-        for (bytes, names) in [
-            ([&[2], &plain[1..]].concat(), Some(vec![])),
-            ([&b"\x03a\nb\0"[..], &plain].concat(), Some(names)),
-            ([&[4], &stored[..], &[0], &plain].concat(), Some(rules.clone())),
-            (with_restrictions(&plain, &rules), Some(rules)),
+        label.required.insert("a".to_owned());
+        let stored = [
+            &b"\x05"[..],
+            br#"{"formerRules":[],"required":["a"],"rules":null}"#,
+            &[0],
+            &plain,
+        ]
+        .concat();
+        assert_eq!(label_of(&with_label(&plain, &label)), label_of(&stored));
+        for (bytes, label) in [
+            ([&[2], &plain[1..]].concat(), Some(Label::unnamed())),
+            ([&b"\x03`a`\0"[..], &plain].concat(), Some(label.clone())),
+            (
+                [&b"\x04{\"name\":\"`a`\"}\0"[..], &plain].concat(),
+                Some(label.clone()),
+            ),
+            (stored, Some(label)),
             (plain, None),
         ] {
             assert_eq!(
-                (open(&[key], &bytes).unwrap(), restrictions_of(&bytes)),
-                (b"options".to_vec(), names)
+                (open(&[key], &bytes).unwrap(), label_of(&bytes)),
+                (b"options".to_vec(), label)
             );
         }
     }

@@ -8,7 +8,7 @@
 //! | `secret.rs` | derives certificates and keys from the machines' secret |
 //! | `credentials.rs` | reads the member's files |
 //! | `cipher.rs`, `keyring.rs` | encrypt, and wrap the data keys |
-//! | `restriction.rs` | compares the access rules that a backup names |
+//! | `label.rs` | the access rules that a backup names |
 //! | `agreement.rs` | decides when the group rotates |
 //! | `rotation.rs` | the task that carries it out |
 
@@ -16,7 +16,7 @@ mod agreement;
 mod cipher;
 mod credentials;
 mod keyring;
-mod restriction;
+mod label;
 pub mod rotation;
 pub mod secret;
 
@@ -27,12 +27,12 @@ use tokio::sync::watch;
 
 pub use agreement::{KeyReport, PeerKeys};
 use cipher::Key;
-pub use cipher::{Unreadable, restrictions_of, with_restrictions};
+pub use cipher::{Unreadable, label_of, with_label};
 pub use credentials::CredentialFiles;
 use credentials::{Credentials, InFiles};
 pub use keyring::DataKeys;
 use keyring::Stored;
-pub use restriction::{RefusedClients, Restriction};
+pub use label::Label;
 
 /// How many credentials a member remembers. The group may rotate to some that have just left this member's files.
 const RECENT_MAX: usize = 6;

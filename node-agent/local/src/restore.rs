@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use backup::{BackupSelection, Purpose};
+use backup::{BackupSelection, Exceptions, Purpose};
 use cli::output;
 use replication::Backup;
 
@@ -20,11 +20,13 @@ pub struct RestoreArgs {
     #[arg(
         value_name = "FILE",
         required_unless_present = "archive",
-        conflicts_with_all = ["archive", "backup", "before", "to"]
+        conflicts_with_all = ["archive", "backup", "before", "to", "credentials_of_moment", "skip_files"]
     )]
     file: Option<PathBuf>,
     #[command(flatten)]
     archived: BackupSelection,
+    #[command(flatten)]
+    exceptions: Exceptions,
     /// Only verify the whole backup, including all files of a TFTP group, and describe it.
     #[arg(long)]
     check: bool,
@@ -52,6 +54,7 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
     if let (Some(file), false) = (args.file.clone(), args.drop_users) {
         let backup = backup::load(&file)?;
         backup::verify_contents_beside(&backup, &file).await?;
+        writeln!(output::stderr(), "quorate-agent: {}", backup::CREDENTIALS_OF_FILE)?;
         return restore_from(args, backup, file, verify).await;
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
@@ -69,17 +72,18 @@ pub async fn run_with(args: RestoreArgs, verify: Verify<'_>) -> anyhow::Result<(
 }
 
 async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
-    let from = args
+    let mut selection = args
         .archived
-        .config(false)
+        .selection()
         .context("name a file, or an --archive")?;
-    backup::expect_directory(&from.archive.place)?;
+    selection.exceptions = args.exceptions.clone();
+    backup::expect_directory(&selection.from.archive.place)?;
     let purpose = match (args.check, args.trial) {
         (true, _) => Purpose::Check,
         (_, true) => Purpose::Trial,
         _ => Purpose::Restore,
     };
-    if let Some(name) = backup::fetch_moment(&from, args.archived.target(), file, purpose).await? {
+    if let Some(name) = selection.fetch(file, purpose).await? {
         writeln!(output::stderr(), "quorate-agent: read the backup {name}").ok();
     }
     Ok(())
@@ -104,14 +108,6 @@ async fn restore_from(
         && let Some(users) = backup::describe_users(service, &backup)?
     {
         writeln!(output::stdout(), "{users}")?;
-    }
-    let rules = backup::access_rules(backup.state.config());
-    if !(args.check || args.trial || rules.is_empty()) {
-        writeln!(
-            output::stderr(),
-            "quorate-agent: warning: a local group has only its own options, and does not inherit {}",
-            keys::Restriction::list(&rules)
-        )?;
     }
     // Free the memory of a converted etcd snapshot: the group may run for days.
     drop(backup);

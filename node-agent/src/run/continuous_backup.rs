@@ -10,7 +10,7 @@ use std::time::Duration;
 use backup::{Archiver, ContentSource, LocalMember};
 use base::atomic::Fsync;
 use member_config::LiveConfig;
-use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
+use operator_api::config::{ArchiveConfig, ContinuousBackup, Deployment, MemberConfig};
 use operator_api::verdict::ContinuousStatus;
 use replication::{Role, Shutdown};
 use tokio::sync::watch;
@@ -118,8 +118,9 @@ impl Supervisor {
         if self.archiver.is_empty() {
             self.configure(wanted);
             let is_restored_elsewhere = seen.group_id.is_some_and(|group| self.may_be_copy(group));
-            if let Some((group, options)) = led.filter(|_| self.has_config()).zip(self.options.clone()) {
+            if let Some((group, mut options)) = led.filter(|_| self.has_config()).zip(self.options.clone()) {
                 let own = self.live.own();
+                options.adopt_archive &= !is_restored_elsewhere || self.is_option_own(seen.node_id);
                 let archiver = Archiver {
                     member: LocalMember {
                         node: self.live.node().clone(),
@@ -161,6 +162,13 @@ impl Supervisor {
             return true;
         }
         self.copy == current || self.copy == CopyRecord::Unreadable
+    }
+
+    /// Whether an administrator gave `continuousBackup` to this restored group, and not only to the original.
+    fn is_option_own(&self, node_id: Option<u64>) -> bool {
+        // The node IDs of a restored group count from the time of the restore in microseconds.
+        let is_changed = |id: u64| self.live.has_changed_since("continuousBackup", id / 1000);
+        self.live.own().continuous_backup == self.options || node_id.is_some_and(is_changed)
     }
 
     /// Whether this leader has the newest configuration. A base backup from before the first would lack the access rules.
@@ -206,15 +214,19 @@ impl Supervisor {
 
 /// A pod's resource names its archive, whereas a machine inherits the option from the backup.
 fn is_restored_elsewhere(own: &MemberConfig, options: &ContinuousBackup) -> bool {
-    let source = own
-        .restore_archived
-        .as_ref()
-        .map(|from| Path::new(&from.archive.place));
-    let place = Path::new(&options.archive.place);
-    let is_same = source.is_some_and(|source| {
-        source == place || std::path::absolute(source).is_ok_and(|source| source == place)
+    let is_same = own.restore_archived.as_ref().is_some_and(|from| {
+        let [source, place] = [&from.archive, &options.archive].map(|archive| Path::new(&archive.place));
+        match options.archive.place.contains("://") {
+            // A mirror may have the original bucket's name.
+            true => source == place && server(&from.archive) == server(&options.archive),
+            false => std::path::absolute(source).is_ok_and(|source| source == place),
+        }
     });
     own.deployment() == Deployment::Machine && own.restore_from.is_some() && !is_same
+}
+
+fn server(bucket: &ArchiveConfig) -> Option<&str> {
+    bucket.endpoint.as_deref().map(|url| url.trim_end_matches('/'))
 }
 
 impl Drop for Supervisor {
@@ -233,6 +245,19 @@ const SAMPLES_MAX: usize = 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bucket_of_the_same_name_on_another_server_is_another_archive() {
+        let bucket = |endpoint: &str| serde_json::json!({"place": "s3://backups", "endpoint": endpoint});
+        let mut own = operator_api::config::group::placeholder(operator_api::ServiceKind::Tftp);
+        own["restoreFrom"] = "/data/backup".into();
+        own["restoreArchived"] = serde_json::json!({"archive": bucket("https://original.test/")});
+        let own: MemberConfig = serde_json::from_value(own).unwrap();
+        for (endpoint, expected) in [("https://original.test", false), ("https://mirror.test", true)] {
+            let options = ContinuousBackup::new(serde_json::from_value(bucket(endpoint)).unwrap());
+            assert_eq!(is_restored_elsewhere(&own, &options), expected, "{endpoint}");
+        }
+    }
 
     #[test]
     fn damaged_record_of_a_copy_does_not_count_as_absent() {

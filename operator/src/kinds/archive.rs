@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
     EnvVar, KeyToPath, PersistentVolumeClaimVolumeSource, ProjectedVolumeSource, SecretVolumeSource,
     ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
-use operator_api::config::{ArchiveConfig, ArchivedBackup, ContinuousBackup};
+use operator_api::config::{ArchiveConfig, ArchivedBackup, ContinuousBackup, OWN_ARCHIVE_VARIABLE};
 use operator_api::resources::{ArchiveSpec, BackupOptions, KINDS, RestoreSpec, WebIdentity};
 
 use super::Mount;
@@ -58,6 +58,16 @@ pub(crate) fn backup(archive: &ArchiveSpec, restore: &RestoreSpec, own: &Names) 
         before: from.before.as_ref().map(|before| before.0.to_string()),
         optional: restore.optional,
     }
+}
+
+/// The variable that names the group's own archive, if it is restored from another group's.
+pub(crate) fn own_place(archive: &ArchiveSpec, restore: &RestoreSpec, own: &Names) -> Option<EnvVar> {
+    let place = config(archive, own).place;
+    (place != backup(archive, restore, own).archive.place).then(|| EnvVar {
+        name: OWN_ARCHIVE_VARIABLE.to_owned(),
+        value: Some(place),
+        value_from: None,
+    })
 }
 
 /// The members' configuration of continuous backup; `None` if it is off.

@@ -124,6 +124,8 @@ fn agent(
     config.accepts_backup = false;
     config.restore_archived = None;
     config.restore_to = None;
+    config.restore_credentials_of_moment = false;
+    config.restore_skip_files.clear();
     config.continuous_backup = None;
     config.service = service;
     Ok(config)

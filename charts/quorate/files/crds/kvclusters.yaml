@@ -1039,6 +1039,9 @@ spec:
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                     type: object
+                  credentialsOfMoment:
+                    description: 'With type `Archive`: take the users, passwords and bans of the restored moment. Default: false, which takes the latest ones in the archive.'
+                    type: boolean
                   optional:
                     description: 'With type `Archive`: bootstrap an empty group if the archive has no backup, so that one manifest serves both the first deployment and disaster recovery. An unreadable archive never counts as empty. Default: false.'
                     type: boolean
@@ -1078,6 +1081,15 @@ spec:
                     required:
                     - name
                     type: object
+                  skipFiles:
+                    description: 'With type `Archive`: the paths of a boot server''s files to leave out, because the archive has lost them.'
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 100
+                    type: array
+                    x-kubernetes-list-type: atomic
                   to:
                     description: 'With type `Archive` and continuous backup: the moment to restore. It is a time such as `2026-12-21T09:36:15Z`, `index:N`, or a store''s `revision:N`. Default: the last archived change.'
                     maxLength: 40

@@ -13,9 +13,8 @@ fn refusing(patterns: &[&str]) -> Value {
 }
 
 #[test]
-fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<()> {
+fn restored_file_stays_under_its_former_rule_until_that_is_dropped() -> anyhow::Result<()> {
     Setup::tftp().members(1).on_idle_machines(|machines| {
-        const RULE: &str = "the access rule for `^key` (refusing all clients)";
         let archive = TestArchive::directory()?;
         let setup = Setup::tftp().members(1).archive(&archive);
         let file = |patterns: &[&str]| {
@@ -32,43 +31,31 @@ fn file_does_not_return_without_the_rule_that_protected_it() -> anyhow::Result<(
         machines.put(1, "key", b"secret")?;
         machines.put(1, "public", b"public")?;
         machines.cli("files rm key")?;
-        let mut weakened = file(&["^key", "^later"]);
-        weakened["service"]["names"][0]["from"] = json!(["192.0.2.0/24"]);
-        for next in [file(&["^interim"]), weakened] {
-            machines.configure(1, &next)?;
-            machines.run(1, &["config", "apply", "--yes", CONFIG_FILE])?;
-        }
+        machines.configure(1, &file(&["^later"]))?;
+        machines.run(1, &["config", "apply", "--yes", CONFIG_FILE])?;
         e2e::archive::await_archived_by(&e2e::Admin::new()?, || machines.status(1))?;
         let to = before(&archive, "deleted the file key")?;
         let moment = format!("{} --to {to}", archive.flags().join(" "));
+        let expect_guarded = |machines: &Machines| {
+            machines.await_served(1, "public", b"public")?;
+            ensure!(machines.serves(1, "key", b"secret").is_err());
+            machines.await_cli("status --check", 4, "former rules")?;
+            machines.cli_says("config former-rules", 0, "^key")?;
+            machines.cli("config former-rules --drop")?;
+            machines.await_served(1, "key", b"secret")
+        };
 
-        let said = machines.cli_says(&format!("files restore --prefix key --yes {moment}"), 1, RULE)?;
-        for said in [
-            said,
-            machines.cli_outcome(&format!("restore --check {moment}"))?.1,
-        ] {
-            ensure!(
-                said.contains("added and removed the access rule for `^interim`"),
-                "{said}"
-            );
-        }
-
-        let restore = |machines: &mut Machines, option: &str| {
+        machines.cli(&format!("files restore --prefix key --yes {moment}"))?;
+        expect_guarded(machines)?;
+        for option in ["", "--restore-without-config"] {
             machines.kill(1);
             fs::remove_dir_all(machines.data(1))?;
             machines.start_with(
                 1,
                 &Vec::from_iter(format!("{moment} {option}").split_whitespace()),
-            )
-        };
-        for option in ["", "--restore-without-config"] {
-            restore(machines, option)?;
-            machines.await_log(1, &format!("would lack {RULE}"))?;
+            )?;
+            expect_guarded(machines).context(option)?;
         }
-        machines.configure(1, &file(&["^key", "^later"]))?;
-        restore(machines, "--restore-without-config")?;
-        machines.await_served(1, "public", b"public")?;
-        ensure!(machines.serves(1, "key", b"secret").is_err());
         Ok(())
     })
 }

@@ -38,3 +38,23 @@ fn original_reports_a_drill_in_its_archive_until_it_is_backed_up() -> anyhow::Re
     assert_eq!(restored_value(&archive, "latest")?, "original");
     original.await_cli("status --check", 0, "").map(drop)
 }
+
+#[test]
+fn restore_waits_while_the_original_has_its_virtual_ip() -> anyhow::Result<()> {
+    let setup = Setup::kv().members(1).virtual_ip().spares(1);
+    setup.on_machines(|machines| {
+        machines.cli("backup /var/lib/quorate/backup")?;
+        let backup = machines.write_file(2, "backup", fs::read(machines.disk(1).join("backup"))?)?;
+        let mut file = setup.file(2);
+        file["seeds"] = json!([machines.address(2)]);
+        machines.configure(2, &file)?;
+        machines.start_with(2, &["--restore", &backup])?;
+        machines.await_log(2, "another host has the virtual IP")?;
+        ensure!(machines.holders("10.0.0.100")? == [1]);
+        machines.kill(1);
+        eventually("the restored group takes the address", DEADLINE, || {
+            ensure!(machines.holders("10.0.0.100")? == [2]);
+            Ok(())
+        })
+    })
+}

@@ -104,26 +104,24 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() -> anyhow::Result<
 }
 
 #[test]
-fn restore_without_the_former_secret_needs_access_rules() -> anyhow::Result<()> {
+fn restore_without_the_former_secret_keeps_the_access_rules() -> anyhow::Result<()> {
     on_three(refusing("^keys/"), |machines| {
         machines.put(1, "public", b"public")?;
+        machines.put(1, "keys/a", b"secret")?;
         machines.run(1, &["backup", "--service", "tftp", "--archive", ARCHIVE])?;
         machines.run(1, &["restore", "--archive", ARCHIVE, "--trial"])?;
         machines.kill_all(ALL);
-        let restore = |machines: &mut Machines, pattern| {
-            machines.configure(1, &refusing(pattern).members(1).file(1))?;
-            machines.start_with(1, &["--restore-archive", ARCHIVE, "--restore-without-config"])
-        };
         // The second round has another secret.
         for _ in 0..2 {
             fs::remove_dir_all(machines.data(1))?;
-            restore(machines, "^key/")?;
-            machines.await_log(1, "would lack the access rule for `^keys/`")?;
+            machines.configure(1, &refusing("^key/").members(1).file(1))?;
+            machines.start_with(1, &["--restore-archive", ARCHIVE, "--restore-without-config"])?;
+            machines.await_served(1, "public", b"public")?;
+            ensure!(machines.serves(1, "keys/a", b"secret").is_err());
             machines.kill(1);
             fs::write(machines.secret_file()?, "other".repeat(8))?;
         }
-        restore(machines, "^keys/")?;
-        machines.await_served(1, "public", b"public")
+        Ok(())
     })
 }
 

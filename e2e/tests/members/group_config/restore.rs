@@ -141,7 +141,7 @@ fn weaker_files_on_most_seeds_open_no_restored_file() -> anyhow::Result<()> {
                 machines.start(number, &Vec::from_iter(line.split_whitespace()))?;
             }
             machines.await_whole()?;
-            await_status(machines, 4, "would open access that the group has closed")?;
+            await_status(machines, 4, "only if their former rules allow it")?;
             for number in ALL {
                 responds(curl(format!("http://10.0.0.{number}/key")), 403).context(flag)?;
             }

@@ -1,9 +1,11 @@
 //! The leader's side of continuous backup.
 //!
-//! Two loops run side by side, so that a long base backup delays no segment: `stream` uploads the log, and `bases` takes
-//! base backups and checks the archive. They have a thread of their own, because a stalled file server blocks it.
+//! Three loops run side by side, so that a long base backup delays no segment: `stream` uploads the log, `bases` takes base
+//! backups and lists the archive, and `scrub` reads it back. `continuity` decides which timeline they write. They have a thread of their own, because a stalled file server blocks it.
 
 mod bases;
+mod continuity;
+mod scrub;
 mod stream;
 
 use std::cell::{Cell, RefCell};
@@ -14,10 +16,12 @@ use anyhow::Context;
 use jiff::Timestamp;
 use operator_api::config::ContinuousBackup;
 use operator_api::verdict::ContinuousStatus;
-use replication::Shutdown;
+use replication::{LogPoint, Shutdown};
 use tokio::sync::watch;
+use tokio::time::Instant;
+use uuid::Uuid;
 
-use super::timeline::{Base, unix_ms};
+use super::timeline::{Start, unix_ms};
 use crate::archive::Archive;
 use crate::members::LocalMember;
 
@@ -35,34 +39,43 @@ pub struct Archiver {
     pub status: watch::Sender<Option<ContinuousStatus>>,
 }
 
-/// What the two loops share.
+/// What the loops share.
 struct Session {
     of: Archiver,
     /// Reopened at each check, so that changed keys and credentials take effect.
     archive: RefCell<Option<Rc<Archive>>>,
-    /// The group's base backups, oldest first. Without one, the archive may belong to another group.
-    bases: RefCell<Vec<Base>>,
+    /// `None` until the archive has been read. After that, only [`Session::start_timeline`] changes it.
+    timeline: Cell<Option<Uuid>>,
+    /// The timeline's full backups, oldest first. Without a base backup, the archive may belong to another group.
+    backups: RefCell<Vec<Start>>,
     position: Cell<Option<Position>>,
+    /// The index up to which no other writer's segment has been found.
+    compared: Cell<u64>,
+    /// The timeline and the index that this leader last wrote as a head, and when.
+    head: Cell<Option<((Uuid, u64), Instant)>>,
+    /// Whether a file that the latest state needs is damaged.
+    is_damaged: Cell<bool>,
     /// After a gap, the index that the next base backup must include.
     base_needed: Cell<u64>,
     /// The number and the bytes of the segments after the newest base backup.
     since_base: Cell<(u64, u64)>,
     is_survey_due: Cell<bool>,
-    /// Why each of the two loops last failed.
-    problems: RefCell<[Option<String>; 2]>,
+    /// Why each of the loops last failed.
+    problems: RefCell<[Option<String>; 3]>,
 }
 
 /// See the indexes of the same names in [`ContinuousStatus`].
 #[derive(Clone, Copy)]
 struct Position {
     archived: u64,
-    covered: u64,
+    covered: LogPoint,
 }
 
 #[derive(Clone, Copy)]
 enum Loop {
     Bases,
     Stream,
+    Scrub,
 }
 
 impl Archiver {
@@ -75,8 +88,12 @@ impl Archiver {
         let session = Session {
             of: self,
             archive: RefCell::default(),
-            bases: RefCell::default(),
+            timeline: Cell::default(),
+            backups: RefCell::default(),
             position: Cell::default(),
+            compared: Cell::default(),
+            head: Cell::default(),
+            is_damaged: Cell::default(),
             base_needed: Cell::default(),
             since_base: Cell::default(),
             is_survey_due: Cell::new(true),
@@ -86,12 +103,12 @@ impl Archiver {
             tokio::select! {
                 never = session.keep_bases() => match never {},
                 never = session.stream() => match never {},
+                never = session.scrub() => match never {},
                 () = stop.requested() => {}
             }
             // The next leader repeats what fails here. After a shutdown or the loss of the quorum there is none.
-            tokio::time::timeout(Self::FLUSH_TIMEOUT, session.flush())
-                .await
-                .ok();
+            let last = async { session.flush().await.and(session.write_head().await) };
+            tokio::time::timeout(Self::FLUSH_TIMEOUT, last).await.ok();
         });
     }
 }
@@ -109,8 +126,12 @@ impl Session {
         self.archive.borrow().clone().context("the archive is not open")
     }
 
-    fn newest_base(&self) -> Option<u64> {
-        self.bases.borrow().last().map(|base| base.index)
+    fn timeline(&self) -> Uuid {
+        self.timeline.get().unwrap_or(self.of.member.group)
+    }
+
+    fn newest_base(&self) -> Option<Start> {
+        self.backups.borrow().iter().rfind(|start| start.is_base).cloned()
     }
 
     fn status(&self) -> ContinuousStatus {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::dates::Dates;
 use super::recovery::Recovery;
 use super::replay::{End, Replayed};
-use super::timeline::{RecoveryTarget, unix_ms};
+use super::timeline::{RecoveryTarget, Start, unix_ms};
 use crate::archive::{Archive, ArchiveArgs};
 use crate::catalog::Catalog;
 use crate::note;
@@ -59,11 +59,11 @@ impl ChangesArgs {
             },
             true,
         );
-        for group in recovery.timelines(None)? {
+        for timeline in recovery.timelines(None)? {
             note(format_args!(
-                "group {group}; each line names the moment just before its changes, for --to"
+                "timeline {timeline}; each line names the moment just before its changes, for --to"
             ));
-            is_whole &= self.print_timeline(recovery, group, out).await?;
+            is_whole &= self.print_timeline(recovery, timeline, out).await?;
         }
         ensure!(
             is_whole,
@@ -75,11 +75,11 @@ impl ChangesArgs {
     async fn print_timeline(
         &self,
         recovery: Recovery<'_>,
-        group: Uuid,
+        timeline: Uuid,
         out: &mut dyn Write,
     ) -> anyhow::Result<bool> {
         let (since, until) = (self.since.unwrap_or(0), self.until.unwrap_or(u64::MAX));
-        let (bases, mut reached, mut is_whole) = (recovery.history.bases(group), None, true);
+        let (bases, mut reached, mut is_whole) = (starts_with_log(recovery, timeline).await?, None, true);
         for base in &bases[bases.iter().rposition(|base| base.unix_ms < since).unwrap_or(0)..] {
             if Some(base.index) <= reached {
                 continue;
@@ -90,9 +90,9 @@ impl ChangesArgs {
                     RecoveryTarget::Time(base.unix_ms)
                 ));
             }
-            let mut state = Replayed::open(recovery.archive, &base.name, recovery.scratch).await?;
+            let mut state = Replayed::open(recovery.archive, base, recovery.scratch).await?;
             state.replay.describe_changes();
-            state.dates = Some(Dates::after(&state.replay, recovery.archive).await?);
+            state.dates = Some(Dates::after(&state.replay, timeline, recovery.archive).await?);
             let noun = if state.replay.header().service == ServiceKind::Tftp.name() {
                 ensure!(
                     !self.names.prefix().starts_with('/'),
@@ -132,6 +132,10 @@ impl ChangesArgs {
                 End::Stopped => break,
                 End::Complete => {}
                 End::Gap => note(format_args!("the archive has a gap after index:{}", state.index)),
+                End::Diverged => {
+                    note(format_args!("another history follows index:{}", state.index));
+                    is_whole = false;
+                }
                 End::Unreadable(error) => {
                     note(format_args!("{error:#}"));
                     is_whole = false;
@@ -151,6 +155,17 @@ impl ChangesArgs {
             _ => false,
         }
     }
+}
+
+/// The backups of a timeline that lie in a recoverable period, and that a restore would accept.
+async fn starts_with_log(recovery: Recovery<'_>, timeline: Uuid) -> anyhow::Result<Vec<Start>> {
+    let mut starts = recovery.history.starts(timeline);
+    let periods = recovery.archive.periods(&starts).await?;
+    starts.retain(|start| {
+        let index = RecoveryTarget::Index(start.index);
+        recovery.archive.accepts(start.key) && periods.iter().any(|period| period.contains(index))
+    });
+    Ok(starts)
 }
 
 /// Joins the changes of one second that do the same in the same folder.

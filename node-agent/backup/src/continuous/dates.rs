@@ -5,6 +5,7 @@
 
 use futures::StreamExt;
 use replication::{ArchivedEntry, Replay};
+use uuid::Uuid;
 
 use crate::archive::Archive;
 
@@ -18,9 +19,9 @@ pub(super) struct Dates {
 
 impl Dates {
     /// Reads the end of the timeline that continues `base`.
-    pub(super) async fn after(base: &Replay, archive: &Archive) -> anyhow::Result<Self> {
-        let (group, first) = (base.header().group_id, base.wall_offset_ms());
-        let mut names = archive.segments(group, base.header().index).await?;
+    pub(super) async fn after(base: &Replay, timeline: Uuid, archive: &Archive) -> anyhow::Result<Self> {
+        let first = base.wall_offset_ms();
+        let mut names = archive.segments(timeline, base.header().index).await?;
         names.retain(|name| name.unix_ms > 0);
         let samples = Vec::from_iter(names.iter().map(|name| (name.last, name.unix_ms)));
         let mut dates = Self {
@@ -29,7 +30,7 @@ impl Dates {
             samples,
         };
         let newest = names.into_iter().rev().take(SEARCHED_SEGMENTS_MAX);
-        let mut reads = archive.read_segments(group, newest.collect());
+        let mut reads = archive.read_segments(timeline, newest.collect());
         while let Some((_, read)) = reads.next().await {
             // A replay that needs an unreadable segment reports it.
             let mut commands = read.map(|segment| segment.entries).unwrap_or_default();

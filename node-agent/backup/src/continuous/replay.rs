@@ -10,10 +10,11 @@ use futures::StreamExt;
 use replication::{ArchivedEntry, Backup, Replay};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
+use uuid::Uuid;
 
 use super::dates::Dates;
 use super::segment::SegmentName;
-use super::timeline::{RecoveryTarget, unix_ms};
+use super::timeline::{RecoveryTarget, Start, unix_ms};
 use crate::archive::{Archive, KeyId};
 use crate::chunks::drain;
 use crate::contents::{Content, ContentDigest, verify_digest};
@@ -24,7 +25,10 @@ use crate::{disk, services};
 pub(crate) struct Replayed {
     pub(crate) replay: Replay,
     pub(crate) base: BackupName,
+    pub(crate) timeline: Uuid,
     key: KeyId,
+    /// Whether the log has added to the backup.
+    has_log: bool,
     /// The end of the last segment that was replayed whole.
     pub(crate) index: u64,
     /// The time up to which the state is known to lack no change.
@@ -48,11 +52,14 @@ pub(crate) enum End {
     Gap,
     /// The segment with the next entry cannot be read.
     Unreadable(anyhow::Error),
+    /// A segment does not continue the state's hash.
+    Diverged,
 }
 
 impl Replayed {
     /// Downloads and decodes a backup. It passes through a temporary file beside `scratch`.
-    pub(crate) async fn open(archive: &Archive, name: &BackupName, scratch: &Path) -> anyhow::Result<Self> {
+    pub(crate) async fn open(archive: &Archive, start: &Start, scratch: &Path) -> anyhow::Result<Self> {
+        let name = &start.name;
         let staged = StagedFile::at(scratch.with_added_extension("base"));
         let opened = async {
             let (key, chunks) = archive.backup(name).await?;
@@ -68,7 +75,9 @@ impl Replayed {
             unix_ms: replay.header().unix_ms.max(unix_ms(name.taken())),
             replay,
             base: name.clone(),
+            timeline: start.timeline,
             key,
+            has_log: false,
             added: BTreeMap::new(),
             dates: None,
         })
@@ -76,10 +85,9 @@ impl Replayed {
 
     /// Passes each later entry to `take`, once and in order. A replay that `take` has stopped must not be continued.
     pub(crate) async fn play(&mut self, archive: &Archive, take: &mut Take<'_>) -> anyhow::Result<End> {
-        let group = self.replay.header().group_id;
-        let names = archive.segments(group, self.index).await?;
+        let names = archive.segments(self.timeline, self.index).await?;
         let last = names.iter().map(|name| name.last).max().unwrap_or_default();
-        let (mut reads, mut unreadable) = (archive.read_segments(group, names), None);
+        let (mut reads, mut unreadable) = (archive.read_segments(self.timeline, names), None);
         while let Some((name, read)) = reads
             .next()
             .await
@@ -94,6 +102,10 @@ impl Replayed {
                     continue;
                 }
             };
+            if segment.chain.point(self.index).hash != self.replay.log_hash() {
+                return Ok(End::Diverged);
+            }
+            self.has_log = true;
             if let Some(secret) = &segment.secret {
                 self.replay.add_secret(secret);
             }
@@ -114,10 +126,13 @@ impl Replayed {
                     .map_or(entry.unix_ms, |dates| dates.of(&entry));
                 self.unix_ms = self.unix_ms.max(time);
                 if take(&mut self.replay, entry, time)?.is_break() {
+                    let applied = segment.chain.point(self.replay.header().index.max(self.index));
+                    self.replay.set_log_hash(applied.hash);
                     return Ok(End::Stopped);
                 }
             }
             self.index = name.last;
+            self.replay.set_log_hash(segment.chain.point(name.last).hash);
         }
         Ok(match unreadable {
             _ if self.index >= last => End::Complete,
@@ -171,7 +186,7 @@ impl Replayed {
         dir: Option<&Path>,
     ) -> anyhow::Result<()> {
         for name in BTreeSet::from_iter(wanted.keys().filter_map(|hash| self.added.get(hash))) {
-            let (segment, mut reader) = archive.segment(self.replay.header().group_id, *name).await?;
+            let (segment, mut reader) = archive.segment(self.timeline, *name).await?;
             // Damage behind the last wanted content does not matter.
             let needed = segment
                 .contents
@@ -186,17 +201,31 @@ impl Replayed {
                     ContentDigest(hash),
                     ReaderStream::with_capacity((&mut reader).take(bytes), READ_BYTES).boxed(),
                 );
-                let read = match (wanted.remove(&hash), dir) {
+                let file = wanted.remove(&hash);
+                let read = match (&file, dir) {
                     (Some(_), Some(dir)) => {
                         disk::write_file(&dir.join(hash.to_string()), verify_digest(hash, chunks)).await
                     }
                     (Some(_), None) => drain(verify_digest(hash, chunks)).await,
                     (None, _) => drain(chunks).await,
                 };
-                read.with_context(|| format!("fetching file content from the segment {name}; the nearest moment without that segment is index:{}", name.first - 1))?;
+                read.with_context(|| {
+                    let path = file.map_or_else(String::new, |file| format!(" {}", file.path));
+                    format!("its file{path} in the segment {name}; the nearest moment without that segment is index:{}", name.first - 1)
+                })?;
             }
         }
         archive.fetch_contents(self.key, wanted, dir).await
+    }
+
+    /// Names the backup, and how far the log was replayed on it for the target `to`.
+    pub(crate) fn describe(&self, to: Option<RecoveryTarget>) -> String {
+        let reached = match to.filter(|_| self.has_log) {
+            None => return self.base.to_string(),
+            Some(RecoveryTarget::Latest) => RecoveryTarget::Time(self.unix_ms),
+            Some(to) => to,
+        };
+        format!("{}, and the log up to {reached}", self.base)
     }
 
     /// Fails if the log has added passwords whose key was rotated away before it was archived.

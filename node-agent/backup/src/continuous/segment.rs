@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  8 bytes      4 bytes  4 bytes
-//! | "QRLOGS01" | crc32c | length | Segment (postcard) | each content of `Segment::contents` |
+//! | "QRLOGS01" | crc32c | length | Segment (postcard)             | each content of `Segment::contents` |
+//! | "QRLOGS02" | crc32c | length | Segment, then Chain (postcard) | each content of `Segment::contents` |
 //! ```
 //!
 //! Numbers are little-endian, and describe the postcard part. Content has its SHA-256. It is inside the segment so that
@@ -12,7 +13,7 @@ use std::fmt;
 
 use anyhow::{Context, ensure};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use replication::ArchivedEntry;
+use replication::{ArchivedEntry, LogHash, LogPoint};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
@@ -36,7 +37,7 @@ pub(crate) struct SegmentName {
 /// A segment without its file content. A stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Segment {
-    pub(crate) group: Uuid,
+    pub(crate) timeline: Uuid,
     pub(crate) first: u64,
     pub(crate) last: u64,
     /// The data key of a hub's passwords.
@@ -44,6 +45,28 @@ pub(crate) struct Segment {
     pub(crate) entries: Vec<ArchivedEntry>,
     /// The SHA-256 and the size of each content that follows.
     pub(crate) contents: Vec<([u8; 32], u64)>,
+    #[serde(skip)]
+    pub(crate) chain: Chain,
+}
+
+/// How a segment continues the log's running hash. A stored format. The default is that of a log before format 14.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    /// The hash before the segment's first index.
+    pub(crate) follows: LogHash,
+    /// Each index at which the hash changes, with the new hash.
+    pub(crate) hashes: Vec<(u64, LogHash)>,
+}
+
+impl Chain {
+    /// The log up to `index`, which lies within the segment or just before it.
+    pub(crate) fn point(&self, index: u64) -> LogPoint {
+        let passed = self.hashes.partition_point(|(changed, _)| *changed <= index);
+        let hash = self.hashes[..passed]
+            .last()
+            .map_or(self.follows, |(_, hash)| *hash);
+        LogPoint { index, hash }
+    }
 }
 
 impl fmt::Display for SegmentName {
@@ -71,11 +94,11 @@ impl SegmentName {
 }
 
 impl Archive {
-    /// The segments of `group` that have entries after the index `after`, sorted.
-    pub(crate) async fn segments(&self, group: Uuid, after: u64) -> anyhow::Result<Vec<SegmentName>> {
+    /// The segments of `timeline` that have entries after the index `after`, sorted.
+    pub(crate) async fn segments(&self, timeline: Uuid, after: u64) -> anyhow::Result<Vec<SegmentName>> {
         let files = self
             .storage
-            .list_after(&folder(group), &format!("{after:020}"))
+            .list_after(&folder(timeline), &format!("{after:020}"))
             .await?;
         let mut names = Vec::from_iter(
             files
@@ -93,7 +116,10 @@ impl Archive {
         segment: &Segment,
         contents: ChunkStream,
     ) -> anyhow::Result<SegmentName> {
-        let body = postcard::to_allocvec(segment)?;
+        let (mark, body) = match segment.chain == Chain::default() {
+            true => (MARK, postcard::to_allocvec(segment)?),
+            false => (MARK_CHAINED, postcard::to_allocvec(&(segment, &segment.chain))?),
+        };
         let length = u32::try_from(body.len())
             .ok()
             .filter(|length| *length <= BODY_BYTES_MAX)
@@ -110,7 +136,7 @@ impl Archive {
             bytes: length.into(),
         };
         let head = [
-            &MARK[..],
+            &mark[..],
             &crc32c::crc32c(&body).to_le_bytes(),
             &length.to_le_bytes(),
         ]
@@ -119,7 +145,7 @@ impl Archive {
             .chain(from_bytes(body.into()))
             .chain(contents)
             .boxed();
-        let file = path(segment.group, name);
+        let file = path(segment.timeline, name);
         self.storage.write(&file, self.sealed(&file, chunks)).await?;
         Ok(name)
     }
@@ -127,20 +153,46 @@ impl Archive {
     /// Reads and verifies a segment. The reader continues with its file content.
     pub(crate) async fn segment(
         &self,
-        group: Uuid,
+        timeline: Uuid,
         name: SegmentName,
     ) -> anyhow::Result<(Segment, impl AsyncRead + Unpin + use<>)> {
-        let file = path(group, name);
+        self.open_segment(timeline, name, self.key().is_some()).await
+    }
+
+    /// The end of the log in a segment. The segment may be older than the archive's key: the result only gets compared.
+    pub(super) async fn end_of_segment(&self, timeline: Uuid, name: SegmentName) -> anyhow::Result<LogPoint> {
+        Ok(self
+            .open_segment(timeline, name, false)
+            .await?
+            .0
+            .chain
+            .point(name.last))
+    }
+
+    async fn open_segment(
+        &self,
+        timeline: Uuid,
+        name: SegmentName,
+        needs_key: bool,
+    ) -> anyhow::Result<(Segment, impl AsyncRead + Unpin + use<>)> {
+        let file = path(timeline, name);
         let (key, chunks) = self.open_file(&file).await?;
         let mut reader = StreamReader::new(chunks);
         let read = async {
             ensure!(
-                key.is_some() || self.key().is_none(),
+                key.is_some() || !needs_key,
                 "it is not encrypted, although the archive has a key"
             );
             let mut mark = [0; MARK.len()];
             reader.read_exact(&mut mark).await?;
-            ensure!(mark == *MARK, "it is damaged, or in a newer format");
+            ensure!(
+                mark.starts_with(&MARK[..MARK_NAME_BYTES]),
+                damaged("it is damaged: it is no segment")
+            );
+            ensure!(
+                [MARK, MARK_CHAINED].contains(&&mark),
+                "it is damaged, or in a newer format"
+            );
             let (crc, length) = (reader.read_u32_le().await?, reader.read_u32_le().await?);
             ensure!(
                 length <= BODY_BYTES_MAX && u64::from(length) == name.bytes,
@@ -152,9 +204,18 @@ impl Archive {
                 crc32c::crc32c(&body) == crc,
                 damaged("it is damaged: its checksum does not match")
             );
-            let segment: Segment = postcard::from_bytes(&body).context("it is in a newer format")?;
+            let (mut segment, chain): (Segment, _) =
+                postcard::take_from_bytes(&body).context("it is in a newer format")?;
+            // The checksum does not cover the mark.
             ensure!(
-                (segment.group, segment.first, segment.last) == (group, name.first, name.last),
+                chain.is_empty() == (mark == *MARK),
+                damaged("it is damaged: its mark is wrong")
+            );
+            if !chain.is_empty() {
+                segment.chain = postcard::from_bytes(chain).context("it is in a newer format")?;
+            }
+            ensure!(
+                (segment.timeline, segment.first, segment.last) == (timeline, name.first, name.last),
                 damaged("it has been renamed or moved")
             );
             Ok(segment)
@@ -165,29 +226,33 @@ impl Archive {
     /// Reads these segments in order, without their file content.
     pub(super) fn read_segments(
         &self,
-        group: Uuid,
+        timeline: Uuid,
         names: Vec<SegmentName>,
     ) -> impl Stream<Item = (SegmentName, anyhow::Result<Segment>)> + Unpin {
-        let read =
-            move |name| async move { (name, self.segment(group, name).await.map(|(segment, _)| segment)) };
+        let read = move |name| async move {
+            (
+                name,
+                self.segment(timeline, name).await.map(|(segment, _)| segment),
+            )
+        };
         stream::iter(names).map(read).buffered(SEGMENTS_AT_ONCE_MAX)
     }
 
-    /// Removes the segments of `group` that end at or before the index `last`. `u64::MAX` removes the whole timeline.
-    pub(crate) async fn remove_segments(&self, lock: &Lock, group: Uuid, last: u64) -> anyhow::Result<()> {
-        self.storage.remove_partials(&folder(group), |file| {
+    /// Removes the segments of `timeline` that end at or before the index `last`. `u64::MAX` removes the whole timeline.
+    pub(crate) async fn remove_segments(&self, lock: &Lock, timeline: Uuid, last: u64) -> anyhow::Result<()> {
+        self.storage.remove_partials(&folder(timeline), |file| {
             SegmentName::parse(file).is_some_and(|name| name.last <= last)
         });
         if last == u64::MAX {
             lock.confirm().await?;
-            self.remove_head(group).await?;
+            self.remove_head(timeline).await?;
         }
-        let names = self.segments(group, 0).await?;
+        let names = self.segments(timeline, 0).await?;
         let files = Vec::from_iter(
             names
                 .into_iter()
                 .filter(|name| name.last <= last)
-                .map(|name| path(group, name)),
+                .map(|name| path(timeline, name)),
         );
         for files in files.chunks(REMOVALS_PER_CONFIRMATION) {
             lock.confirm().await?;
@@ -203,15 +268,18 @@ impl Archive {
     }
 }
 
-fn folder(group: Uuid) -> String {
-    format!("log/{group}")
+fn folder(timeline: Uuid) -> String {
+    format!("log/{timeline}")
 }
 
-fn path(group: Uuid, name: SegmentName) -> String {
-    format!("{}/{name}", folder(group))
+fn path(timeline: Uuid, name: SegmentName) -> String {
+    format!("{}/{name}", folder(timeline))
 }
 
 const MARK: &[u8; 8] = b"QRLOGS01";
+const MARK_CHAINED: &[u8; 8] = b"QRLOGS02";
+/// The part of a mark before its version.
+const MARK_NAME_BYTES: usize = 6;
 
 /// Size limit of a segment's entries. A usual one has under 8 MiB, but each rotation of the secret adds the
 /// configuration's history of up to 16 MiB.

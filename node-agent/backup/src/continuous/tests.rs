@@ -2,23 +2,28 @@
 
 mod access;
 mod clocks;
+#[cfg(all(feature = "tftp", feature = "adc"))]
+mod model;
 
 use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
 use kv::state::{Change, Command, KvState, Lifetime, Request, Span};
 use operator_api::config::ArchiveConfig;
-use replication::{ArchivedChange, ArchivedEntry, BackupHeader, ConfigVersion, LogTime, State, TakenBackup};
+use replication::{
+    ArchivedChange, ArchivedEntry, BackupHeader, ConfigVersion, LogHash, LogTime, State, TakenBackup,
+};
 use uuid::Uuid;
 
 use super::recovery::Recovery;
-use super::segment::Segment;
+use super::segment::{Chain, Segment};
 use super::timeline::RecoveryTarget::{self, Index, Latest, Revision, Time};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::chunks::{from_bytes, stream_of};
 use crate::history::History;
 use crate::names::{BASE, BackupName};
+use crate::selection::Selection;
 
 /// An archive, and a log whose entry `N` has the time `N` seconds.
 struct Site {
@@ -107,6 +112,10 @@ impl Site {
     }
 
     async fn segment(&self, range: RangeInclusive<u64>) -> std::path::PathBuf {
+        self.chained(range, Chain::default()).await
+    }
+
+    async fn chained(&self, range: RangeInclusive<u64>, chain: Chain) -> std::path::PathBuf {
         let entries = self
             .log
             .iter()
@@ -114,7 +123,8 @@ impl Site {
             .cloned()
             .collect();
         let segment = Segment {
-            group: self.group,
+            timeline: self.group,
+            chain,
             first: *range.start(),
             last: *range.end(),
             secret: None,
@@ -147,7 +157,11 @@ impl Site {
     /// The keys and the revision at `to`, or the error.
     async fn at(&self, to: RecoveryTarget) -> String {
         self.outcome(async |recovery| {
-            let replay = recovery.state_at(to, None).await?.replay;
+            let selection = Selection {
+                to: Some(to),
+                ..Selection::default()
+            };
+            let replay = recovery.state(&selection).await?.replay;
             let state: &KvState = replay.state().unwrap();
             let keys = state
                 .scan(&Span::of_prefix(b""))
@@ -299,7 +313,7 @@ async fn test_restore_fails_if_the_replay_differs_from_the_next_backup() {
         site.segment(1..=2).await;
         has(
             &site
-                .outcome(async |recovery| recovery.verify(site.group).await)
+                .outcome(async |recovery| Ok(recovery.verify().await?.unwrap()))
                 .await,
             outcome,
         );
@@ -414,4 +428,95 @@ async fn timeline_that_has_lost_its_end_or_its_backups_is_not_taken_for_complete
         .unwrap();
     has(&site.at(Latest).await, "has lost the backups");
     assert_eq!(site.at(Index(2)).await, "ab@2");
+}
+
+fn chain(follows: u64, index: u64, hash: u64) -> Chain {
+    Chain {
+        follows: LogHash(follows),
+        hashes: vec![(index, LogHash(hash))],
+    }
+}
+
+#[tokio::test]
+async fn segment_of_another_history_is_not_replayed() {
+    let site = Site::of("a b");
+    site.base(0, 0).await;
+    site.chained(1..=1, chain(0, 1, 7)).await;
+    site.chained(2..=2, chain(7, 2, 8)).await;
+    assert_eq!(site.at(Latest).await, "ab@2");
+    site.chained(2..=2, chain(6, 2, 8)).await;
+    has(&site.at(Latest).await, "belongs to another history");
+    assert_eq!(site.at(Index(1)).await, "a@1");
+}
+
+#[tokio::test]
+async fn stored_segment_with_hashes_keeps_its_bytes() {
+    let mut site = Site::of("a");
+    site.log[0].change = ArchivedChange::Command("a".into());
+    let file = site.chained(1..=1, chain(7, 1, 8)).await;
+    let body = hex::decode("10000000000000000000000000000000070101000101e8070001610007010108").unwrap();
+    let crc = crc32c::crc32c(&body).to_le_bytes();
+    assert_eq!(
+        std::fs::read(file).unwrap(),
+        [&b"QRLOGS02"[..], &crc, &[32, 0, 0, 0], &body].concat()
+    );
+}
+
+#[tokio::test]
+async fn empty_head_blocks_no_restore() {
+    let site = Site::of("a b");
+    site.base(0, 0).await;
+    site.segment(1..=2).await;
+    site.archive.put_head(site.group, 2).await.unwrap();
+    std::fs::write(site.dir.path().join(super::heads::path(site.group)), "").unwrap();
+    assert_eq!(site.at(Latest).await, "ab@2");
+}
+
+#[tokio::test]
+async fn users_backup_with_the_name_of_base_backups_never_expires() {
+    let site = Site::of("a b c d");
+    site.base(0, 0).await;
+    let mut catalog = Catalog::read(&site.archive).await.unwrap();
+    let begin = async |lock: &_| {
+        site.archive
+            .take_turn(lock, &mut catalog, (site.group, None), true)
+            .await
+    };
+    site.archive.locked(begin).await.unwrap();
+    let mut names = Vec::new();
+    for day in 1..=4_u8 {
+        names.push(site.base(day.into(), i64::from(day) * 86_400).await);
+    }
+    let expired = site.history().await.expired_bases(1, site.group, &names[3]);
+    assert_eq!(expired, names[..1]);
+}
+
+#[tokio::test]
+async fn own_archive_wins_over_the_source_once_it_has_backups_of_that_lineage() {
+    let (source, mut own) = (Site::of("a"), Site::of("a b"));
+    source.base(1, 1).await;
+    let mut selection = Selection::default();
+    selection.from.archive.place = source.archive.place().into();
+    selection.own_place = Some(own.archive.place().into());
+    let file = source.dir.path().join("fetched");
+    let index = async |selection: &Selection| {
+        selection.fetch(&file, crate::Purpose::Restore).await?;
+        anyhow::Ok(replication::Backup::read(&file)?.header.index)
+    };
+    assert_eq!(index(&selection).await.unwrap(), 1);
+    own.group = Uuid::max();
+    own.base(0, 0).await;
+    assert_eq!(index(&selection).await.unwrap(), 1);
+    own.group = replication::successor_id(source.group);
+    own.base(2, 2).await;
+    selection.to = Some(Index(1));
+    has(
+        &index(&selection).await.unwrap_err().to_string(),
+        "has its own backups",
+    );
+    crate::remove(&own.archive, "19700101T000000.000Z_PITR-base")
+        .await
+        .unwrap();
+    selection.to = None;
+    assert_eq!(index(&selection).await.unwrap(), 2);
 }

@@ -1,15 +1,16 @@
-//! Which moments the base backups and segments of a group make recoverable. No I/O.
+//! Which moments the full backups and segments of a timeline make recoverable. No I/O.
 
 use std::fmt;
 use std::str::FromStr;
 
 use jiff::Timestamp;
+use operator_api::ServiceKind;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::segment::SegmentName;
 use crate::archive::KeyId;
-use crate::history::History;
+use crate::history::{ArchiveEntry, History, Unreadable};
 use crate::names::BackupName;
 
 /// The moment that a point-in-time recovery restores.
@@ -66,18 +67,23 @@ pub(crate) fn unix_ms(time: Timestamp) -> u64 {
     time.as_millisecond().try_into().unwrap_or_default()
 }
 
-/// A full backup on which the log can be replayed.
+/// A full backup, as the start of a replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Base {
+pub(crate) struct Start {
     pub(crate) name: BackupName,
-    pub(crate) group: Uuid,
+    pub(crate) timeline: Uuid,
     pub(crate) index: u64,
     /// The first moment that it can restore. Its state is captured after it is named, so this may be later than its name.
     pub(crate) unix_ms: u64,
     pub(crate) key: KeyId,
+    /// Whether continuous backup took it. Its name then has the group's wall time, and retention keeps the log after it.
+    pub(crate) is_base: bool,
+    /// Whether the log replays exactly on it. A hub's commands compare encrypted passwords, and only a base backup has
+    /// them as the members do.
+    pub(crate) replays: bool,
 }
 
-impl Base {
+impl Start {
     /// Whether `to` may lie at or after this backup. Only its state tells that for a revision.
     pub(crate) const fn precedes(&self, to: RecoveryTarget) -> bool {
         match to {
@@ -89,41 +95,51 @@ impl Base {
 }
 
 impl History {
-    /// The base backups of `group`, oldest first.
-    pub(crate) fn bases(&self, group: Uuid) -> Vec<Base> {
-        let bases = self
-            .entries()
-            .iter()
-            .filter(|entry| entry.name.is_base())
-            .filter_map(|entry| {
-                let origin = entry
-                    .origin
-                    .as_ref()
-                    .ok()
-                    .filter(|origin| origin.group_id == group)?;
-                Some(Base {
-                    name: entry.name.clone(),
-                    group,
-                    index: origin.index,
-                    unix_ms: unix_ms(entry.name.taken()).max(origin.unix_ms.unwrap_or_default()),
-                    key: origin.key,
-                })
-            });
-        bases.collect()
+    /// Fails if the backup cannot be read.
+    pub(crate) fn start_of(&self, entry: &ArchiveEntry) -> Result<Start, Unreadable> {
+        let (origin, is_base) = (
+            entry.origin.as_ref().map_err(Clone::clone)?,
+            self.is_base(&entry.name),
+        );
+        Ok(Start {
+            name: entry.name.clone(),
+            timeline: self.timeline_of(entry).unwrap_or(origin.group_id),
+            index: origin.index,
+            unix_ms: unix_ms(entry.name.taken()).max(origin.unix_ms.unwrap_or_default()),
+            key: origin.key,
+            is_base,
+            replays: is_base || origin.service != ServiceKind::Adc.name(),
+        })
     }
 
-    /// The groups that have base backups, oldest first.
+    /// All backups of a timeline, by their log indexes.
+    pub(crate) fn backups(&self, timeline: Uuid) -> Vec<Start> {
+        let all = self.entries().iter().flat_map(|entry| self.start_of(entry));
+        let mut own = Vec::from_iter(all.filter(|start| start.timeline == timeline));
+        own.sort_by_key(|start| start.index);
+        own
+    }
+
+    /// Those on which the log replays.
+    pub(crate) fn starts(&self, timeline: Uuid) -> Vec<Start> {
+        Vec::from_iter(self.backups(timeline).into_iter().filter(|start| start.replays))
+    }
+
+    /// Those that continuous backup took.
+    pub(crate) fn bases(&self, timeline: Uuid) -> Vec<Start> {
+        Vec::from_iter(self.backups(timeline).into_iter().filter(|start| start.is_base))
+    }
+
+    /// The timelines that have both backups and a log, oldest first.
     pub(crate) fn timelines(&self) -> Vec<Uuid> {
-        let (bases, mut groups) = (
-            self.entries().iter().filter(|entry| entry.name.is_base()),
-            Vec::new(),
-        );
-        for origin in bases.flat_map(|entry| &entry.origin) {
-            if !groups.contains(&origin.group_id) {
-                groups.push(origin.group_id);
+        let mut timelines = Vec::new();
+        for start in self.entries().iter().flat_map(|entry| self.start_of(entry)) {
+            let has_log = start.is_base || self.logged.contains(&start.timeline);
+            if has_log && !timelines.contains(&start.timeline) {
+                timelines.push(start.timeline);
             }
         }
-        groups
+        timelines
     }
 }
 
@@ -166,23 +182,27 @@ impl fmt::Display for Period {
 }
 
 /// The periods of one timeline, oldest first. Both arguments are sorted.
-pub(crate) fn periods(bases: &[Base], segments: &[SegmentName]) -> Vec<Period> {
+pub(crate) fn periods(starts: &[Start], segments: &[SegmentName]) -> Vec<Period> {
     let (mut periods, mut segments) = (Vec::<Period>::new(), segments.iter().peekable());
-    for base in bases {
-        let mut period = periods
-            .pop_if(|period| base.index <= period.last_index)
-            .unwrap_or(Period {
-                from_unix_ms: base.unix_ms,
-                until_unix_ms: base.unix_ms,
-                first_index: base.index,
-                last_index: base.index,
-            });
-        period.until_unix_ms = period.until_unix_ms.max(base.unix_ms);
+    for start in starts {
+        let continued = periods.pop_if(|period| start.index <= period.last_index);
+        let mut period = continued.unwrap_or(Period {
+            from_unix_ms: start.unix_ms,
+            until_unix_ms: start.unix_ms,
+            first_index: start.index,
+            last_index: start.index,
+        });
+        if start.is_base {
+            period.until_unix_ms = period.until_unix_ms.max(start.unix_ms);
+        }
         while let Some(segment) = segments.next_if(|segment| segment.first <= period.last_index + 1) {
             period.last_index = period.last_index.max(segment.last);
             period.until_unix_ms = period.until_unix_ms.max(segment.unix_ms);
         }
-        periods.push(period);
+        // Another backup that no segment continues is no part of the continuous backup.
+        if start.is_base || continued.is_some() || period.last_index > start.index {
+            periods.push(period);
+        }
     }
     periods
 }

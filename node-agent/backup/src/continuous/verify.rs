@@ -2,61 +2,75 @@
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use jiff::{SignedDuration, Timestamp};
-use uuid::Uuid;
 
 use super::recovery::Recovery;
 use super::replay::{End, Replayed};
-use super::timeline::RecoveryTarget;
+use super::timeline::{RecoveryTarget, Start};
 use crate::services::state_hash;
 
 impl Recovery<'_> {
-    /// Replays the log up to the newest full backup of `group`, and fails if their states differ. Says what it compared.
-    pub(crate) async fn verify(self, group: Uuid) -> anyhow::Result<String> {
-        let (newest, bases) = (self.history.indexes(group).next_back(), self.history.bases(group));
-        let base = newest.and_then(|(name, _)| bases.iter().rfind(|base| base.name != *name));
-        let Some(((name, index), base)) = newest.zip(base) else {
-            return Ok(
-                "the state's hash was not compared, because no full backup follows the base backup"
-                    .to_owned(),
-            );
+    /// Replays the log up to the newest full backup, and fails only if their states differ. Says what it compared; `None`
+    /// without continuous backup.
+    pub(crate) async fn verify(self) -> anyhow::Result<Option<String>> {
+        let timeline = self.timeline_of(None)?;
+        if !self.history.timelines().contains(&timeline) {
+            return Ok(None);
+        }
+        let mut backups = self.history.backups(timeline);
+        let pair = backups
+            .pop()
+            .zip(backups.into_iter().rfind(|start| start.is_base));
+        let Some((newest, base)) = pair else {
+            return Ok(Some(not_compared("no full backup follows the base backup")));
         };
+        let (name, base_name) = (&newest.name, &base.name);
+        Ok(Some(match self.hashes(&base, &newest).await {
+            Ok([replayed, expected]) => {
+                ensure!(
+                    replayed == expected,
+                    "replaying the log on {base_name} does not give the state of {name}: the hashes differ"
+                );
+                format!(
+                    "replaying the log on {base_name} gives the state of {name}, with the hash {expected}"
+                )
+            }
+            // The restore itself decides whether it needs the files that are missing here.
+            Err(error) => not_compared(&format!("{error:#}")),
+        }))
+    }
+
+    /// The hashes of the state that the log gives at the index of `newest`, and of that backup's state.
+    async fn hashes(self, base: &Start, newest: &Start) -> anyhow::Result<[String; 2]> {
         let (expected, clock) = {
-            let backup = Replayed::open(self.archive, name, self.scratch).await?.replay;
+            let backup = Replayed::open(self.archive, newest, self.scratch).await?.replay;
             (state_hash(&backup)?, backup.header().unix_ms)
         };
-        let mut state = Replayed::open(self.archive, &base.name, self.scratch).await?;
+        let mut state = Replayed::open(self.archive, base, self.scratch).await?;
         loop {
-            let end = state.play_to(self.archive, RecoveryTarget::Index(index)).await?;
-            let is_reached = matches!(end, End::Stopped) || state.index >= index;
+            let end = state
+                .play_to(self.archive, RecoveryTarget::Index(newest.index))
+                .await?;
+            let is_reached = matches!(end, End::Stopped) || state.index >= newest.index;
+            let replayed = state_hash(&state.replay)?;
             // The backup of an idle group is ahead of the archive by entries that change nothing.
-            let has_last_command = is_reached || state.replay.header().unix_ms == clock;
-            if has_last_command && state_hash(&state.replay)? == expected {
-                return Ok(format!(
-                    "replaying the log on {} gives the state of {name}, with the hash {expected}",
-                    base.name
-                ));
+            if is_reached || state.replay.header().unix_ms == clock && replayed == expected {
+                return Ok([replayed, expected]);
             }
+            let is_recent = Timestamp::now().duration_since(newest.name.taken()).abs() < LOG_AWAITED_FOR;
             ensure!(
-                !is_reached,
-                "replaying the log on {} does not give the state of {name}: the hashes differ",
-                base.name
+                matches!(end, End::Complete) && is_recent,
+                "the intact log does not reach {}",
+                newest.name
             );
-            match end {
-                End::Unreadable(error) => return Err(error.context("replaying the log")),
-                End::Gap if !name.is_base() => bail!("the archive lacks log entry {}", state.index + 1),
-                End::Complete if Timestamp::now().duration_since(name.taken()).abs() < LOG_AWAITED_FOR => {
-                    tokio::time::sleep(POLL_INTERVAL).await
-                }
-                _ => {
-                    return Ok(format!(
-                        "the state's hash was not compared, because the archived log does not reach {name}"
-                    ));
-                }
-            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+fn not_compared(why: &str) -> String {
+    format!("the state's hash was not compared: {why}")
 }
 
 /// How long after a backup the leader may still be archiving the entries before it.

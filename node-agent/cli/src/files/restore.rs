@@ -1,6 +1,7 @@
 //! `quorate-agent files restore`: copies files from an archived moment into the running group. What it overwrites or
 //! deletes goes to the trash.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use admin_client::ClientError;
@@ -8,7 +9,7 @@ use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use backup::Part;
 use hyper::StatusCode;
-use member_config::Restriction;
+use operator_api::config::read_rules::ReadRules;
 use tftp::files::ImportedFile;
 use tftp::path::FilePath;
 
@@ -20,7 +21,7 @@ use crate::copy_back::{Action, CopyArgs, Plan, Tally};
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     copy: CopyArgs,
-    /// Copy although the group has removed or weakened an access rule since that moment. Clients may then read what it protected.
+    /// Do not keep the copied files under the access rules of that moment. Clients may then read what those protected.
     #[arg(long)]
     ignore_removed_rules: bool,
     /// Also store templates and tables that the group finds faulty.
@@ -39,60 +40,30 @@ pub(super) async fn run(leader: &Leader, args: &RestoreArgs) -> anyhow::Result<(
     if plan.keys().any(|path| path.starts_with(tftp::boot::PROFILES)) {
         warn(&["this copies the files of boot profiles, but no profile or device".to_owned()])?;
     }
-    let interim = interim_rules(leader, &part).await;
-    warn(
-        interim
-            .unwrap_or_else(|error| {
-                Some(format!(
-                    "cannot check for access rules that were added and removed after this moment: {error:#}"
-                ))
-            })
-            .as_slice(),
-    )?;
     let plan = copy.preview(&part.describe(), plan)?;
-    if !args.ignore_removed_rules {
-        expect_rules(leader, part.access_rules()).await?;
+    let hashes = BTreeSet::from_iter(plan.values().filter_map(|(_, hash)| hash.as_deref()));
+    part.fetch_files(&hashes, dir.path()).await?;
+    if !args.ignore_removed_rules && !hashes.is_empty() {
+        let kept = keep_rules(leader, part.read_rules()).await;
+        kept.context("keeping the access rules of that moment (--ignore-removed-rules does without them)")?;
     }
-    part.fetch_files(
-        &plan.values().filter_map(|(_, hash)| hash.as_deref()).collect(),
-        dir.path(),
-    )
-    .await?;
     carry_out(leader, &plan, dir.path(), args.force).await
 }
 
-/// Fails unless the group still has these access rules. A rule may have been removed together with its files.
-async fn expect_rules(leader: &Leader, mut rules: Vec<Restriction>) -> anyhow::Result<()> {
-    if !rules.is_empty() {
-        rules = Restriction::lost(rules, &rules_of(leader, None).await?);
+/// Makes the group enforce these rules too, unless they are its own. A rule may have been removed together with its files.
+async fn keep_rules(leader: &Leader, mut sets: Vec<ReadRules>) -> anyhow::Result<()> {
+    if !sets.is_empty() {
+        let present = leader.read(|client| async move { client.config(None).await });
+        ReadRules::retain_distinct(&mut sets, &present.await?.config);
     }
-    ensure!(
-        rules.is_empty(),
-        "the group lacks {}, which it had at that moment: add that again, or pass --ignore-removed-rules",
-        Restriction::list(&rules)
-    );
+    if !sets.is_empty() {
+        let sets = &sets;
+        leader
+            .ask(|client, _| async move { client.add_former_rules(sets).await })
+            .await?;
+        warn(&["the rules of that moment apply to this prefix too, until `quorate-agent config former-rules --drop`".to_owned()])?;
+    }
     Ok(())
-}
-
-/// A warning about the rules that the group had only between the moment of `part` and now.
-async fn interim_rules(leader: &Leader, part: &Part) -> anyhow::Result<Option<String>> {
-    let history = leader.read(|client| async move { client.config_history().await });
-    let mut later = Vec::new();
-    for revision in history.await? {
-        if revision.unix_ms >= part.unix_ms() {
-            later.extend(rules_of(leader, Some(revision.version)).await?);
-        }
-    }
-    let known = [part.access_rules(), rules_of(leader, None).await?].concat();
-    Ok(backup::interim_rules_warning(later, &known))
-}
-
-/// The access rules of a `version` of the group's configuration, by default the current one.
-async fn rules_of(leader: &Leader, version: Option<u64>) -> anyhow::Result<Vec<Restriction>> {
-    let shown = leader.read(|client| async move { client.config(version).await });
-    Ok(member_config::restrictions(
-        &shown.await.context("reading the group's access rules")?.config,
-    ))
 }
 
 /// `dir` has each content under its SHA-256.

@@ -47,6 +47,7 @@ pub use extension::{EXTENDED_FORMAT, OwnCertificate};
 pub use orders::{AuditEntry, Order, OrderError, Ordered};
 pub use persons::is_reference;
 pub use records::{Account, Ban, BanTarget, ChatLine, Class, Home, Mute, SealedPassword, User};
+pub use recoverable::AccountsAndBans;
 pub use visits::Visit;
 
 use crate::message::{Cid, Sid, SidBlock, fold_nick};

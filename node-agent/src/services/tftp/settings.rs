@@ -58,6 +58,19 @@ pub(super) fn reconfigure(
 pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
     let tftp = of(inputs.effective)?;
     let (limits, http) = (&tftp.limits, tftp.http.as_ref().map(|http| &http.limits));
+    let mut naming = naming::naming(
+        tftp,
+        inputs.get("service.mapFile", tftp.map_file.as_ref()),
+        inputs.get("service.usersFile", tftp.users_file.as_ref()),
+    )?;
+    for (prefix, guard) in inputs.effective.guards()? {
+        let rules = of(&guard)?;
+        let map_file = rules
+            .map_file
+            .as_ref()
+            .map(|path| guard.input("service.mapFile", path));
+        naming = naming.with_guard(prefix, naming::naming(rules, map_file, None)?);
+    }
     Ok(LiveSettings {
         sessions_max: limits.sessions_max,
         sessions_per_client_max: limits.sessions_per_client_max,
@@ -68,11 +81,7 @@ pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
         block_size_max: limits.block_size_max,
         fragments: limits.fragments,
         window_size_max: limits.window_size_max,
-        naming: Arc::new(naming::naming(
-            tftp,
-            inputs.get("service.mapFile", tftp.map_file.as_ref()),
-            inputs.get("service.usersFile", tftp.users_file.as_ref()),
-        )?),
+        naming: Arc::new(naming),
         uploads: uploads(tftp)?,
         lists_directories: http.is_some_and(|http| http.list_directories),
         http_connections_max: http.map_or(0, |http| http.connections_max as usize),

@@ -1,15 +1,17 @@
 //! Takes base backups when they are due, and checks that the archive still has what was written to it.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use tokio::time::{Instant, sleep};
 
 use super::{Loop, Session, TICK};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
+use crate::continuous::recovery::Recovery;
 use crate::continuous::timeline::{RecoveryTarget, periods};
 use crate::create::CreateArgs;
 use crate::history::{History, Unreadable};
@@ -47,41 +49,54 @@ impl Session {
         let archive = self.archive()?;
         let mut history = self.read_bases(&archive).await?;
         // A replay should need only the key that is in force.
-        let has_other_key = self
-            .bases
-            .borrow()
-            .last()
-            .is_some_and(|base| base.key != archive.key());
+        let has_other_key = self.newest_base().is_some_and(|base| base.key != archive.key());
         if self.is_base_due() || has_other_key {
-            let source = SourceMembers::local(self.of.member.clone());
-            let done = CreateArgs::of_base(options).run(&archive, &source).await?;
-            let head = done.index.max(self.status().archived_index);
-            archive.put_head(self.of.member.group, head).await?;
-            tracing::info!(
-                name = done.name,
-                bytes = done.bytes,
-                removed = done.removed_count,
-                "took a base backup"
-            );
+            self.take_base(&archive).await?;
             history = self.read_bases(&archive).await?;
         }
+        self.compare_new_segments(&archive).await?;
         if let Some(at) = self.position.get().filter(|_| self.is_survey_due.take()) {
             self.survey(&archive, at.archived).await?;
         }
-        // While this group is idle, the archive alone does not show that it has outlived a drill.
-        match history.entries().last().map(|newest| &newest.origin) {
-            Some(Ok(origin)) if origin.group_id != self.of.member.group => bail!(
-                "the archive's newest backup is of another group ({}), which a restore may choose: stop one of the two groups, \
-                 and back up the other to this archive",
-                origin.group_id
-            ),
-            _ => Ok(()),
+        if self.newest_base().is_none() {
+            return Ok(());
         }
+        // The group is healthy only if a restore would choose its timeline.
+        let recovery = Recovery {
+            archive: &archive,
+            history: &history,
+            scratch: Path::new(""),
+        };
+        let chosen = recovery.timeline_of(None)?;
+        ensure!(
+            chosen == self.timeline(),
+            "the archive's newest backup is of another group or timeline ({chosen}), which a restore may choose: stop one of \
+             the two groups, and back up the other to this archive"
+        );
+        recovery.expect_one_current().await
+    }
+
+    async fn take_base(&self, archive: &Archive) -> anyhow::Result<()> {
+        let timeline = self.timeline();
+        let source = SourceMembers::local(self.of.member.clone(), timeline);
+        let done = CreateArgs::of_base(&self.of.options)
+            .run(archive, &source)
+            .await?;
+        archive
+            .put_head(timeline, done.index.max(self.status().archived_index))
+            .await?;
+        self.is_damaged.set(false);
+        tracing::info!(
+            name = done.name,
+            bytes = done.bytes,
+            removed = done.removed_count,
+            "took a base backup"
+        );
+        Ok(())
     }
 
     async fn read_bases(&self, archive: &Archive) -> anyhow::Result<History> {
-        let history = Catalog::read(archive).await?.history();
-        let bases = history.bases(self.of.member.group);
+        let (history, group) = (Catalog::read(archive).await?.history(), self.of.member.group);
         if let Some(newest) = history.entries().last() {
             let is_encrypted = newest
                 .origin
@@ -91,16 +106,30 @@ impl Session {
                 archive.key().is_some() || !is_encrypted,
                 "the archive is encrypted: set continuousBackup.archive.keyFile"
             );
+            let has_written = history.entries().iter().any(|entry| {
+                history.is_base(&entry.name)
+                    && entry.origin.as_ref().is_ok_and(|origin| origin.group_id == group)
+            });
             ensure!(
-                !self.of.is_restored_elsewhere || !bases.is_empty() || self.of.options.adopt_archive,
-                "this group was not restored from this archive, so it may be a copy: give it its own archive, or set adoptArchive"
+                !self.of.is_restored_elsewhere || has_written || self.of.options.adopt_archive,
+                "this group was not restored from this archive, so it may be a copy: give it its own archive, or set \
+                 adoptArchive in the members' files"
             );
         }
-        if bases.is_empty() && self.status().from_unix_ms.is_some() {
+        let newest = history.succession.timeline_of(group, None);
+        self.timeline.update(|known| known.or(Some(newest)));
+        let bases = self.backups.borrow().iter().filter(|start| start.is_base).count();
+        let former = (bases, self.newest_base());
+        // In an archive without a log, a backup with the name of base backups is a user's.
+        self.backups.replace(match history.logged.is_empty() {
+            true => Vec::new(),
+            false => history.backups(self.timeline()),
+        });
+        if self.newest_base().is_none() && self.status().from_unix_ms.is_some() {
             self.report_gap(0, "the archive has lost its base backups");
             self.report(|status| status.from_unix_ms = None);
         }
-        if self.bases.replace(bases.clone()) != bases {
+        if former != (history.bases(self.timeline()).len(), self.newest_base()) {
             self.since_base.take();
             self.is_survey_due.set(true);
         }
@@ -109,8 +138,9 @@ impl Session {
 
     fn is_base_due(&self) -> bool {
         let (count, bytes) = self.since_base.get();
-        self.bases.borrow().last().is_none_or(|base| {
-            base.index < self.base_needed.get()
+        self.newest_base().is_none_or(|base| {
+            self.is_damaged.get()
+                || base.index < self.base_needed.get()
                 || count >= SEGMENTS_MAX
                 || bytes >= LOG_BYTES_MIN.max(2 * self.of.member.node.snapshot_bytes())
                 || count > 1 && self.of.member.node.wall_ms().saturating_sub(base.unix_ms) >= BASE_AGE_MS_MAX
@@ -119,13 +149,15 @@ impl Session {
 
     /// Lists the timeline, and reports the period that reaches the index `archived`.
     async fn survey(&self, archive: &Archive, archived: u64) -> anyhow::Result<()> {
-        let segments = archive.segments(self.of.member.group, 0).await?;
-        let newest = self.newest_base().unwrap_or_default();
+        let segments = archive.segments(self.timeline(), 0).await?;
+        let newest = self.newest_base().map_or(0, |base| base.index);
         let later = segments.iter().filter(|segment| segment.last > newest);
         self.since_base.set(later.fold((0, 0), |(count, bytes), segment| {
             (count + 1, bytes + segment.bytes)
         }));
-        let periods = periods(&self.bases.borrow(), &segments);
+        let mut bases = self.backups.borrow().clone();
+        bases.retain(|start| start.is_base && archive.accepts(start.key));
+        let periods = periods(&bases, &segments);
         match periods
             .iter()
             .find(|period| period.contains(RecoveryTarget::Index(archived)))
@@ -142,7 +174,8 @@ impl Session {
     }
 }
 
-/// How often the key file and the list of base backups are read again. That takes two requests.
+/// How often the key file and the list of base backups are read again. That takes four requests, and one more for each
+/// earlier timeline.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest pause between two checks. It doubles while something fails.
 const PAUSE_MIN: Duration = Duration::from_millis(500);

@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use replication::{ArchivedEntry, ExportError};
+use replication::{ArchivedEntry, ExportError, LogPoint};
 use tokio::time::{Instant, sleep};
 
 use super::{Loop, Position, Session, TICK};
 use crate::chunks::ChunkStream;
 use crate::contents::{ContentDigest, verify_digest};
-use crate::continuous::segment::Segment;
+use crate::continuous::segment::{Chain, Segment};
 use crate::members::ContentSource;
 
 /// The log entry with this index can no longer be archived.
@@ -27,23 +27,28 @@ impl Session {
         loop {
             base::next_tick(TICK).await;
             let (began, before) = (Instant::now(), self.position.get());
-            let is_full =
-                |at: Position| self.of.member.node.log_bytes_after(at.covered) >= ENTRY_BYTES_MAX as u64;
+            let is_full = |at: Position| {
+                self.of.member.node.log_bytes_after(at.covered.index) >= ENTRY_BYTES_MAX as u64
+            };
             if self.newest_base().is_none() || began < due && !before.is_some_and(is_full) {
                 continue;
             }
-            let flushed = self.flush().await;
+            let mut flushed = self.flush().await;
             if let Some(lost) = flushed.as_ref().err().and_then(anyhow::Error::downcast_ref) {
-                self.skip_gap(lost).await;
-                continue;
+                flushed = self.skip_gap(lost).await;
+            }
+            let is_busy = before
+                .zip(self.position.get())
+                .is_some_and(|(before, now)| before.archived != now.archived);
+            // In a busy group, a head for each segment would double the requests.
+            let is_old = |(_, written): (_, Instant)| written.elapsed() >= HEAD_INTERVAL;
+            if flushed.is_ok() && (!is_busy || self.head.get().is_none_or(is_old)) {
+                flushed = self.write_head().await;
             }
             self.report_outcome(Loop::Stream, &flushed);
             if flushed.is_err() {
                 sleep(RETRY_AFTER).await;
-            } else if before
-                .zip(self.position.get())
-                .is_some_and(|(before, now)| before.archived != now.archived)
-            {
+            } else if is_busy {
                 due = began + interval;
             }
         }
@@ -51,38 +56,46 @@ impl Session {
 
     /// Archives all entries that are applied now.
     pub(super) async fn flush(&self) -> anyhow::Result<()> {
-        let Some(base) = self.newest_base() else {
+        let (Some(base), timeline) = (self.newest_base(), self.timeline()) else {
             return Ok(());
         };
-        let mut at = match self.position.get() {
-            Some(at) => at,
-            None => self.advance_to(self.find_end().await?),
-        };
-        let (node, group) = (&self.of.member.node, self.of.member.group);
+        let (node, base) = (&self.of.member.node, base.index);
+        if self.position.get().is_none()
+            && let Some(end) = self.find_end().await?
+        {
+            self.compared.set(end.index);
+            self.advance_to(end);
+        }
         let applied = node.status().applied_index.max(base);
         // Even entries that change nothing must be archived up to a base backup, or they would look like a gap.
-        while at.covered < applied || at.archived < base {
-            let log = match node.export_log(at.covered, ENTRY_BYTES_MAX) {
+        let is_behind = |at: &Position| at.covered.index < applied || at.archived < base;
+        while let Some(at) = self.position.get().filter(is_behind) {
+            let log = match node.export_log_after(at.covered, ENTRY_BYTES_MAX) {
                 Err(ExportError::Compacted(index)) => {
                     return Err(Lost(index, "it has been compacted".to_owned()).into());
                 }
                 exported => exported?,
             };
-            if !log.entries.is_empty() || at.archived < base.min(log.last) {
+            if !log.entries.is_empty() || !log.hashes.is_empty() || at.archived < base.min(log.last) {
                 let segment = Segment {
-                    group,
+                    timeline,
                     first: at.archived + 1,
                     last: log.last,
                     secret: log.secret,
                     entries: log.entries,
                     contents: Vec::new(),
+                    chain: Chain {
+                        follows: at.covered.hash,
+                        hashes: log.hashes,
+                    },
                 };
-                at = self.upload(segment).await?;
-            } else if log.last > at.covered {
-                at = self.advance(Position {
-                    covered: log.last,
-                    ..at
-                });
+                self.upload(segment).await?;
+            } else if log.last > at.covered.index {
+                let covered = LogPoint {
+                    index: log.last,
+                    ..at.covered
+                };
+                self.advance(Position { covered, ..at });
             } else {
                 break;
             }
@@ -90,29 +103,18 @@ impl Session {
         Ok(())
     }
 
-    /// The last log index in the archive. The former leader's report only shortens the listing.
-    async fn find_end(&self) -> anyhow::Result<u64> {
-        let (archive, reported) = (self.archive()?, self.status().archived_index);
-        let bases = Vec::from_iter(self.bases.borrow().iter().map(|base| base.index));
-        let last_after = async |index| {
-            let segments = archive.segments(self.of.member.group, index).await?;
-            anyhow::Ok(segments.iter().map(|segment| segment.last).max())
-        };
-        if reported > 0 {
-            match last_after(reported - 1)
-                .await?
-                .or(bases.contains(&reported).then_some(reported))
-            {
-                Some(end) => return Ok(end),
-                None => self.report_gap(reported, "the archive lacks what the former leader wrote"),
-            }
+    /// Records how far the timeline has reached, if that has changed.
+    pub(super) async fn write_head(&self) -> anyhow::Result<()> {
+        let reached = self.position.get().map(|at| (self.timeline(), at.archived));
+        if let Some((timeline, index)) = reached.filter(|_| reached != self.head.get().map(|(head, _)| head))
+        {
+            self.archive()?.put_head(timeline, index).await?;
+            self.head.set(Some(((timeline, index), Instant::now())));
         }
-        // The log may end shortly before the newest base backup.
-        let base = bases[bases.len().saturating_sub(2)];
-        Ok(last_after(base).await?.unwrap_or(base))
+        Ok(())
     }
 
-    async fn upload(&self, mut segment: Segment) -> anyhow::Result<Position> {
+    async fn upload(&self, mut segment: Segment) -> anyhow::Result<()> {
         let archive = self.archive()?;
         let contents = match &self.of.member.files {
             Some(files) => attach_contents(&**files, &mut segment).await?,
@@ -121,37 +123,39 @@ impl Session {
         let name = archive
             .put_segment(&segment, stream::iter(contents).flatten().boxed())
             .await?;
-        self.since_base
-            .update(|(count, bytes)| (count + 1, bytes + name.bytes));
-        self.report(|status| status.until_unix_ms = status.until_unix_ms.max(name.unix_ms));
-        let recorded = archive.put_head(segment.group, name.last).await;
-        let at = self.advance_to(name.last);
-        recorded.map(|()| at)
+        // The other loop may have started a new timeline meanwhile.
+        if segment.timeline == self.timeline() {
+            self.since_base
+                .update(|(count, bytes)| (count + 1, bytes + name.bytes));
+            self.report(|status| status.until_unix_ms = status.until_unix_ms.max(name.unix_ms));
+            self.advance_to(segment.chain.point(name.last));
+        }
+        Ok(())
     }
 
     /// Waits for a base backup that includes the lost entry, and continues after it.
-    async fn skip_gap(&self, lost: &Lost) {
+    async fn skip_gap(&self, lost: &Lost) -> anyhow::Result<()> {
         self.report_gap(lost.0, &lost.to_string());
         loop {
-            if let Some(base) = self.newest_base().filter(|base| *base >= lost.0) {
-                self.advance_to(base);
-                return self.is_survey_due.set(true);
+            if let Some(base) = self.newest_base().filter(|base| base.index >= lost.0) {
+                self.advance_to(self.archive()?.point_of(&base.name).await?);
+                self.is_survey_due.set(true);
+                return Ok(());
             }
             base::next_tick(TICK).await;
         }
     }
 
-    fn advance_to(&self, index: u64) -> Position {
+    fn advance_to(&self, point: LogPoint) {
         self.advance(Position {
-            archived: index,
-            covered: index,
-        })
+            archived: point.index,
+            covered: point,
+        });
     }
 
-    fn advance(&self, to: Position) -> Position {
+    fn advance(&self, to: Position) {
         self.position.set(Some(to));
-        self.report(|status| (status.archived_index, status.covered_index) = (to.archived, to.covered));
-        to
+        self.report(|status| (status.archived_index, status.covered_index) = (to.archived, to.covered.index));
     }
 }
 
@@ -169,6 +173,7 @@ async fn attach_contents(files: &dyn ContentSource, segment: &mut Segment) -> Re
         let Some(opened) = opened else {
             segment.last = entry.index - 1;
             segment.entries.truncate(place);
+            segment.chain.hashes.retain(|(index, _)| *index <= segment.last);
             break;
         };
         for (hash, size, chunks) in opened.into_iter().filter(|(hash, ..)| known.insert(*hash)) {
@@ -210,4 +215,6 @@ const CONTENTS_MAX: usize = 4096;
 
 /// How long missing content is awaited before it counts as a gap. The member that has it may be restarting.
 const CONTENT_AWAITED_FOR: Duration = Duration::from_secs(15);
+/// How often a busy group's head is written. An idle one's is written at once.
+const HEAD_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(1);

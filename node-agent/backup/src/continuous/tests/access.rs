@@ -16,7 +16,7 @@ impl Site {
         site.log[2].change = ArchivedChange::Config(ConfigVersion {
             version: 1,
             unix_ms: 3000,
-            bytes: keys::with_restrictions(&[1], &[keys::Restriction::named("a rule")]).into(),
+            bytes: "\x03`a rule`\0\x01".into(),
         });
         site.base(0, 0).await;
         site.segment(1..=1).await;
@@ -71,7 +71,7 @@ async fn later_rule_stays_after_a_new_backup_has_superseded_a_drill() {
     site.log[4].change = ArchivedChange::Config(ConfigVersion {
         version: 2,
         unix_ms: 5000,
-        bytes: keys::with_restrictions(&[1], &[keys::Restriction::named("the drill's rule")]).into(),
+        bytes: "\x03`the drill's rule`\0\x01".into(),
     });
     site.base(4, 4).await;
     site.segment(5..=5).await;
@@ -95,7 +95,7 @@ async fn read_error_in_a_later_segment_refuses_the_restore() {
     fs::remove_file(&later).unwrap();
     fs::create_dir(&later).unwrap();
     let error = site.restore_first_entry().await.err().unwrap();
-    has(&error.to_string(), "the latest access rules cannot be read");
+    has(&error.to_string(), "the latest credentials cannot be restored");
 }
 
 #[tokio::test]
@@ -132,4 +132,31 @@ async fn moment_before_auth_enable_gets_the_latest_users_and_stays_closed() {
     );
     assert_eq!(state.auth().roles["reader"], [permission]);
     assert_eq!(state.revision(), 1);
+}
+
+#[tokio::test]
+async fn moment_that_required_authentication_stays_closed_after_auth_disable() {
+    let auth = |change| vec![Change::Auth(Box::new(change))];
+    let enable = [
+        AuthChange::AddUser("root".into(), None),
+        AuthChange::GrantRole("root".into(), "root".into()),
+        AuthChange::Enable,
+    ];
+    let site = Site::with([
+        enable.map(auth).concat(),
+        auth(AuthChange::Disable),
+        auth(AuthChange::DeleteUser("root".into())),
+    ]);
+    site.base(0, 0).await;
+    site.segment(1..=2).await;
+    let restored = site.restore_first_entry().await.unwrap();
+    assert!(
+        KvState::read(&mut *restored.state.open())
+            .unwrap()
+            .auth()
+            .is_enabled
+    );
+    site.segment(3..=3).await;
+    let error = site.restore_first_entry().await.err().unwrap();
+    has(&format!("{error:#}"), "include no `root`");
 }

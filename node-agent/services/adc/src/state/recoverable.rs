@@ -1,8 +1,11 @@
 //! The hub's part of point-in-time recovery. Pure.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use replication::{Credentials, LogTime, Recoverable, State, StateChange};
 
-use super::{AdcState, Command};
+use super::bans::Bans;
+use super::{Account, AdcState, Ban, Command};
 
 impl Recoverable for AdcState {
     /// Returns the new lines of the audit log. Chat and logins are no changes that an administrator takes back.
@@ -35,5 +38,49 @@ impl Recoverable for AdcState {
             )
         });
         accounts.chain(bans).chain(bots).collect()
+    }
+}
+
+/// A hub's accounts with their encrypted passwords, and its bans.
+#[derive(Debug, Clone)]
+pub struct AccountsAndBans {
+    accounts: BTreeMap<String, Account>,
+    listed: BTreeSet<String>,
+    /// `None` in a state without an extension.
+    overridden: Option<BTreeMap<String, Account>>,
+    bans: BTreeMap<u64, Ban>,
+    ban_links: BTreeMap<u64, Option<String>>,
+    last_ban: u64,
+}
+
+impl AdcState {
+    /// What a restore takes from the latest state, when the rest goes back to an earlier one.
+    #[must_use]
+    pub fn accounts_and_bans(&self) -> AccountsAndBans {
+        AccountsAndBans {
+            accounts: self.accounts.clone(),
+            listed: self.listed.clone(),
+            overridden: self
+                .extension
+                .as_ref()
+                .map(|extension| extension.overridden.clone()),
+            bans: self.bans.clone(),
+            ban_links: self.ban_links.clone(),
+            last_ban: self.last_ban,
+        }
+    }
+
+    /// Replaces the accounts and bans of a state that is being restored. A user who resumes a session is checked against
+    /// them like any other.
+    pub fn set_accounts_and_bans(&mut self, latest: AccountsAndBans) {
+        (self.accounts, self.listed) = (latest.accounts, latest.listed);
+        if latest.overridden.is_some() || self.is_extended() {
+            self.extend().overridden = latest.overridden.unwrap_or_default();
+        }
+        self.bans = Bans::default();
+        for (id, ban) in latest.bans {
+            self.bans.insert(id, ban);
+        }
+        (self.ban_links, self.last_ban) = (latest.ban_links, self.last_ban.max(latest.last_ban));
     }
 }

@@ -1,0 +1,100 @@
+//! The rules that decide who may read a boot server's files. Pure.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::group::{GroupConfig, MAP_FILE};
+
+const NAMES: &str = "service.names";
+const UPLOADS: &str = "service.uploads";
+
+/// A whole set of rules, apart from the configuration that it comes from. A group may enforce several sets at once, and
+/// then serves a file only if all of them allow it. No two sets are ever compared for which is stricter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ReadRules {
+    /// The rules apply only to the files whose paths have this prefix.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub prefix: String,
+    /// The options of [`ReadRules::OPTIONS`], with the content of the map file.
+    pub config: GroupConfig,
+}
+
+impl ReadRules {
+    /// The options that make up a set.
+    pub const OPTIONS: [&str; 4] = [NAMES, MAP_FILE, UPLOADS, "service.ignoreCase"];
+
+    /// The rules of `config`, for all files; `None` if they can refuse no client.
+    #[must_use]
+    pub fn of(config: &GroupConfig) -> Option<Self> {
+        let items = |option| {
+            config
+                .options
+                .get(option)
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten()
+        };
+        let can_refuse = config.options.contains_key(MAP_FILE)
+            || items(NAMES).any(|rule| rule["refuse"] == true || !rule["users"].is_null())
+            || items(UPLOADS).any(|rule| rule["writeOnly"] == true);
+        let mut own = GroupConfig::default();
+        own.options.insert("service.kind".to_owned(), "tftp".into());
+        for option in Self::OPTIONS {
+            // The path of a map file means nothing on another machine.
+            if option != MAP_FILE || config.files.contains_key(option) {
+                own.copy(option, config);
+            }
+        }
+        if let Some(uploads) = own.options.get_mut(UPLOADS) {
+            let for_readers = |rule: &Value| json!({"prefix": rule["prefix"].as_str().unwrap_or_default(), "writeOnly": rule["writeOnly"] == true});
+            *uploads = items(UPLOADS).map(for_readers).collect();
+        }
+        can_refuse.then(|| Self {
+            prefix: String::new(),
+            config: own,
+        })
+    }
+
+    /// These rules for only those of their files that also have `prefix`; `None` if no file can have both.
+    #[must_use]
+    pub fn within(mut self, prefix: &str) -> Option<Self> {
+        if prefix.starts_with(&self.prefix) {
+            prefix.clone_into(&mut self.prefix);
+        }
+        self.prefix.starts_with(prefix).then_some(self)
+    }
+
+    /// Removes the sets that repeat an earlier one, or the rules of the `present` configuration.
+    pub fn retain_distinct(sets: &mut Vec<Self>, present: &GroupConfig) {
+        let mut seen = Vec::from_iter(Self::of(present));
+        sets.retain(|set| {
+            let is_new = !seen
+                .iter()
+                .any(|other| other.config == set.config && set.prefix.starts_with(&other.prefix));
+            seen.push(set.clone());
+            is_new
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusing(pattern: &str) -> GroupConfig {
+        let options = json!({NAMES: [{"pattern": pattern, "refuse": true}], "service.filesMax": 9});
+        serde_json::from_value(json!({"options": options})).unwrap()
+    }
+
+    #[test]
+    fn set_is_dropped_only_if_an_equal_one_covers_its_files() {
+        let set = |pattern, prefix| ReadRules::of(&refusing(pattern)).unwrap().within(prefix).unwrap();
+        let mut sets = vec![set("a", "x/"), set("b", "x/"), set("b", "x/y"), set("b", "")];
+        ReadRules::retain_distinct(&mut sets, &refusing("a"));
+        assert_eq!(sets, [set("b", "x/"), set("b", "")]);
+        assert_eq!(set("a", "x/").within("y/"), None);
+        assert_eq!(set("a", "x/y").within("x/"), Some(set("a", "x/y")));
+    }
+}
