@@ -224,6 +224,17 @@ impl AdminClient {
         self.within(self.timeouts.membership, response).await.map(drop)
     }
 
+    /// `GET /v1/recovery/archive`: refused if the group's archive has changes that this member lacks, or cannot be read.
+    /// An older member does not compare them, and passes.
+    pub async fn compare_with_archive(&self) -> Result<(), ClientError> {
+        let request = self.request(Method::GET, &["v1", "recovery", "archive"])?;
+        let response = self.send(request, Body::new(Vec::new()));
+        match self.within(self.timeouts.membership, response).await {
+            Err(ClientError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => Ok(()),
+            compared => compared.map(drop),
+        }
+    }
+
     /// `GET /v1/backup/continuous`: the progress of continuous backup; `None` if it is off. Older members respond with 404.
     pub async fn continuous_backup(
         &self,

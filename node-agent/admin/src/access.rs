@@ -62,6 +62,7 @@ const ROUTES: &[(&str, Access, Access)] = &[
     ("/v1/backup/record", Never, Token(&[Backup])),
     ("/v1/membership/", Never, GROUP),
     ("/v1/recovery", GROUP, GROUP),
+    ("/v1/recovery/archive", GROUP, Never),
     ("/v1/config", GROUP, GROUP),
     ("/v1/config/", GROUP, GROUP),
     ("/v1/keys", GROUP, Never),

@@ -28,6 +28,9 @@ pub struct Args {
     /// permanently lost. If all disks are damaged, it also accepts the loss that the command reports without it.
     #[arg(long)]
     force: bool,
+    /// Recover even though the group's archive has later changes than the survivor, or cannot be read.
+    #[arg(long)]
+    ignore_archive: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -69,6 +72,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let survivor = outage.choose(&holdings, wanted);
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (client, name) = (client(survivor), &survivor.name);
+    if !args.ignore_archive {
+        let compared = client.compare_with_archive().await;
+        compared.with_context(|| format!("{name} is not recovered without --ignore-archive"))?;
+    }
     let report = recovery::quarantine_report(survivor);
     if let Some(report) = &report {
         writeln!(output::stdout(), "{report}")?;

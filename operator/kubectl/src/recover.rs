@@ -32,6 +32,9 @@ pub(crate) struct Args {
     /// If all disks are damaged, it also accepts the loss that the command reports without it.
     #[arg(long)]
     force: bool,
+    /// Recover even though the group's archive has later changes than the survivor, or cannot be read.
+    #[arg(long)]
+    ignore_archive: bool,
 }
 
 /// Creates a new group from a survivor, and waits until the survivor is its leader. The operator then adds the other
@@ -49,6 +52,10 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
     let survivor = outage.choose(&held, args.member.as_deref());
     let survivor = survivor.map_err(|why| anyhow!(why))?;
     let (name, pod) = (&survivor.name, member(client, &group, &survivor.name));
+    if !args.ignore_archive {
+        let compared = pod.admin(&token).compare_with_archive().await;
+        compared.with_context(|| format!("{name} is not recovered without --ignore-archive"))?;
+    }
     let request = Recover {
         group_id: outage.group_id.to_owned(),
     };

@@ -82,3 +82,23 @@ fn lost_file_can_be_skipped_and_the_next_leader_uploads_it_again() -> anyhow::Re
     })
     .map(drop)
 }
+
+#[test]
+fn recover_stops_if_the_archive_has_more_than_the_survivor() -> anyhow::Result<()> {
+    let archive = TestArchive::directory()?;
+    Setup::kv().archive(&archive).on_machines(|machines| {
+        await_all_archived(machines)?;
+        machines.make_leader(2)?;
+        machines.kill(1);
+        machines.at(2).await_cli("kv --blocking set missed 1", 0, "")?;
+        await_archived_by(&e2e::Admin::new()?, || {
+            machines.status(machines.leader(&[2, 3], 3)?)
+        })?;
+        machines.kill_all([2, 3]);
+        machines.start_configured(1)?;
+        machines.await_cli("recover kv --force", 1, "a restore from it loses less")?;
+        machines
+            .await_cli("recover kv --force --ignore-archive", 0, "")
+            .map(drop)
+    })
+}
