@@ -73,6 +73,41 @@ fn deleted_keys_are_found_and_copied_back_while_later_writes_stay() -> anyhow::R
 }
 
 #[test]
+fn copied_prefix_has_binary_keys_and_ttls_and_spares_leased_keys() -> anyhow::Result<()> {
+    let (archive, group) = archived(ServiceKind::Kv)?;
+    // The key is `app/` and the byte 0xff.
+    let etcd = |method: &str| {
+        let url = format!("http://127.0.0.1:{}/v3/kv/{method}", group.kv_port());
+        let body = json!({"key": "YXBwL/8="}).to_string();
+        anyhow::Ok(e2e::curl(url).args(["-d", &body]).response()?.1)
+    };
+    let lease = run(&group, "kv lease grant 999")?;
+    let leased = format!("--lease {}", lease.split_whitespace().next().context("no lease")?);
+    etcd("put")?;
+    run(
+        &group,
+        &format!("kv set app/ttl 1 --ttl 999; kv set app/former 1 {leased}; kv set app/taken 1"),
+    )?;
+    let index = await_archived(&group)?.archived_index;
+    run(
+        &group,
+        &format!("kv delete app/ --recurse; kv set app/lock 2 {leased}; kv set app/taken 2 {leased}"),
+    )?;
+    ensure!(etcd("deleterange")?.contains("deleted"));
+    let dir = group.dir().display().to_string();
+    archive.run(&format!(
+        "kv restore --dir {dir} --prefix app/ --to index:{index} --delete --yes"
+    ))?;
+    ensure!(etcd("deleterange")?.contains("deleted"));
+    let keys = run(&group, "kv range")?;
+    assert_eq!(
+        Vec::from_iter(keys.split_whitespace()).join(" "),
+        "app/lock 2 app/taken 2 app/ttl 1"
+    );
+    Ok(())
+}
+
+#[test]
 fn files_that_no_full_backup_has_survive_retention_and_are_copied_back() -> anyhow::Result<()> {
     let (archive, group) = archived(ServiceKind::Tftp)?;
     let dir = group.dir().display().to_string();

@@ -61,7 +61,7 @@ pub use fetch::{Purpose, discard};
 use lock::Lock;
 use members::SourceMembers;
 pub use members::{ContentSource, LocalMember, OpenedContent};
-pub use part::{NameFilter, Part};
+pub use part::{Expiry, NameFilter, Part};
 pub use restore::{
     CREDENTIALS_OF_FILE, convert_etcd_snapshot, load, read, service_of, verify_contents_beside,
 };

@@ -34,6 +34,17 @@ impl NameFilter {
     }
 }
 
+/// When an archived key was to expire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expiry {
+    /// It was permanent.
+    Never,
+    /// By its own TTL, at this time in milliseconds since the Unix epoch.
+    At(u64),
+    /// With a lease.
+    Lease,
+}
+
 /// The selected keys or files of an archived moment.
 #[cfg_attr(
     not(feature = "tftp"),
@@ -85,22 +96,22 @@ impl Part {
         sets.collect()
     }
 
-    /// Each key with its value, in key order. The value is `None` if the key had a TTL or a lease. Fails unless the archive
-    /// is a key-value store's.
+    /// Each key with its value and its expiry, in key order. Fails unless the archive is a key-value store's.
     #[cfg(feature = "kv")]
-    pub fn keys(&self) -> anyhow::Result<impl Iterator<Item = (&[u8], Option<&[u8]>)>> {
-        let state: &kv::state::KvState = self
-            .state
-            .replay
+    pub fn keys(&self) -> anyhow::Result<impl Iterator<Item = (&[u8], &[u8], Expiry)>> {
+        let replay = &self.state.replay;
+        let state: &kv::state::KvState = replay
             .state()
             .context("the archive belongs to no key-value store")?;
         let pairs = state.scan(&kv::state::Span::of_prefix(self.names.prefix().as_bytes()));
         let pairs = pairs.filter(|pair| self.names.matches(&String::from_utf8_lossy(pair.key())));
         Ok(pairs.map(|pair| {
-            (
-                &**pair.key(),
-                (!state.expires(pair.key())).then(|| pair.value().as_ref()),
-            )
+            let expiry = match state.ends(&**pair.key()) {
+                _ if state.is_leased(pair.key()) => Expiry::Lease,
+                Some(log_ms) => Expiry::At(log_ms.saturating_add_signed(replay.wall_offset_ms())),
+                None => Expiry::Never,
+            };
+            (&**pair.key(), pair.value().as_ref(), expiry)
         }))
     }
 

@@ -43,10 +43,30 @@ impl Client {
     /// If no member responds, or a member rejects the request.
     pub async fn outbox(&self) -> Result<String, Error> {
         let call = Call::new(&Operation::Outbox, &kv_api::RequestOptions::default());
+        self.text(&call).await
+    }
+
+    /// Posts `json` to a route of etcd's JSON gateway, such as `/v3/kv/range`, and returns the response. Unlike the native
+    /// API, it takes keys that are not UTF-8. If a member fails, the next one gets the request again, so a write must be
+    /// conditional. There is no timeout.
+    ///
+    /// # Errors
+    /// If no member responds, or a member rejects the request.
+    pub async fn etcd(&self, route: &str, json: &str) -> Result<String, Error> {
+        let call = Call {
+            method: hyper::Method::POST,
+            path: route.to_owned(),
+            body: json.to_owned().into(),
+        };
+        self.text(&call).await
+    }
+
+    /// Returns the body of the first member's response.
+    async fn text(&self, call: &Call) -> Result<String, Error> {
         let mut problem = String::new();
         for _ in 0..self.0.transport.members() {
             let number = self.0.transport.preferred();
-            match self.0.transport.text(number, &call).await {
+            match self.0.transport.text(number, call).await {
                 Ok(text) => return Ok(text),
                 Err(SendResult::Refused(status, sentence)) => {
                     return Err(Error::Refused { status, sentence });

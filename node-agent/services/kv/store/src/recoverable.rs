@@ -12,10 +12,10 @@ impl KvState {
         }
     }
 
-    /// Whether the key has a TTL or a lease.
+    /// Whether the key belongs to a lease.
     #[must_use]
-    pub fn expires(&self, key: &[u8]) -> bool {
-        self.leases.lease_of(key) != 0 || self.leases.ends(key).is_some()
+    pub fn is_leased(&self, key: &[u8]) -> bool {
+        self.leases.lease_of(key) != 0
     }
 }
 
