@@ -168,8 +168,9 @@ impl Campaign {
     ) -> anyhow::Result<(String, usize)> {
         let mut active = Vec::from_iter(earlier);
         let may_lose_writes = self.quorum(&[&active, hits].concat()).may_lose_writes();
-        stage.begin(hits, may_lose_writes)?;
+        // The stage takes the disk images, and a rollback to them undoes every later write.
         let first_write = oracles.begin_round(may_lose_writes);
+        stage.begin(hits, may_lose_writes)?;
         // A leader whose port is blocked hands over only to followers that have reached the virtual IP before.
         if hits.iter().all(|hit| hit.fault == Fault::ClientPortBlocked) {
             oracles.await_settled(Outlook::Serves, || stage.supervise())?;
