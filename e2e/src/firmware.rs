@@ -259,27 +259,22 @@ fn dhcp_server(bridge: &str, range: &str, scratch: &Path) -> anyhow::Result<Comm
     Ok(dhcp)
 }
 
-/// What the system of [`installed_disk`] prints.
-pub const FROM_DISK: &str = "the installed system starts";
+/// What the system of [`disk_with_leftover_system`] prints.
+pub const FROM_DISK: &str = "the leftover system starts";
 
-/// Creates a disk with Debian's signed shim and GRUB in each of these directories below `EFI`. Returns the arguments for
-/// QEMU that make it the last boot entry.
-pub fn installed_disk(systems: &[&str], scratch: &Path) -> anyhow::Result<[String; 4]> {
-    let (signed, disk) = (
-        unpacked("shim-signed")?.join("usr/lib"),
-        scratch.join(systems.join("+")),
-    );
-    for system in systems {
-        let directory = disk.join("EFI").join(system);
-        fs::create_dir_all(&directory).context("creating a disk")?;
-        for (from, name) in [
-            ("shim/shimx64.efi.signed", "shimx64.efi"),
-            ("grub/x86_64-efi-signed/grubx64.efi.signed", "grubx64.efi"),
-        ] {
-            fs::copy(signed.join(from), directory.join(name)).with_context(|| format!("copying {from}"))?;
-        }
-        fs::write(directory.join("grub.cfg"), format!("echo {FROM_DISK}\n")).context("writing grub.cfg")?;
+/// Creates a disk with Debian's signed shim and GRUB in `EFI/debian`, for which the firmware has no boot entry. Returns
+/// the arguments for QEMU that attach it.
+pub fn disk_with_leftover_system(scratch: &Path) -> anyhow::Result<[String; 4]> {
+    let (signed, disk) = (unpacked("shim-signed")?.join("usr/lib"), scratch.join("leftover"));
+    let directory = disk.join("EFI/debian");
+    fs::create_dir_all(&directory).context("creating a disk")?;
+    for (from, name) in [
+        ("shim/shimx64.efi.signed", "shimx64.efi"),
+        ("grub/x86_64-efi-signed/grubx64.efi.signed", "grubx64.efi"),
+    ] {
+        fs::copy(signed.join(from), directory.join(name)).with_context(|| format!("copying {from}"))?;
     }
+    fs::write(directory.join("grub.cfg"), format!("echo {FROM_DISK}\n")).context("writing grub.cfg")?;
     let drive = format!(
         "file=fat:{},format=raw,if=none,id=disk,readonly=on",
         disk.display()

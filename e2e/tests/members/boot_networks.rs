@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use e2e::Site;
 use e2e::boot_site::{BootSite, MAC, VIRTUAL_IP};
-use e2e::clock::{DEADLINE, eventually, now};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::namespace::{ip, isolate};
 use e2e::process::Process;
 use e2e::program::{stock, unpacked};
@@ -234,7 +234,7 @@ fn a_shim_profile_needs_a_grub_for_networks_and_keeps_the_groups_own_configurati
 
 /// The tests with emulated machines.
 mod firmware {
-    use e2e::firmware::{FROM_DISK, Firmware, installed_disk};
+    use e2e::firmware::{FROM_DISK, Firmware, disk_with_leftover_system};
 
     use super::*;
 
@@ -247,25 +247,9 @@ mod firmware {
         Ok(site)
     }
 
-    /// Powers on a machine with these systems on its disk, and checks whether the disk or the firmware comes next.
-    fn continues_with(
-        site: &BootSite,
-        firmware: Firmware,
-        systems: &[&str],
-        next: &str,
-    ) -> anyhow::Result<()> {
-        let disk = installed_disk(systems, &site.scratch())?;
-        let machine = site.power_on(firmware, &disk.each_ref().map(String::as_str))?;
-        let start = now();
-        let shown = machine.says_one_of(&[NEXT_ENTRY, FROM_DISK])?;
-        eprintln!("{firmware:?}, {systems:?}: `{shown}` after {:?}", start.elapsed());
-        ensure!(shown == next, "{systems:?}: {shown}");
-        Ok(())
-    }
-
     #[test]
-    fn an_assignment_wins_over_the_dhcp_servers_file_and_local_skips_the_other_network_entries()
-    -> anyhow::Result<()> {
+    fn an_assignment_wins_over_the_dhcp_servers_file_and_local_follows_the_boot_order() -> anyhow::Result<()>
+    {
         isolate(|| {
             let mut site = site_with_group()?;
             site.configure_dhcp(&["dhcp-boot=another-loader,,10.0.0.100"])?;
@@ -278,13 +262,17 @@ mod firmware {
             ensure!(file == "start.ipxe", "iPXE runs {file}");
             machine.runs_linux("assignment=wins")?;
             drop(machine);
-            continues_with(&site, Firmware::Uefi, &["debian"], FROM_DISK)?;
-            continues_with(&site, Firmware::Uefi, &["debian", "other"], NEXT_ENTRY)
+            let disk = disk_with_leftover_system(&site.scratch())?;
+            let machine = site.power_on(Firmware::Uefi, &disk.each_ref().map(String::as_str))?;
+            let next = machine.says_one_of(&[NEXT_ENTRY, FROM_DISK])?;
+            ensure!(next == NEXT_ENTRY, "{next}");
+            Ok(())
         })
     }
 
     #[test]
-    fn secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_the_disk() -> anyhow::Result<()> {
+    fn secure_boot_refuses_ipxe_starts_linux_once_through_shim_and_then_gets_no_offer() -> anyhow::Result<()>
+    {
         isolate(|| {
             let mut site = site_with_group()?;
             boot(&site, &[])?;
@@ -319,17 +307,8 @@ mod firmware {
                 .runs_linux(cmdline)?;
             devices_show(&site, "_435a20312f2732")?;
 
-            continues_with(&site, Firmware::SecureBoot, &["debian"], FROM_DISK)?;
-
-            // GRUB cannot choose among two systems, so it restarts the machine, which then gets no offer.
-            let disk = installed_disk(&["debian", "other"], &site.scratch())?;
-            let hardware = [
-                &disk.each_ref().map(String::as_str)[..],
-                &["-action", "reboot=reset"],
-            ]
-            .concat();
-            let _machine = site.power_on(Firmware::SecureBoot, &hardware)?;
-            devices_show(&site, "the firmware chooses")
+            let _machine = site.power_on(Firmware::SecureBoot, &[])?;
+            devices_show(&site, "the firmware follows its boot order")
         })
     }
 

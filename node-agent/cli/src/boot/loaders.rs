@@ -1,27 +1,18 @@
 //! Finds iPXE's builds on this machine. Distributions name them differently, so each is identified by its header.
-//! Also builds the GRUB with which iPXE starts the local disk.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, ensure};
-use tftp::boot::{Platform, local_disk};
+use tftp::boot::Platform;
 
 use super::{BootFiles, program};
 use crate::output;
 
 /// Where the packages of Debian, Fedora and Arch install iPXE.
 const SYSTEM_DIRS: [&str; 2] = ["/usr/lib/ipxe", "/usr/share/ipxe"];
-/// Where distributions install GRUB's modules, by platform.
-const GRUB_DIRS: [(Platform, &str); 2] = [
-    (Platform::UefiX64, "/usr/lib/grub/x86_64-efi"),
-    (Platform::UefiArm64, "/usr/lib/grub/arm64-efi"),
-];
-/// The tool that builds a GRUB, as Debian and Fedora name it.
-const GRUB_TOOLS: [&str; 2] = ["grub-mkstandalone", "grub2-mkstandalone"];
 /// Size limit for a build. With all drivers, iPXE has about 1 MiB, and GRUB 4 MiB.
 pub(super) const LOADER_BYTES_MAX: u64 = 16 << 20;
 
@@ -91,58 +82,8 @@ impl Loaders {
                 writeln!(output::stdout(), "stored iPXE as {}", platform.loader())?;
             }
         }
-        for (platform, modules) in GRUB_DIRS.map(|(platform, dir)| (platform, Path::new(dir))) {
-            let wanted = local_disk::loader(platform).filter(|name| self.is_chosen || !stored.has(name));
-            let Some(name) = wanted.filter(|_| modules.join("modinfo.sh").is_file()) else {
-                continue;
-            };
-            // Machines reach their disks without it too, only later.
-            match build_disk_loader(modules) {
-                Ok(build) => {
-                    stored.update(name, &build).await?;
-                    writeln!(output::stdout(), "stored GRUB as {name}")?;
-                }
-                Err(error) => writeln!(output::stderr(), "warning: cannot build {name}: {error:#}")?,
-            }
-        }
         Ok(())
     }
-}
-
-/// Builds a GRUB that needs no network, and starts the system on the local disk.
-fn build_disk_loader(modules: &Path) -> anyhow::Result<Vec<u8>> {
-    let dir = tempfile::tempdir().context("creating a temporary directory")?;
-    fs::write(dir.path().join("script"), format!("{}exit\n", local_disk::GRUB))
-        .context("writing a temporary file")?;
-    let run = |tool: &&str| {
-        let mut command = Command::new(tool);
-        command.current_dir(dir.path()).arg("--directory").arg(modules);
-        command.args([
-            "--format",
-            &name_of(modules),
-            "--output=build",
-            "--locales=",
-            "--fonts=",
-            "--themes=",
-        ]);
-        command.args([
-            "--install-modules",
-            local_disk::GRUB_MODULES,
-            "--modules",
-            local_disk::GRUB_MODULES,
-        ]);
-        command.arg("boot/grub/grub.cfg=script").output().ok()
-    };
-    let output = GRUB_TOOLS
-        .iter()
-        .find_map(run)
-        .context("grub-mkstandalone is not installed")?;
-    ensure!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    fs::read(dir.path().join("build")).context("reading the build")
 }
 
 /// The entries of a directory; none if it is no readable directory.

@@ -4,7 +4,6 @@
 //! PREFIX/grub.cfg                      stored, where that GRUB looks for it: runs ENTRY_LINE
 //! quorate-boot/start.grub              states the machine's identity, and retries after a failure
 //! quorate-boot/for/IDENTITY/grub.cfg   the assignment: loads the profile, confirms a one-time boot, and starts it
-//! quorate-boot/for/IDENTITY/firmware   reports that GRUB has found no system to start
 //! ```
 //!
 //! GRUB's `source` succeeds whatever the script does, so an assignment without a kernel sets `quorate_next`.
@@ -13,9 +12,8 @@ use std::fmt::Write as _;
 
 use tftp_inventory::ProfileName;
 
-use crate::history::RequestRecord;
 use crate::script::Cmdline;
-use crate::{Mac, Platform, ROOT, local_disk, url};
+use crate::{Platform, ROOT};
 
 /// The attached file that the firmware loads.
 pub const SHIM: &str = "shim.efi";
@@ -23,8 +21,6 @@ pub const SHIM: &str = "shim.efi";
 pub const CONFIG: &str = "grub.cfg";
 /// The name of [`start`]'s script below [`ROOT`].
 pub(crate) const START: &str = "start.grub";
-/// The report with which a machine asks ProxyDHCP to leave its next boot to the firmware.
-pub(crate) const FIRMWARE: &str = "firmware";
 /// The line that leads GRUB to the profiles. It returns for a machine without an assignment.
 pub const ENTRY_LINE: &str = "source /quorate-boot/start.grub";
 /// The assignment of a machine that boots its local disk.
@@ -36,9 +32,6 @@ pub const UNASSIGNED: &str = "set quorate_next=return\n";
 const TRIES: &str = "1 2 3 4 5 6 7 8 9 10";
 /// Maximum length in bytes of what GRUB passes to Linux on x86 and arm64. It drops further words silently.
 const PASSED_BYTES_MAX: usize = 2047;
-/// For how long ProxyDHCP honours a [`FIRMWARE`] report. A large server needs ten minutes to restart, and does so once
-/// for each port that tries network boot.
-const FIRMWARE_REPORT_MS: u64 = 30 * 60 * 1000;
 
 /// Why GRUB cannot pass a command line on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -70,10 +63,7 @@ pub fn entry() -> String {
     format!("{ENTRY_LINE}\nexit 1\n")
 }
 
-/// The first script. If the profile fails at every try, it boots the local disk, as iPXE does.
-///
-/// GRUB's `exit` reports success, upon which EDK II opens its menu instead of the next boot entry. So if GRUB cannot
-/// choose a system on the disks, it tells the group and restarts the machine.
+/// The first script. If the profile fails at every try, it returns to the firmware, as iPXE does.
 pub(crate) fn start() -> String {
     let mut digits = String::new();
     for character in ' '..='~' {
@@ -102,13 +92,9 @@ for quorate_try in {TRIES}; do
   if [ -n "$quorate_next" ]; then break; fi
   sleep 2
 done
-if [ "$quorate_next" != return ]; then
-{}cat "$quorate_view/{FIRMWARE}"
-reboot
+if [ "$quorate_next" != return ]; then exit 1; fi
 fi
-fi
-"#,
-        local_disk::GRUB
+"#
     )
 }
 
@@ -164,14 +150,6 @@ pub fn words(cmdline: &str) -> Result<Vec<String>, UnfitCmdline> {
         None if cmdline.contains("${") => Err(UnfitCmdline::IpxeSetting),
         None => Ok(cmdline.split_ascii_whitespace().map(str::to_owned).collect()),
     }
-}
-
-/// Whether `record` is a recent report of this machine that GRUB has found no system to start.
-#[must_use]
-pub fn leaves_to_firmware(record: &RequestRecord, mac: Mac, now_ms: u64) -> bool {
-    record.mac == Some(mac)
-        && now_ms.saturating_sub(record.unix_ms) < FIRMWARE_REPORT_MS
-        && url::split(&record.name).is_some_and(|(_, rest)| rest == FIRMWARE)
 }
 
 /// Each word after a space, and in single quotes, within which GRUB expands nothing.

@@ -20,7 +20,6 @@
 pub mod content;
 pub mod grub;
 pub mod history;
-pub mod local_disk;
 pub mod migrate;
 mod offer;
 pub mod route;

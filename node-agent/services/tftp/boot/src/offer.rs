@@ -75,16 +75,7 @@ impl Offer {
         let with_loader = |name: &ProfileName| Some((name.clone(), inventory.profile(name)?.loader.clone()));
         let loader = match effective_choice(state, identity) {
             Choice::Always(profile) | Choice::Once(profile, _) => with_loader(&profile),
-            // Firmware with Secure Boot would refuse iPXE. Any profile's shim can boot the local disk.
-            Choice::Local | Choice::Held(_) => inventory.record_of(identity).and_then(|(_, record)| {
-                let names = record
-                    .profile()
-                    .into_iter()
-                    .chain(inventory.profiles().map(|(name, ..)| name));
-                let mut loaders = names.filter(|_| record.uses_shim).filter_map(with_loader);
-                loaders.find(|(_, loader)| *loader == Loader::Shim)
-            }),
-            Choice::Unknown | Choice::RaspberryPi | Choice::Script(_) => None,
+            _ => None,
         };
         Self {
             standing: Standing::of(state, identity),

@@ -8,7 +8,7 @@ use tftp_inventory::{
 use crate::offer::effective_choice;
 use crate::script::{self, ONCE_SCRIPT};
 use crate::url::split;
-use crate::{LOCAL, PROFILES, ROOT, START, grub, local_disk};
+use crate::{LOCAL, PROFILES, ROOT, START, grub};
 
 /// The response to a report. iPXE refuses an empty file.
 pub const RECEIPT: &str = "#!ipxe\n";
@@ -62,13 +62,13 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
         "select" => return Some(select(state, Identity::parse(last)?)),
         "booted" => Some(Generated::Receipt(confirmation(identity.as_ref(), last))),
         "void" => Some(Generated::Void(confirmation(identity.as_ref(), last))),
-        "started" | "failed" | grub::FIRMWARE => text(RECEIPT),
+        "started" | "failed" => text(RECEIPT),
         grub::CONFIG => return Some(select_for_grub(state, identity?)),
         "profiles" => return profile_file(state, last, identity.as_ref()).or_else(|| viewed(identity, name)),
         _ if state.version(&name).is_some() => None,
         _ if name == START => text(script::START),
         grub::START => text(&grub::start()),
-        _ if name == LOCAL => text(local_disk::IPXE),
+        _ if name == LOCAL => text(script::LOCAL),
         "devices" => Device::from_file_name(last)
             .and_then(|device| script::assignment(&state.inventory().choice_of(&device, state)))
             .map(Generated::Text),

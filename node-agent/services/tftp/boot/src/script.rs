@@ -8,7 +8,6 @@ use std::str::FromStr;
 use tftp_files::state::TftpState;
 use tftp_inventory::{Choice, Identity, PROFILE_SCRIPT};
 
-use crate::local_disk;
 use crate::offer::effective_choice;
 
 /// The content of [`START`](super::START). It retries for about two minutes, because iPXE resumes no HTTP download
@@ -26,6 +25,10 @@ iseq ${quorate-tries} 30 && exit 1 ||
 sleep 1
 goto again
 ";
+
+/// The content of [`LOCAL`](super::LOCAL). It starts nothing, because only the firmware knows which system is the
+/// machine's own.
+pub const LOCAL: &str = "#!ipxe\n# The firmware continues with its boot order.\n";
 
 /// The name of a profile's script in a one-time boot. No stored file can take its place and skip the confirmation.
 pub const ONCE_SCRIPT: &str = "quorate-once.ipxe";
@@ -154,8 +157,8 @@ pub fn selection(state: &TftpState, identity: &Identity, nonce: u64) -> String {
             format!("#!ipxe\nset quorate-once {ticket}\n{}", run(profile, ONCE_SCRIPT))
         }
         Choice::Script(device) => format!("#!ipxe\nchain --timeout 5000 ../devices/{}\n", device.file_name()),
-        Choice::Local | Choice::Held(_) => local_disk::IPXE.to_owned(),
-        Choice::Unknown | Choice::RaspberryPi => local_disk::NEXT_ENTRY.to_owned(),
+        Choice::Local | Choice::Held(_) => LOCAL.to_owned(),
+        Choice::Unknown | Choice::RaspberryPi => "#!ipxe\n".to_owned(),
     }
 }
 
@@ -166,6 +169,6 @@ pub(crate) fn assignment(choice: &Choice) -> Option<String> {
         Choice::Unknown | Choice::Script(_) => None,
         Choice::Always(profile) => chain(&format!("profiles/{profile}/{PROFILE_SCRIPT}")),
         Choice::Once(..) => chain("select/${netX/mac:hexraw}_${uuid}_${serial:hexraw}"),
-        Choice::Local | Choice::RaspberryPi | Choice::Held(_) => Some(local_disk::IPXE.to_owned()),
+        Choice::Local | Choice::RaspberryPi | Choice::Held(_) => Some(LOCAL.to_owned()),
     }
 }

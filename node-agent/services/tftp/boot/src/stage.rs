@@ -2,7 +2,7 @@
 
 use crate::history::{NOT_FOUND, Protocol, RequestRecord, STARTED};
 use crate::url::split;
-use crate::{LOCAL, ROOT, grub};
+use crate::{LOCAL, ROOT};
 
 /// How far a boot has come.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,8 +43,8 @@ pub fn of(requests: &[RequestRecord]) -> Option<Stage> {
         match (&stage, name.split_once('/').unwrap_or((name, ""))) {
             (_, ("void", _)) => {}
             (Some(Stage::Started), _) if request.end == NOT_FOUND => {}
-            // A machine reaches its disk with or without the loader for that.
-            (Some(Stage::Local), ("loaders" | grub::FIRMWARE, _)) => {}
+            // A machine reaches its disk with or without iPXE.
+            (Some(Stage::Local), ("loaders", _)) => {}
             _ if is_refused => refusal = Some(format!("{ROOT}{name}: {}", request.reason)),
             (_, ("failed", error)) => {
                 stage = Some(Stage::Failed(refusal.take().unwrap_or_else(|| explain(error))))

@@ -105,7 +105,7 @@ fn default_profile_applies_to_unknown_machines_but_makes_none_known() {
     assert!(script::selection(&group.state, &machine(), 1).ends_with("/profiles/debian/boot.ipxe\n"));
     group.assign(UUID, Target::Local);
     assert_eq!(Standing::of(&group.state, &machine()), Standing::Local);
-    assert_eq!(script::selection(&group.state, &machine(), 1), local_disk::IPXE);
+    assert_eq!(script::selection(&group.state, &machine(), 1), script::LOCAL);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use tftp_boot::inventory::{Loader, Start, StoredFiles as _};
 use tftp_boot::route::route;
-use tftp_boot::{Identity, Offer, Platform, Standing, grub, local_disk};
+use tftp_boot::{Identity, Offer, Platform, Standing, grub};
 use tftp_files::state::TftpState;
 
 use crate::message::Client;
@@ -19,8 +19,6 @@ pub(crate) struct Decision {
     pub(crate) file: String,
     /// Whether the file leads to its local disk.
     pub(crate) is_local: bool,
-    /// What the administrator should know. May be empty.
-    pub(crate) remark: String,
 }
 
 /// Decides on a request. Only with `answers_all` does a device without an assignment get an offer.
@@ -49,12 +47,9 @@ pub(crate) fn decide(
             .is_some_and(|(_, record)| record.uses_shim)
     };
     // Some firmware waits for a key when Secure Boot has refused iPXE.
-    if is_local
-        && offer.loader.is_none()
-        && client.platform().and_then(grub::program).is_some()
-        && used_shim()
-    {
-        let why = "no profile has a shim any more, so the firmware may take minutes to reach the disk";
+    if is_local && client.platform().and_then(grub::program).is_some() && used_shim() {
+        let why =
+            "the device's last profile used shim, so the firmware follows its boot order without an offer";
         return Err(("local", why.to_owned()));
     }
     let file =
@@ -67,16 +62,10 @@ pub(crate) fn decide(
         });
     // Without an offer, the firmware reaches the disk too.
     let file = file.map_err(|(result, why)| (if is_local { "local" } else { result }, why))?;
-    let disk_loader = client.platform().and_then(local_disk::loader);
-    let missing = disk_loader.filter(|name| is_local && offer.loader.is_none() && !exists(state, name));
-    let remark = missing.map(|name| {
-        format!("the firmware may take minutes, because {name} is missing: install GRUB's tools, and run `quorate-agent boot`")
-    });
     Ok(Decision {
         client,
         file,
         is_local,
-        remark: remark.unwrap_or_default(),
     })
 }
 

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use replication::Replica;
 use tftp_boot::history::{Protocol, RequestRecord};
-use tftp_boot::{Platform, Standing, grub};
+use tftp_boot::{Platform, Standing};
 use tftp_files::state::TftpState;
 use tftp_protocol::packet::{PROBE_MODE, PROBE_RESPONSE};
 use tftp_requests::{Controls, Metrics, request_log};
@@ -187,23 +187,14 @@ impl ProxyDhcp {
     /// Checks that the device may boot, and that the group has the file for it.
     fn admit(&self, request: &BootRequest<'_>, options: &ProxyDhcpOptions) -> Result<Decision, Unanswered> {
         let asking = (request.client, &request.identity);
-        let decision = self
-            .replica
-            .local(|state| decide(state, asking, options.answers_all))?;
-        let is_left =
-            |record: &RequestRecord, now_ms| grub::leaves_to_firmware(record, request.identity.mac, now_ms);
-        if decision.is_local && decision.file.ends_with(grub::SHIM) && self.metrics.request_log().has(is_left)
-        {
-            let why = "GRUB has found no system on the disks, or several, so the firmware chooses";
-            return Err(("local", why.to_owned()));
-        }
-        Ok(decision)
+        self.replica
+            .local(|state| decide(state, asking, options.answers_all))
     }
 
     fn note(&self, request: &BootRequest<'_>, arrival: &Arrival, answered: Result<Decision, Unanswered>) {
         let (result, file, reason) = match answered {
-            Ok(decision) if decision.is_local => ("local", decision.file, decision.remark),
-            Ok(decision) => ("answered", decision.file, decision.remark),
+            Ok(decision) if decision.is_local => ("local", decision.file, String::new()),
+            Ok(decision) => ("answered", decision.file, String::new()),
             Err((result, reason)) => (result, String::new(), reason),
         };
         let (mac, client) = (request.identity.mac, client_name(request.client));

@@ -91,14 +91,6 @@ impl RequestLog {
         self.0.noted.notify_one();
     }
 
-    /// Whether the history has a record that `matches`, which also gets the time in milliseconds since the Unix epoch.
-    pub fn has(&self, matches: impl Fn(&RequestRecord, u64) -> bool) -> bool {
-        let now_ms = record(Protocol::Dhcp, None, "").unix_ms;
-        lock(&self.0.history)
-            .records()
-            .any(|record| matches(record, now_ms))
-    }
-
     /// A copy of the history, so that its readers hold up no request.
     pub(crate) fn history(&self) -> History {
         lock(&self.0.history).clone()

@@ -6,12 +6,7 @@ use tftp_files::state::{Command, ContentHash, NewFile, Outcome};
 
 use super::*;
 
-/// What each kind of client is offered after these assignments, if the profile `p` has this loader.
-fn offers(loader: Loader, targets: &[Target]) -> String {
-    offers_after(loader, targets, None)
-}
-
-fn state_after(loader: Loader, targets: &[Target], last: Option<Change>) -> TftpState {
+fn state_after(loader: Loader, targets: &[Target]) -> TftpState {
     let attached = ["shim.efi", "grubx64.efi", "own.0"];
     let loaders = [Platform::Bios, Platform::UefiX64].map(|platform| platform.loader().to_owned());
     let paths = attached
@@ -58,8 +53,7 @@ fn state_after(loader: Loader, targets: &[Target], last: Option<Change>) -> Tftp
     });
     let changes = [Change::PutProfile("p".parse().unwrap(), profile)]
         .into_iter()
-        .chain(assignments)
-        .chain(last);
+        .chain(assignments);
     let commands = [put]
         .into_iter()
         .chain(changes.map(|change| Command::Boot(Box::new(change))));
@@ -71,8 +65,9 @@ fn state_after(loader: Loader, targets: &[Target], last: Option<Change>) -> Tftp
     state
 }
 
-fn offers_after(loader: Loader, targets: &[Target], last: Option<Change>) -> String {
-    let state = state_after(loader, targets, last);
+/// What each kind of client is offered after these assignments, if the profile `p` has this loader.
+fn offers(loader: Loader, targets: &[Target]) -> String {
+    let state = state_after(loader, targets);
     let identity = Identity::parse("525400123456__").unwrap();
     let clients = [
         Client::Pxe(Platform::Bios),
@@ -103,18 +98,7 @@ fn the_assignment_and_its_loader_decide_what_each_client_is_offered() {
         ("own", offers(own, std::slice::from_ref(&p))),
         ("Pi", offers(Loader::Ipxe, &[Target::RaspberryPi])),
         ("local", offers(Loader::Shim, &[Target::Local])),
-        (
-            "local after shim",
-            offers(Loader::Shim, &[p.clone(), Target::Local]),
-        ),
-        (
-            "shim removed",
-            offers_after(
-                Loader::Shim,
-                &[p, Target::Local],
-                Some(Change::RemoveProfile("p".parse().unwrap())),
-            ),
-        ),
+        ("local after shim", offers(Loader::Shim, &[p, Target::Local])),
     ];
     expect![[r#"
         nothing: (unknown) (unknown) (unknown) (unknown) (unknown) (unknown)
@@ -123,8 +107,7 @@ fn the_assignment_and_its_loader_decide_what_each_client_is_offered() {
         own: own.0 own.0 own.0 own.0 own.0 menu
         Pi: menu x86_64.efi (no_loader) x86_64.efi start.ipxe menu
         local: bios.kpxe x86_64.efi (local) x86_64.efi start.ipxe (local)
-        local after shim: bios.kpxe shim.efi (local) (local) start.ipxe (local)
-        shim removed: bios.kpxe (local) (local) (local) start.ipxe (local)
+        local after shim: bios.kpxe (local) (local) (local) start.ipxe (local)
     "#]]
     .assert_eq(&lines.map(|(name, offers)| format!("{name}: {offers}\n")).concat());
 }
