@@ -25,9 +25,12 @@ pub fn of(requests: &[RequestRecord]) -> Option<Stage> {
     let mut stage = None;
     // The last refusal. Loaders probe for names, so it counts only if nothing follows, or if the machine reports failure.
     let mut refusal = None;
+    // A one-time profile that fails to start is used up, so the boots from the disk that follow must not hide it.
+    let mut failed_start = None;
     for request in requests {
         if request.protocol == Protocol::Dhcp {
             refusal = None;
+            failed_start.take_if(|_| request.end != "local");
             stage = Some(match request.end.as_str() {
                 "answered" => Stage::Offered,
                 "local" => Stage::Local,
@@ -47,16 +50,22 @@ pub fn of(requests: &[RequestRecord]) -> Option<Stage> {
             (Some(Stage::Local), ("loaders", _)) => {}
             _ if is_refused => refusal = Some(format!("{ROOT}{name}: {}", request.reason)),
             (_, ("failed", error)) => {
-                stage = Some(Stage::Failed(refusal.take().unwrap_or_else(|| explain(error))))
+                let failed = Some(Stage::Failed(refusal.take().unwrap_or_else(|| explain(error))));
+                if stage == Some(Stage::Started) {
+                    failed_start.clone_from(&failed);
+                }
+                stage = failed;
             }
-            (_, ("booted" | "started", _)) => (stage, refusal) = (Some(Stage::Started), None),
+            (_, ("booted" | "started", _)) => {
+                (stage, refusal, failed_start) = (Some(Stage::Started), None, None)
+            }
             _ if request.file == LOCAL => (stage, refusal) = (Some(Stage::Local), None),
             // An installer fetches its answers, and a machine that has failed retries.
             (Some(Stage::Started | Stage::Failed(_)), _) if name != "start.ipxe" => refusal = None,
             _ => (stage, refusal) = (Some(Stage::Loading), None),
         }
     }
-    refusal.map(Stage::Failed).or(stage)
+    refusal.map(Stage::Failed).or(failed_start).or(stage)
 }
 
 /// Explains iPXE's error number. Its first byte is the POSIX error (iPXE's `errno.h`).

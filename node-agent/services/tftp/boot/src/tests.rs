@@ -190,7 +190,7 @@ fn templates_get_the_variables_only_of_a_machine_that_has_their_profile() {
 }
 
 #[test]
-fn stage_follows_the_requests_and_keeps_a_failure_during_retries() {
+fn stage_follows_the_requests_and_keeps_a_failure_during_retries_and_boots_from_the_disk() {
     let mut requests = Vec::new();
     let mut after = |protocol, name: &str, end: &str| {
         let name = format!("{ROOT}{name}");
@@ -225,7 +225,10 @@ fn stage_follows_the_requests_and_keeps_a_failure_during_retries() {
         Stage::Started
     );
     let stage = after(Protocol::Http, "failed/0x2e008001", "complete");
-    assert!(matches!(stage, Stage::Failed(why) if why.contains("check that it is a kernel")));
+    assert!(matches!(&stage, Stage::Failed(why) if why.contains("check that it is a kernel")));
+    assert_eq!(after(Protocol::Http, "local.ipxe", "complete"), stage);
+    assert_eq!(after(Protocol::Dhcp, "", "local"), stage);
+    assert_eq!(after(Protocol::Dhcp, "", "answered"), Stage::Offered);
     assert_eq!(after(Protocol::Http, "local.ipxe", "complete"), Stage::Local);
 }
 
