@@ -107,7 +107,10 @@ pub fn is_template(cmdline: &str) -> bool {
 /// The script of a profile that boots a kernel. The files are named relative to the profile's directory.
 #[must_use]
 pub fn kernel_profile(kernel: &str, initrds: &[String], cmdline: &Cmdline) -> String {
-    format!("{}{CONFIRM}boot\n", kernel_loads(kernel, initrds, cmdline))
+    // The script names the initrds. Under UEFI, Linux fails if its command line names one that was not loaded.
+    let words = cmdline.0.split(' ').filter(|word| !word.starts_with("initrd="));
+    let cmdline = Cmdline(Vec::from_iter(words).join(" "));
+    format!("{}{CONFIRM}boot\n", kernel_loads(kernel, initrds, &cmdline))
 }
 
 pub(crate) fn kernel_loads(kernel: &str, initrds: &[String], cmdline: &Cmdline) -> String {

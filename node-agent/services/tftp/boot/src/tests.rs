@@ -240,7 +240,7 @@ fn a_command_line_never_becomes_ipxe_commands() {
             "{text}"
         );
     }
-    let cmdline = "ds=nocloud;s=x\r\nshell --- quiet".parse().unwrap();
+    let cmdline = "ds=nocloud;s=x\r\nshell initrd=main --- quiet".parse().unwrap();
     let script = kernel_profile("k", &["i".to_owned()], &cmdline);
     let kernel = "kernel --timeout 5000 k initrd=initrd0 ds=nocloud;s=x shell --- quiet";
     assert_eq!(script.lines().nth(1), Some(kernel));
