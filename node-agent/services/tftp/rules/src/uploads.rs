@@ -56,19 +56,23 @@ pub struct WriteRequest {
 impl Uploads {
     /// Whether any client may upload `path`.
     pub fn covers(&self, path: &FilePath) -> bool {
-        let mut rules = self.rules.iter();
-        rules.any(|rule| path.as_str().starts_with(&rule.prefix))
+        self.covering(path).next().is_some()
     }
 
     pub(super) fn rule(&self, path: &FilePath, client: IpAddr) -> Option<&UploadRule> {
         // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
         let client = client.to_canonical();
-        let fitting = self.rules.iter().filter(|rule| {
-            let from_there =
-                rule.from.is_empty() || rule.from.iter().any(|network| network.contains(&client));
-            from_there && path.as_str().starts_with(&rule.prefix)
-        });
+        let fitting = self
+            .covering(path)
+            .filter(|rule| rule.from.is_empty() || rule.from.iter().any(|network| network.contains(&client)));
         fitting.max_by_key(|rule| rule.prefix.len())
+    }
+
+    /// No rule covers the names of network boot, in any letter case: a file there decides what machines run.
+    fn covering(&self, path: &FilePath) -> impl Iterator<Item = &UploadRule> {
+        let is_boot = path.as_str().to_lowercase().starts_with(tftp_boot::ROOT);
+        let rules = self.rules.iter();
+        rules.filter(move |rule| !is_boot && path.as_str().starts_with(&rule.prefix))
     }
 
     /// Checks whether `client` may upload `name`, and returns the path with the matching rule.
@@ -196,6 +200,21 @@ mod tests {
             refused(ask("backup/../boot", "10.9.9.9", &[])),
             ErrorCode::AccessViolation
         );
+    }
+
+    #[test]
+    fn rule_for_all_names_permits_no_upload_of_a_boot_file() {
+        let uploads = Uploads {
+            rules: vec![rule("", true, &[])],
+            bytes_max: 1,
+        };
+        let is_permitted = |name| uploads.permit(name, [10, 9, 9, 9].into()).is_ok();
+        let names = [
+            "quorate-boot.cfg",
+            "quorate-boot/start.ipxe",
+            "/Quorate-Boot/loaders/i386.efi",
+        ];
+        assert_eq!(names.map(is_permitted), [true, false, false]);
     }
 
     #[test]
