@@ -129,6 +129,33 @@ fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket()
 }
 
 #[test]
+fn template_source_is_read_only_with_the_token() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let listed = machines.cli("files ls")?;
+        let sources = listed.split_whitespace().filter(|word| word.ends_with(".j2"));
+        let sources = Vec::from_iter(sources);
+        ensure!(sources.len() == 2, "{listed}");
+        for path in sources {
+            ensure!(curl(format!("http://10.0.0.1/{path}")).response()?.0 == 403);
+            ensure!(
+                curl(format!("http://10.0.0.1:9401/v1/files/{path}"))
+                    .response()?
+                    .0
+                    == 401
+            );
+        }
+        ensure!(
+            !curl("http://10.0.0.1:9401/v1/boot/profiles/debian")
+                .text()?
+                .contains("{{")
+        );
+        machines
+            .cli_says("profiles show debian", 0, "{{ profile_url }}")
+            .map(drop)
+    })
+}
+
+#[test]
 fn restored_group_holds_pending_boots_until_they_are_resumed() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         machines.cli_says(&format!("backup --archive {ARCHIVE}"), 0, "")?;

@@ -33,6 +33,8 @@ pub trait BootInventory: Send + Sync {
     fn profiles(&self, accepts_stale: bool) -> Done<'_, BootProfiles>;
     /// The profile with this name.
     fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootProfile>>;
+    /// Whether a command line is a template, whose source only a token reads.
+    fn is_template(&self, cmdline: &str) -> bool;
     /// Creates or replaces a profile.
     fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored>;
     /// Removes a profile with its files.
@@ -191,7 +193,11 @@ async fn profile(
             "there is no profile `{name}`: see `quorate-agent profiles ls`"
         ))
     };
-    found.map(Json).ok_or_else(missing)
+    let mut profile = found.ok_or_else(missing)?;
+    if matches!(reader, Reader::Anonymous(_)) && admin.inventory()?.is_template(&profile.cmdline) {
+        "(needs the token)".clone_into(&mut profile.cmdline);
+    }
+    Ok(Json(profile))
 }
 
 async fn put_profile(

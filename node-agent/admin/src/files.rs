@@ -62,6 +62,10 @@ pub trait FileStore: Send + Sync + 'static {
 
     /// A file and its bytes.
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
+    /// Whether reading this file needs the token, whatever the access rules say.
+    fn is_private(&self, _path: &str) -> bool {
+        false
+    }
     /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
     /// Removes a file. If a sync source asks (`source`), the file must have come from that source.
@@ -184,6 +188,11 @@ async fn read(
     if !admin.view(reader).await?.shows(&path) {
         return Err(needs_token(
             "the access rules deny your address this file, so reading it",
+        ));
+    }
+    if matches!(reader, Reader::Anonymous(_)) && admin.files()?.is_private(&path) {
+        return Err(needs_token(
+            "this is the source of a boot profile's template, so reading it",
         ));
     }
     found

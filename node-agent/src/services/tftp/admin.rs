@@ -302,6 +302,14 @@ impl FileStore for Adapter {
         })
     }
 
+    fn is_private(&self, path: &str) -> bool {
+        let is_source = |path: FilePath| {
+            self.replica
+                .local(|state| tftp::boot::route::is_template_source(state, path.as_str()))
+        };
+        checked(path).is_ok_and(is_source)
+    }
+
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>> {
         Box::pin(async move {
             let hash: ContentHash = sha256

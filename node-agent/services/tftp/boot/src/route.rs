@@ -2,7 +2,7 @@
 
 use tftp_files::state::TftpState;
 use tftp_inventory::{
-    Choice, Confirmation, Device, Identity, Loader, PROFILE_SCRIPT, ProfileName, StoredFiles as _,
+    Choice, Confirmation, Device, Identity, Loader, PROFILE_SCRIPT, Profile, ProfileName, StoredFiles as _,
 };
 
 use crate::offer::effective_choice;
@@ -83,22 +83,34 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
 /// The names under which machines request this stored file, if it is attached to a profile.
 #[must_use]
 pub fn attached_names(state: &TftpState, path: &str) -> Vec<String> {
-    let names = || {
-        let (name, stored) = path.strip_prefix(PROFILES)?.split_once('/')?;
-        let name: ProfileName = name.parse().ok()?;
-        let files = state
-            .inventory()
-            .profile(&name)?
-            .files
-            .iter()
-            .filter(|(_, file)| file.stored == stored);
-        Some(
-            files
-                .map(|(requested, _)| format!("{}{requested}", name.directory()))
-                .collect(),
-        )
+    let Some((name, Some(profile), stored)) = in_profile(state, path) else {
+        return Vec::new();
     };
-    names().unwrap_or_default()
+    let files = profile.files.iter().filter(|(_, file)| file.stored == stored);
+    Vec::from_iter(files.map(|(requested, _)| format!("{}{requested}", name.directory())))
+}
+
+/// Whether this stored file is the source of a profile's template, which only an administrator may read. A file that
+/// is uploaded for a profile, and not part of it yet, is known by its extension.
+#[must_use]
+pub fn is_template_source(state: &TftpState, path: &str) -> bool {
+    in_profile(state, path).is_some_and(|(_, profile, file)| {
+        match profile.filter(|profile| profile.stored_files().any(|own| own == file)) {
+            Some(profile) => profile.templates().any(|own| own == file),
+            None => file.ends_with(".j2"),
+        }
+    })
+}
+
+/// Splits a path in a profile's directory into the profile's name, its record, and the rest.
+fn in_profile<'a>(
+    state: &'a TftpState,
+    path: &'a str,
+) -> Option<(ProfileName, Option<&'a Profile>, &'a str)> {
+    let (name, file) = path.strip_prefix(PROFILES)?.split_once('/')?;
+    let name: ProfileName = name.parse().ok()?;
+    let profile = state.inventory().profile(&name);
+    Some((name, profile, file))
 }
 
 /// The route to an ordinary file, if it was requested below `for/IDENTITY/`.

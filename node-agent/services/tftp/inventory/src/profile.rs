@@ -93,6 +93,16 @@ impl ProfileName {
 }
 
 impl Profile {
+    /// The stored files that are rendered for each device: attached ones, and the command line.
+    pub fn templates(&self) -> impl Iterator<Item = &String> {
+        let cmdline = match &self.start {
+            Start::Kernel { cmdline_template, .. } => cmdline_template.as_ref(),
+            Start::Script(_) | Start::Nothing => None,
+        };
+        let attached = self.files.values().filter(|file| file.is_template);
+        attached.map(|file| &file.stored).chain(cmdline)
+    }
+
     /// The stored files that the profile needs.
     pub fn stored_files(&self) -> impl Iterator<Item = &String> {
         let started: Vec<_> = match &self.start {

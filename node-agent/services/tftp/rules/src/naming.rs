@@ -153,9 +153,13 @@ impl Naming {
         };
         let asked = NameRequest { name, ..asked };
         let named = self.resolve_routed(state, asked, login, declined, note);
-        let Resolution::File(path, _) = &named else {
+        let Resolution::File(path, terms) = &named else {
             return named;
         };
+        if terms.generated.is_none() && tftp_boot::route::is_template_source(state, path.as_str()) {
+            note(format_args!("`{path}` is the source of a profile's template"));
+            return Resolution::Refused;
+        }
         // A profile's attached file is stored under its hash, but rules name it as machines request it.
         for name in &tftp_boot::route::attached_names(state, path.as_str()) {
             note(format_args!(

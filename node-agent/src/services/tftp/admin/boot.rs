@@ -239,6 +239,10 @@ impl BootInventory for Adapter {
         })
     }
 
+    fn is_template(&self, cmdline: &str) -> bool {
+        tftp::boot::script::is_template(cmdline)
+    }
+
     fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored> {
         Box::pin(async move {
             self.check_own()?;
