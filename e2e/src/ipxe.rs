@@ -29,6 +29,12 @@ impl Ticket {
         Ok(ticket.map(|ticket| Self(format!("for/{identity}/booted/{ticket}"))))
     }
 
+    /// Requests a file of the profile as this boot does. Returns the status and the body.
+    pub fn fetch(&self, server: &str, profile: &str, file: &str) -> anyhow::Result<(u16, String)> {
+        let boot = self.0.replace("/booted/", "_");
+        request(server, &format!("{boot}/profiles/{profile}/{file}"), &[])
+    }
+
     /// Whether the machine may start. An error means that the group did not say, and that iPXE would retry.
     pub fn confirm(&self, server: &str) -> anyhow::Result<bool> {
         match request(server, &self.0, &[])? {

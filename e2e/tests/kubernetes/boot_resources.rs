@@ -3,7 +3,7 @@
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::ipxe::{Ticket, request};
+use e2e::ipxe::Ticket;
 use e2e::kubernetes::{ClusterTest, DEADLINE, Namespace, TftpCluster, manifest};
 use serde_json::{Value, json};
 
@@ -51,11 +51,11 @@ fn apply(space: &Namespace<'_>, manifests: &str) {
         .unwrap();
 }
 
-fn install(server: &str) {
-    let ticket = Ticket::select(server, MACHINE)
-        .unwrap()
-        .context("no installation is pending");
-    assert!(ticket.unwrap().confirm(server).unwrap());
+fn install(server: &str) -> Ticket {
+    let ticket = Ticket::select(server, MACHINE).unwrap();
+    let ticket = ticket.context("no installation is pending").unwrap();
+    assert!(ticket.confirm(server).unwrap());
+    ticket
 }
 
 #[test]
@@ -63,16 +63,11 @@ fn device_installs_again_only_when_its_number_is_raised() -> anyhow::Result<()> 
     ClusterTest::shared("installs").run(|space, operator| {
         let (_racks, server) = racks(space);
         apply(space, SAMPLE);
-        let (_, answers) = request(
-            &server,
-            &format!("for/{MACHINE}/profiles/debian/preseed.cfg"),
-            &[],
-        )?;
+        let (_, answers) = install(&server).fetch(&server, "debian", "preseed.cfg")?;
         assert!(
             answers.contains("hostname string web1") && answers.contains("/dev/sda"),
             "{answers}"
         );
-        install(&server);
         await_stage(space, "started");
         let table = space.kubectl(&["get", "bootdevices"])?;
         assert!(

@@ -66,14 +66,6 @@ fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
     eventually("a response to the ticket", DEADLINE, || ticket.confirm(server))
 }
 
-fn profile_script(server: &str, identity: &str) -> anyhow::Result<(u16, String)> {
-    request(
-        server,
-        &format!("for/{identity}/profiles/debian/quorate-once.ipxe"),
-        &[],
-    )
-}
-
 #[test]
 fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() -> anyhow::Result<()> {
     with_devices(3, |machines| {
@@ -81,15 +73,23 @@ fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() -> anyhow::
         let (follower, cache) = (server(leader % 3 + 1), server(4));
         let ports = ["525400000001", "525400000002"].map(|mac| format!("{mac}_{UUID}_"));
         let (first, second) = (ticket(&cache, &ports[0])?, ticket(&follower, &ports[1])?);
-        eventually("the edge cache serves the answers", DEADLINE, || {
-            let (_, script) = profile_script(&cache, &ports[0])?;
+        let answers = eventually("the edge cache serves the script", DEADLINE, || {
+            let (_, script) = first.fetch(&cache, "debian", "quorate-once.ipxe")?;
             let mut words = script.split_whitespace();
             let answers = words.find_map(|word| word.strip_prefix("ks=http://10.0.0.4/quorate-boot/"));
-            ensure!(request(&cache, answers.context(script.clone())?, &[])?.1 == "web1 first");
-            Ok(())
+            answers.map(str::to_owned).context(script.clone())
         })?;
+        ensure!(request(&cache, &answers, &[])?.0 == 409);
         ensure!(request(&follower, &second.0, &["--head"])?.0 == 409);
         ensure!(may_start(&first, &cache)?);
+        ensure!(request(&cache, &answers, &[])?.1 == "web1 first");
+        ensure!(second.fetch(&cache, "debian", "ks.cfg")?.0 == 409);
+        let history = curl("http://10.0.0.4:9401/v1/devices").text()?;
+        let secret = first.0.rsplit('/').next().context("a ticket")?;
+        ensure!(
+            history.contains("booted/") && !history.contains(secret),
+            "{history}"
+        );
 
         machines.kill(leader);
         ensure!(may_start(&first, &follower)? && !may_start(&second, &follower)?);
@@ -107,7 +107,7 @@ fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket()
         let loading = ticket(&server(2), "525400000003__")?;
         let unset = "devices set web2 --unset root_password";
         machines.cli_says(unset, 0, "cannot boot its profile")?;
-        let (status, why) = profile_script(&server(1), "525400000003__")?;
+        let (status, why) = loading.fetch(&server(1), "debian", "quorate-once.ipxe")?;
         ensure!(status == 500 && why.contains("root_password"), "{why}");
         eventually("the page shows the failure", DEADLINE, || {
             let page = curl("http://10.0.0.1:9401/").text()?;

@@ -61,8 +61,9 @@ pub struct RequestRecord {
 }
 
 impl RequestRecord {
-    /// Shortens the texts that a client can choose.
+    /// Shortens the texts that a client can choose, and removes its ticket.
     pub fn bounded(mut self) -> Self {
+        self.name = crate::url::without_ticket(&self.name);
         for text in [&mut self.name, &mut self.file, &mut self.reason] {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
             text.shrink_to_fit();

@@ -10,6 +10,7 @@
 //! booted/TICKET              confirms a one-time boot; void/TICKET succeeds once that is hopeless
 //! started, failed/ERROR      reports for the history
 //! for/IDENTITY/…             any of these, for one machine: templates are rendered with its variables
+//! for/IDENTITY_TICKET/…      the same in a one-time boot: see `answers.rs`
 //! start.grub, grub.cfg       the same steps for GRUB: see `grub.rs`
 //! devices/DEVICE             stored: an administrator's own script for a device
 //! ```
@@ -17,6 +18,7 @@
 //! The server picks the assignment. If iPXE tried the names in turn, a request that fails during a failover would fall
 //! through to the default profile.
 
+pub mod answers;
 pub mod content;
 pub mod grub;
 pub mod history;
@@ -31,7 +33,7 @@ pub mod variables;
 pub use offer::{Offer, Platform, Standing};
 pub use tftp_inventory as inventory;
 pub use tftp_inventory::{DEVICES, Device, Identity, InvalidDevice, Mac, PROFILES, ProfileName};
-pub use url::{identity_in, is_confirmation, ticket};
+pub use url::{Boot, Ticket, identity_in, is_confirmation};
 
 /// The prefix of all boot files.
 pub const ROOT: &str = "quorate-boot/";

@@ -7,8 +7,8 @@ use tftp_inventory::{
 
 use crate::offer::effective_choice;
 use crate::script::{self, ONCE_SCRIPT};
-use crate::url::split;
-use crate::{LOCAL, PROFILES, ROOT, START, grub};
+use crate::url::{split, without_ticket};
+use crate::{Boot, LOCAL, PROFILES, ROOT, START, Ticket, grub};
 
 /// The response to a report. iPXE refuses an empty file.
 pub const RECEIPT: &str = "#!ipxe\n";
@@ -32,9 +32,9 @@ pub enum Generated {
     /// The same for GRUB. It holds the profile's script too, so it keeps the choice that the rules were checked for.
     GrubSelection(Identity, Choice),
     /// The script that runs a profile, for a machine if the URL names one.
-    Profile(ProfileName, Option<Identity>),
+    Profile(ProfileName, Option<Boot>),
     /// The routed file, which is a template of this profile.
-    Template(ProfileName, Option<Identity>),
+    Template(ProfileName, Option<Boot>),
     /// [`RECEIPT`], once the group has recorded the one-time boot. `None` for a malformed ticket.
     Receipt(Option<Confirmation>),
     /// [`RECEIPT`] if the ticket will never be confirmed, and otherwise an error.
@@ -52,9 +52,10 @@ impl Generated {
 /// The meaning of a requested name; `None` if it is an ordinary file's.
 #[must_use]
 pub fn route(state: &TftpState, name: &str) -> Option<Route> {
-    let (identity, rest) = split(name)?;
+    let (boot, rest) = split(name)?;
+    let identity = boot.as_ref().map(|boot| boot.identity.clone());
     let (name, (first, last)) = (
-        format!("{ROOT}{rest}"),
+        without_ticket(&format!("{ROOT}{rest}")),
         rest.split_once('/').unwrap_or((rest, "")),
     );
     let text = |text: &str| Some(Generated::Text(text.to_owned()));
@@ -64,13 +65,13 @@ pub fn route(state: &TftpState, name: &str) -> Option<Route> {
         "void" => Some(Generated::Void(confirmation(identity.as_ref(), last))),
         "started" | "failed" => text(RECEIPT),
         grub::CONFIG => return Some(select_for_grub(state, identity?)),
-        "profiles" => return profile_file(state, last, identity.as_ref()).or_else(|| viewed(identity, name)),
+        "profiles" => return profile_file(state, last, boot).or_else(|| viewed(identity, name)),
         _ if state.version(&name).is_some() => None,
         _ if name == START => text(script::START),
         grub::START => text(&grub::start()),
         _ if name == LOCAL => text(script::LOCAL),
         "devices" => Device::from_file_name(last)
-            .and_then(|device| script::assignment(&state.inventory().choice_of(&device, state)))
+            .and_then(|device| script::assignment(&device, &state.inventory().choice_of(&device, state)))
             .map(Generated::Text),
         _ => None,
     };
@@ -157,7 +158,7 @@ fn select_for_grub(state: &TftpState, identity: Identity) -> Route {
     }
 }
 
-fn profile_file(state: &TftpState, path: &str, identity: Option<&Identity>) -> Option<Route> {
+fn profile_file(state: &TftpState, path: &str, boot: Option<Boot>) -> Option<Route> {
     let (name, file) = path.split_once('/')?;
     let name: ProfileName = name.parse().ok()?;
     let (profile, is_stored) = (
@@ -177,14 +178,12 @@ fn profile_file(state: &TftpState, path: &str, identity: Option<&Identity>) -> O
         grub::CONFIG if profile?.loader == Loader::Shim && !profile?.files.contains_key(file) => {
             script(Generated::Text(grub::entry()))
         }
-        ONCE_SCRIPT | PROFILE_SCRIPT => {
-            profile.and(script(Generated::Profile(name.clone(), identity.cloned())))
-        }
+        ONCE_SCRIPT | PROFILE_SCRIPT => profile.and(script(Generated::Profile(name.clone(), boot))),
         _ => profile?.files.get(file).map(|attached| Route {
             name: format!("{}{}", name.directory(), attached.stored),
             generated: attached
                 .is_template
-                .then(|| Generated::Template(name.clone(), identity.cloned())),
+                .then(|| Generated::Template(name.clone(), boot)),
         }),
     }
 }
@@ -193,14 +192,7 @@ fn confirmation(identity: Option<&Identity>, ticket: &str) -> Option<Confirmatio
     if let Some(device) = Device::from_file_name(ticket) {
         return Some(Confirmation::Script(device));
     }
-    let (generation, nonce) = ticket
-        .split_at_checked(16)
-        .filter(|(_, nonce)| nonce.len() == 16)?;
-    Some(Confirmation::Ticket {
-        identity: identity?.clone(),
-        generation: u64::from_str_radix(generation, 16).ok()?,
-        nonce: u64::from_str_radix(nonce, 16).ok()?,
-    })
+    Some(Ticket::parse(ticket)?.of(identity?))
 }
 
 /// Whether this member knows that the group will never confirm the ticket. A member that lags may not know.

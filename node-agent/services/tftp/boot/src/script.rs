@@ -6,9 +6,10 @@ use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
 use tftp_files::state::TftpState;
-use tftp_inventory::{Choice, Identity, PROFILE_SCRIPT};
+use tftp_inventory::{Choice, Device, Identity, PROFILE_SCRIPT};
 
 use crate::offer::effective_choice;
+use crate::{Boot, Ticket};
 
 /// The content of [`START`](super::START). It retries for about two minutes, because iPXE resumes no HTTP download
 /// after a failover. Status 1 makes UEFI try its next boot entry. ProxyDHCP's option 210 has the URL of the HTTP port.
@@ -151,13 +152,19 @@ goto load
 /// The response to `select/…`. `nonce` must be random: it tells this boot's ticket from all others.
 #[must_use]
 pub fn selection(state: &TftpState, identity: &Identity, nonce: u64) -> String {
-    let run =
-        |profile, script| format!("chain --timeout 5000 ../for/{identity}/profiles/{profile}/{script}\n");
+    let run = |profile, script, ticket| {
+        let identity = identity.clone();
+        let boot = Boot { identity, ticket };
+        format!("chain --timeout 5000 ../for/{boot}/profiles/{profile}/{script}\n")
+    };
     match effective_choice(state, identity) {
-        Choice::Always(profile) => format!("#!ipxe\n{}", run(profile, PROFILE_SCRIPT)),
+        Choice::Always(profile) => format!("#!ipxe\n{}", run(profile, PROFILE_SCRIPT, None)),
         Choice::Once(profile, generation) => {
-            let ticket = crate::url::ticket(generation, nonce);
-            format!("#!ipxe\nset quorate-once {ticket}\n{}", run(profile, ONCE_SCRIPT))
+            let ticket = Ticket { generation, nonce };
+            format!(
+                "#!ipxe\nset quorate-once {ticket}\n{}",
+                run(profile, ONCE_SCRIPT, Some(ticket))
+            )
         }
         Choice::Script(device) => format!("#!ipxe\nchain --timeout 5000 ../devices/{}\n", device.file_name()),
         Choice::Local | Choice::Held(_) => LOCAL.to_owned(),
@@ -166,12 +173,16 @@ pub fn selection(state: &TftpState, identity: &Identity, nonce: u64) -> String {
 }
 
 /// The response to `devices/DEVICE`, which an administrator's own scripts may chain; `None` if nothing is assigned.
-pub(crate) fn assignment(choice: &Choice) -> Option<String> {
+pub(crate) fn assignment(device: &Device, choice: &Choice) -> Option<String> {
+    const IDENTITY: &str = "${netX/mac:hexraw}_${uuid}_${serial:hexraw}";
     let chain = |url: &str| Some(format!("#!ipxe\nchain --timeout 5000 ../{url}\n"));
     match choice {
         Choice::Unknown | Choice::Script(_) => None,
-        Choice::Always(profile) => chain(&format!("profiles/{profile}/{PROFILE_SCRIPT}")),
-        Choice::Once(..) => chain("select/${netX/mac:hexraw}_${uuid}_${serial:hexraw}"),
+        Choice::Always(profile) if *device == Device::Default => {
+            chain(&format!("profiles/{profile}/{PROFILE_SCRIPT}"))
+        }
+        Choice::Always(profile) => chain(&format!("for/{IDENTITY}/profiles/{profile}/{PROFILE_SCRIPT}")),
+        Choice::Once(..) => chain(&format!("select/{IDENTITY}")),
         Choice::Local | Choice::RaspberryPi | Choice::Held(_) => Some(LOCAL.to_owned()),
     }
 }

@@ -169,14 +169,55 @@ fn restore_holds_a_pending_boot_also_if_the_backup_has_it_as_a_script() {
 }
 
 #[test]
-fn templates_get_the_variables_only_of_a_machine_that_has_their_profile() {
+fn answers_go_to_a_booting_machine_and_in_a_one_time_boot_to_its_confirmed_ticket_for_some_hours() {
+    use answers::{Part, Withheld};
+
+    let gets = |group: &Group, ticket, hours: u64| {
+        let boot = Boot {
+            identity: machine(),
+            ticket,
+        };
+        let check = |part| answers::check(&group.state, (&debian(), part), Some(&boot), hours * 3_600_000);
+        [Part::Start, Part::Answers].map(check)
+    };
+    let anyone_gets =
+        |group: &Group| answers::check(&group.state, (&debian(), Part::Answers), None, 0).is_ok();
+    let (mut group, no) = (Group::with_profile(), Err(Withheld::NotBooting));
+    group.assign(MAC, Target::Always(debian()));
+    assert_eq!(gets(&group, None, 0), [Ok(()); 2]);
+    assert!(!anyone_gets(&group));
+
+    group.assign(MAC, Target::Once(debian()));
+    let [own, other] = [1, 2].map(|nonce| Ticket {
+        generation: group.index,
+        nonce,
+    });
+    assert_eq!(gets(&group, None, 0), [no; 2]);
+    assert_eq!(gets(&group, Some(own), 0), [Ok(()), no]);
+    group.change(Change::Confirm(own.of(&machine())));
+    assert_eq!(gets(&group, Some(own), 5), [Ok(()); 2]);
+    assert_eq!(gets(&group, Some(own), 7), [Err(Withheld::TooLate); 2]);
+    assert_eq!(
+        [gets(&group, Some(other), 0), gets(&group, None, 0)],
+        [[no; 2]; 2]
+    );
+
+    group.assign(MAC, Target::Local);
+    group.assign("default", Target::Always(debian()));
+    assert_eq!(gets(&group, Some(own), 0), [no; 2]);
+    assert!(anyone_gets(&group));
+}
+
+#[test]
+fn templates_get_the_variables_of_their_machine() {
     let mut group = Group::with_profile();
-    group.assign(UUID, Target::Local);
-    assert!(!variables::may_render(&group.state, &debian(), &machine()));
     group.assign("default", Target::Local);
-    group.assign(UUID, Target::Once(debian()));
-    assert!(variables::may_render(&group.state, &debian(), &machine()));
-    let variables = variables::of(group.state.inventory(), &debian(), Some(&machine()), "http://s");
+    group.assign(UUID, Target::Always(debian()));
+    let boot = Boot {
+        identity: machine(),
+        ticket: None,
+    };
+    let variables = variables::of(group.state.inventory(), &debian(), Some(&boot), "http://s");
     expect![[r#"
         mac=52:54:00:12:34:56
         of=00112233-4455-6677-8899-aabbccddeeff

@@ -1,10 +1,8 @@
 //! The variables of a profile's templates. Pure.
 
-use tftp_files::state::TftpState;
-use tftp_inventory::{Choice, Device, DeviceName, Identity, Inventory, ProfileName};
+use tftp_inventory::{Device, DeviceName, Identity, Inventory, ProfileName};
 
-use crate::ROOT;
-use crate::offer::effective_choice;
+use crate::{Boot, ROOT};
 
 /// The variables that the server sets.
 const RESERVED: [&str; 9] = [
@@ -51,24 +49,15 @@ pub fn check_name(name: &str) -> Result<(), InvalidVariable> {
     }
 }
 
-/// Whether the profile's templates may show this machine's variables. They still may after its one-time boot has
-/// started, because the installer requests its answers only then.
-#[must_use]
-pub fn may_render(state: &TftpState, profile: &ProfileName, identity: &Identity) -> bool {
-    let record = state.inventory().record_of(identity);
-    record.is_some_and(|(_, record)| record.profile() == Some(profile))
-        && state.inventory().is_addressee(identity)
-        || effective_choice(state, identity) == Choice::Always(profile.clone())
-}
-
-/// The variables for a machine, or without `identity` those that all machines have. `server_url` has no final slash.
+/// The variables for a machine, or without `boot` those that all machines have. `server_url` has no final slash.
 #[must_use]
 pub fn of(
     inventory: &Inventory,
     profile: &ProfileName,
-    identity: Option<&Identity>,
+    boot: Option<&Boot>,
     server_url: &str,
 ) -> Vec<(String, String)> {
+    let identity = boot.map(|boot| &boot.identity);
     let (name, record) = identity
         .and_then(|identity| inventory.record_of(identity))
         .unzip();
@@ -88,9 +77,7 @@ pub fn of(
     if let Some(DeviceName::Given(name)) = name {
         set("name", name);
     }
-    let view = identity
-        .map(|identity| format!("for/{identity}/"))
-        .unwrap_or_default();
+    let view = boot.map(|boot| format!("for/{boot}/")).unwrap_or_default();
     set("profile", profile.to_string());
     set(
         "profile_url",

@@ -2,7 +2,7 @@
 
 use tftp_boot::inventory::{Loader, Start, StoredFiles as _};
 use tftp_boot::route::route;
-use tftp_boot::{Identity, Offer, Platform, Standing, grub};
+use tftp_boot::{Identity, Offer, Platform, ROOT, Standing, grub};
 use tftp_files::state::TftpState;
 
 use crate::message::Client;
@@ -52,14 +52,15 @@ pub(crate) fn decide(
             "the device's last profile used shim, so the firmware follows its boot order without an offer";
         return Err(("local", why.to_owned()));
     }
-    let file =
-        first_file(state, client, &offer).and_then(|file| match file.is_empty() || exists(state, &file) {
+    let file = first_file(state, (client, identity), &offer).and_then(|file| {
+        match file.is_empty() || exists(state, &file) {
             true => Ok(file),
             false => Err((
                 "no_loader",
                 format!("{file} is missing: see `quorate-agent boot --loaders`"),
             )),
-        });
+        }
+    });
     // Without an offer, the firmware reaches the disk too.
     let file = file.map_err(|(result, why)| (if is_local { "local" } else { result }, why))?;
     Ok(Decision {
@@ -69,7 +70,11 @@ pub(crate) fn decide(
     })
 }
 
-fn first_file(state: &TftpState, client: Client, offer: &Offer) -> Result<String, Unanswered> {
+fn first_file(
+    state: &TftpState,
+    (client, identity): (Client, &Identity),
+    offer: &Offer,
+) -> Result<String, Unanswered> {
     let ipxe = match client {
         Client::Ipxe { .. } => tftp_boot::START,
         Client::RaspberryPi | Client::Unsupported(_) => return Ok(String::new()),
@@ -79,15 +84,16 @@ fn first_file(state: &TftpState, client: Client, offer: &Offer) -> Result<String
         return Ok(ipxe.to_owned());
     };
     let attached = |file: &str| format!("{}{file}", name.directory());
-    let has_start = || {
-        state
-            .inventory()
-            .profile(name)
-            .is_some_and(|profile| profile.start != Start::Nothing)
-    };
+    let profile = state.inventory().profile(name);
+    let has_start = profile.is_some_and(|profile| profile.start != Start::Nothing);
+    let has_templates = profile.is_some_and(|profile| profile.templates().next().is_some());
     match (loader, client, client.platform().and_then(grub::program)) {
         // The profile's loader may be a build of iPXE, which would loop if it got itself again.
-        (Loader::File(_), Client::Ipxe { .. }, _) if has_start() => Ok(ipxe.to_owned()),
+        (Loader::File(_), Client::Ipxe { .. }, _) if has_start => Ok(ipxe.to_owned()),
+        // Such a loader requests its files beside itself, and only a name with the machine's identity gets a template.
+        (Loader::File(file), ..) if has_templates => {
+            Ok(format!("{ROOT}for/{identity}/profiles/{name}/{file}"))
+        }
         (Loader::File(file), ..) => Ok(attached(file)),
         (Loader::Ipxe, ..) | (Loader::Shim, _, None) => Ok(ipxe.to_owned()),
         (Loader::Shim, Client::Http(_), _) => Err((

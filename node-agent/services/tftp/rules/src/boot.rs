@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use base::error_chain;
 use bytes::Bytes;
+use tftp_boot::answers::{self, Part};
 use tftp_boot::inventory::{Choice, Confirmation, Profile, Start};
 use tftp_boot::route::{self, Generated, RECEIPT};
 use tftp_boot::script::{self, Cmdline, InvalidCmdline};
-use tftp_boot::{Identity, ProfileName, grub, variables};
+use tftp_boot::{Boot, Identity, ProfileName, Ticket, grub, variables};
 use tftp_files::files::{BootError, BootReport, Files};
 use tftp_files::path::FilePath;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
 use crate::Naming;
@@ -68,9 +69,13 @@ impl Naming {
             Generated::GrubSelection(identity, choice) => {
                 self.grub_selection(files, identity, choice, request).await?
             }
-            Generated::Profile(name, identity) => {
-                let (profile, cmdline) = self
-                    .prepare_profile(files, name, identity.as_ref(), request)
+            Generated::Profile(name, boot) => {
+                let profile = stored_profile(files, name)?;
+                if profile.templates().next().is_some() {
+                    permit(files, (name, Part::Start), boot.as_ref())?;
+                }
+                let cmdline = self
+                    .prepare_profile(files, (name, &profile), boot.as_ref(), request)
                     .await?;
                 match &profile.start {
                     Start::Kernel { kernel, initrds, .. } => {
@@ -85,9 +90,11 @@ impl Naming {
                     }
                 }
             }
-            Generated::Template(name, identity) => {
+            Generated::Template(name, boot) => {
+                let profile = stored_profile(files, name)?;
+                permit(files, (name, Part::of(&profile, path.as_str())), boot.as_ref())?;
                 return self
-                    .render_attached(files, (path, name), identity.as_ref(), request)
+                    .render_attached(files, (path, name), boot.as_ref(), request)
                     .await;
             }
             Generated::Receipt(Some(confirmation)) if may_confirm => {
@@ -117,23 +124,34 @@ impl Naming {
         let nonce = uuid::Uuid::new_v4().as_u64_pair().1;
         let (name, ticket) = match choice {
             Choice::Always(name) => (name, None),
-            Choice::Once(name, generation) => (name, Some(tftp_boot::ticket(*generation, nonce))),
+            Choice::Once(name, generation) => (
+                name,
+                Some(Ticket {
+                    generation: *generation,
+                    nonce,
+                }),
+            ),
             Choice::Local | Choice::Held(_) => return Ok(grub::LOCAL.to_owned()),
             Choice::Unknown | Choice::RaspberryPi | Choice::Script(_) => {
                 return Ok(grub::UNASSIGNED.to_owned());
             }
         };
-        let (profile, cmdline) = self.prepare_profile(files, name, Some(identity), request).await?;
+        let (profile, identity) = (stored_profile(files, name)?, identity.clone());
+        let boot = Boot { identity, ticket };
+        let cmdline = self
+            .prepare_profile(files, (name, &profile), Some(&boot), request)
+            .await?;
         let Start::Kernel { kernel, initrds, .. } = &profile.start else {
             return Err(BootFault::Faulty(format!(
                 "GRUB needs a kernel, and the profile `{name}` has none"
             )));
         };
+        let ticket = ticket.map(|ticket| ticket.to_string());
         let script = grub::kernel_profile(name, (kernel, initrds), &cmdline, ticket.as_deref());
         script.map_err(|error| BootFault::Faulty(error.to_string()))
     }
 
-    /// Returns a profile with its command line for a machine. It renders all of the profile's templates first, so that
+    /// Returns a profile's command line for a machine. It renders all of the profile's templates first, so that
     /// a missing variable stops the boot before it uses up a one-time assignment.
     ///
     /// # Errors
@@ -141,12 +159,10 @@ impl Naming {
     pub async fn prepare_profile(
         &self,
         files: &Files,
-        name: &ProfileName,
-        identity: Option<&Identity>,
+        (name, profile): (&ProfileName, &Profile),
+        boot: Option<&Boot>,
         request: &TemplateRequest,
-    ) -> Result<(Profile, Cmdline), BootFault> {
-        let profile = files.local(|state| state.inventory().profile(name).cloned());
-        let profile = profile.ok_or_else(|| BootFault::Faulty(format!("there is no profile `{name}`")))?;
+    ) -> Result<Cmdline, BootFault> {
         let path_of = |file: &str| {
             let path = FilePath::try_new(&format!("{}{file}", name.directory())).ok();
             path.filter(|path| files.local(|state| state.lookup(path).is_some()))
@@ -161,7 +177,7 @@ impl Naming {
             .stored_files()
             .try_for_each(|file| path_of(file).map(drop))?;
         for attached in profile.files.values().filter(|attached| attached.is_template) {
-            self.render_attached(files, (&path_of(&attached.stored)?, name), identity, request)
+            self.render_attached(files, (&path_of(&attached.stored)?, name), boot, request)
                 .await?;
         }
         let cmdline = match &profile.start {
@@ -170,32 +186,25 @@ impl Naming {
                 ..
             } => {
                 let rendered = self
-                    .render_attached(files, (&path_of(template)?, name), identity, request)
+                    .render_attached(files, (&path_of(template)?, name), boot, request)
                     .await?;
                 String::from_utf8_lossy(&rendered).parse()
             }
             Start::Kernel { cmdline, .. } => cmdline.parse(),
             Start::Script(_) | Start::Nothing => Ok(Cmdline::default()),
         };
-        let cmdline = cmdline.map_err(|error: InvalidCmdline| BootFault::Faulty(error.to_string()))?;
-        Ok((profile, cmdline))
+        cmdline.map_err(|error: InvalidCmdline| BootFault::Faulty(error.to_string()))
     }
 
     async fn render_attached(
         &self,
         files: &Files,
         (path, profile): (&FilePath, &ProfileName),
-        identity: Option<&Identity>,
+        boot: Option<&Boot>,
         request: &TemplateRequest,
     ) -> Result<Bytes, BootFault> {
         let server_url = self.server_url(request);
-        let variables = files.local(|state| {
-            let may_render = identity.is_none_or(|identity| variables::may_render(state, profile, identity));
-            may_render.then(|| variables::of(state.inventory(), profile, identity, &server_url))
-        });
-        let variables = variables.ok_or_else(|| {
-            BootFault::Refused(format!("the profile `{profile}` is not assigned to this machine"))
-        })?;
+        let variables = files.local(|state| variables::of(state.inventory(), profile, boot, &server_url));
         let rendered = self.render_with(files, path, variables, request).await;
         rendered.map_err(|error| match error {
             RenderError::Busy => BootFault::Unavailable(error.to_string()),
@@ -221,6 +230,17 @@ impl Naming {
     }
 }
 
+fn stored_profile(files: &Files, name: &ProfileName) -> Result<Profile, BootFault> {
+    let profile = files.local(|state| state.inventory().profile(name).cloned());
+    profile.ok_or_else(|| BootFault::Faulty(format!("there is no profile `{name}`")))
+}
+
+fn permit(files: &Files, rendered: (&ProfileName, Part), boot: Option<&Boot>) -> Result<(), BootFault> {
+    let now_ms = files.wall_ms();
+    let checked = files.local(|state| answers::check(state, rendered, boot, now_ms));
+    checked.map_err(|why| BootFault::Refused(why.to_string()))
+}
+
 /// Records that the machine's identifiers belong together, and logs a one-time boot that waits.
 async fn observe(files: &Files, identity: &Identity) {
     if files.local(|state| state.inventory().would_learn(identity)) {
@@ -243,8 +263,19 @@ async fn confirm(files: &Files, confirmation: &Confirmation, client: IpAddr) -> 
         Confirmation::Script(device) => device.to_string(),
     };
     let report = files.report_boot(BootReport::Loaded(confirmation.clone()));
-    let reason = match timeout(CONFIRM_WAIT, report).await {
+    let deadline = Instant::now() + CONFIRM_WAIT;
+    let reason = match timeout_at(deadline, report).await {
         Ok(Ok(())) => {
+            // The machine asks this member for its answers next, and a follower or an edge cache lags.
+            if let Confirmation::Ticket {
+                identity, generation, ..
+            } = confirmation
+            {
+                let has_started = files.await_local(|state| {
+                    !matches!(state.boot_choice(identity), Choice::Once(_, pending) if pending == *generation)
+                });
+                timeout_at(deadline, has_started).await.ok();
+            }
             info!(device, %client, "a device starts its one-time profile, and boots its local disk from now on");
             return Ok(());
         }

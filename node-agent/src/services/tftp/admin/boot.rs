@@ -16,7 +16,7 @@ use operator_api::admin::boot::{
     DeviceEdits, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection,
 };
 use tftp::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
-use tftp::boot::{DEVICES, Device, Identity, PROFILES, ProfileName};
+use tftp::boot::{Boot, DEVICES, Device, Identity, PROFILES, ProfileName};
 use tftp::files::BootError;
 use tftp::state::TftpState;
 use tftp::{BootFault, TemplateRequest};
@@ -81,11 +81,10 @@ impl Adapter {
 
     /// Why the device cannot boot its profile. One that has no known MAC address is checked when it boots.
     async fn problem(&self, name: &DeviceName) -> Option<String> {
-        let (profile, identity) = self.replica.local(|state| {
+        let (name, profile, identity) = self.replica.local(|state| {
             let (_, record) = state.inventory().device(name)?;
-            let profile = record
-                .profile()
-                .filter(|name| state.inventory().profile(name).is_some())?;
+            let name = record.profile()?;
+            let profile = state.inventory().profile(name)?;
             // The machine states what the record lacks when it boots.
             let (mut mac, mut uuid, mut serial) = (None, uuid::Uuid::nil(), "unknown".to_owned());
             for device in record.identifiers.keys().chain(record.declared()) {
@@ -101,13 +100,17 @@ impl Adapter {
                 uuid: Some(uuid),
                 serial: Some(serial),
             };
-            Some((profile.clone(), identity))
+            Some((name.clone(), profile.clone(), identity))
         })?;
         let here = Ipv4Addr::LOCALHOST.into();
-        let request = TemplateRequest::new(&profile.script_path(), here, Some(here));
+        let request = TemplateRequest::new(&name.script_path(), here, Some(here));
         let naming = self.controls.settings().naming.clone();
+        let boot = Boot {
+            identity,
+            ticket: None,
+        };
         match naming
-            .prepare_profile(&self.files, &profile, Some(&identity), &request)
+            .prepare_profile(&self.files, (&name, &profile), Some(&boot), &request)
             .await
         {
             Err(BootFault::Faulty(why)) => Some(why),

@@ -66,6 +66,18 @@ impl<G: Group> FilesOf<G> {
         self.inner.group.local(read)
     }
 
+    /// Waits until `is_reached` holds for this member's state, or the member stops.
+    pub async fn await_local(&self, is_reached: impl Fn(&TftpState) -> bool) {
+        let mut applied = self.inner.group.applied();
+        while !self.local(&is_reached) && applied.changed().await.is_ok() {}
+    }
+
+    /// The group's wall time, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.inner.group.wall_ms()
+    }
+
     /// Whether all members read the log format of the inventory.
     #[must_use]
     pub fn supports_inventory(&self) -> bool {

@@ -37,6 +37,10 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn unix_ms(&self) -> u64 {
         0
     }
+    /// See [`Replica::wall_ms`].
+    fn wall_ms(&self) -> u64 {
+        0
+    }
     /// Where this member reports faults.
     fn health(&self) -> Health {
         Health::default()
@@ -84,6 +88,9 @@ impl Group for Replica<TftpState> {
     }
     fn unix_ms(&self) -> u64 {
         Self::unix_ms(self)
+    }
+    fn wall_ms(&self) -> u64 {
+        Self::wall_ms(self)
     }
     fn health(&self) -> Health {
         Self::health(self)
