@@ -45,10 +45,11 @@ fn with_devices(
         machines.await_whole()?;
         for (name, content) in [
             ("linux", "kernel"),
-            ("ks.cfg.j2", "{{ name }} {{ root_password }}"),
+            ("ks.cfg.j2", "{{ name }} {% include 'root.inc' %}"),
+            ("root.inc", "{{ root_password }}"),
             (
                 "profiles.csv",
-                "name,kernel,cmdline,attach\ndebian,linux,ks={{ profile_url }}/ks.cfg,ks.cfg.j2\n",
+                "name,kernel,cmdline,attach\ndebian,linux,ks={{ profile_url }}/ks.cfg,ks.cfg.j2 root.inc\n",
             ),
             ("devices.csv", SHEET),
         ] {

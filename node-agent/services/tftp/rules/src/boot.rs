@@ -94,7 +94,7 @@ impl Naming {
                 let profile = stored_profile(files, name)?;
                 permit(files, (name, Part::of(&profile, path.as_str())), boot.as_ref())?;
                 return self
-                    .render_attached(files, (path, name), boot.as_ref(), request)
+                    .render_attached(files, (path, (name, &profile)), boot.as_ref(), request)
                     .await;
             }
             Generated::Receipt(Some(confirmation)) if may_confirm => {
@@ -177,8 +177,13 @@ impl Naming {
             .stored_files()
             .try_for_each(|file| path_of(file).map(drop))?;
         for attached in profile.files.values().filter(|attached| attached.is_template) {
-            self.render_attached(files, (&path_of(&attached.stored)?, name), boot, request)
-                .await?;
+            self.render_attached(
+                files,
+                (&path_of(&attached.stored)?, (name, profile)),
+                boot,
+                request,
+            )
+            .await?;
         }
         let cmdline = match &profile.start {
             Start::Kernel {
@@ -186,7 +191,7 @@ impl Naming {
                 ..
             } => {
                 let rendered = self
-                    .render_attached(files, (&path_of(template)?, name), boot, request)
+                    .render_attached(files, (&path_of(template)?, (name, profile)), boot, request)
                     .await?;
                 String::from_utf8_lossy(&rendered).parse()
             }
@@ -199,13 +204,13 @@ impl Naming {
     async fn render_attached(
         &self,
         files: &Files,
-        (path, profile): (&FilePath, &ProfileName),
+        (path, profile): (&FilePath, (&ProfileName, &Profile)),
         boot: Option<&Boot>,
         request: &TemplateRequest,
     ) -> Result<Bytes, BootFault> {
         let server_url = self.server_url(request);
-        let variables = files.local(|state| variables::of(state.inventory(), profile, boot, &server_url));
-        let rendered = self.render_with(files, path, variables, request).await;
+        let variables = files.local(|state| variables::of(state.inventory(), profile.0, boot, &server_url));
+        let rendered = self.render_with(files, (path, profile), variables, request).await;
         rendered.map_err(|error| match error {
             RenderError::Busy => BootFault::Unavailable(error.to_string()),
             _ => BootFault::Faulty(error.to_string()),

@@ -1,6 +1,8 @@
 //! Renders and checks the templates of boot profiles. A fault of one shows in its device's stage, and raises no alarm.
 
 use bytes::Bytes;
+use tftp_boot::ProfileName;
+use tftp_boot::inventory::Profile;
 use tftp_files::files::Files;
 use tftp_files::path::FilePath;
 
@@ -12,11 +14,11 @@ use crate::names::RuleSettings;
 use crate::template::TemplateRequest;
 
 impl Naming {
-    /// Renders the template `path` with these variables, and without tables.
+    /// Renders the template `path` of a profile with these variables, and without tables.
     pub(crate) async fn render_with(
         &self,
         files: &Files,
-        path: &FilePath,
+        (path, profile): (&FilePath, (&ProfileName, &Profile)),
         variables: Vec<(String, String)>,
         request: &TemplateRequest,
     ) -> Result<Bytes, RenderError> {
@@ -24,7 +26,10 @@ impl Naming {
             groups: variables,
             ..RuleSettings::default()
         };
-        let (job, mut inputs) = (Job::new(path, &terms, request), Inputs::new(self, files));
+        let (job, mut inputs) = (
+            Job::new(path, &terms, request),
+            Inputs::new(self, files).of_profile(profile),
+        );
         Ok(self
             .templates
             .pool

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::error_chain;
+use tftp_boot::ProfileName;
+use tftp_boot::inventory::Profile;
 use tftp_files::files::{Files, GetError, OpenFile};
 use tftp_files::path::FilePath;
 
@@ -31,6 +33,8 @@ pub(super) struct Inputs<'a> {
     naming: &'a Naming,
     files: &'a Files,
     changes: Changes,
+    /// The profile whose template is rendered. Its files are stored under other names than those that templates use.
+    profile: Option<(&'a ProfileName, &'a Profile)>,
     pub(super) opened: Opened,
 }
 
@@ -40,6 +44,7 @@ impl<'a> Inputs<'a> {
             naming,
             files,
             changes: Changes::default(),
+            profile: None,
             opened: Opened::default(),
         }
     }
@@ -47,6 +52,14 @@ impl<'a> Inputs<'a> {
     /// Sees the files as they will be after `changes`.
     pub(super) fn with(self, changes: Changes) -> Self {
         Self { changes, ..self }
+    }
+
+    /// Lets templates include the files that are attached to this profile.
+    pub(super) fn of_profile(self, profile: (&'a ProfileName, &'a Profile)) -> Self {
+        Self {
+            profile: Some(profile),
+            ..self
+        }
     }
 
     /// Opens a template and its tables, which must exist.
@@ -72,12 +85,32 @@ impl<'a> Inputs<'a> {
         template: &FilePath,
         name: &str,
     ) -> Result<Option<Arc<OpenFile>>, String> {
-        for path in include_paths(template, name) {
+        let template = self.attached_name(template).unwrap_or_else(|| template.clone());
+        for path in include_paths(&template, name) {
+            let path = self.stored_name(&path).unwrap_or(path);
             if let Some(file) = self.open(Role::Template, &path).await? {
                 return Ok(Some(file));
             }
         }
         Ok(None)
+    }
+
+    fn attached_name(&self, stored: &FilePath) -> Option<FilePath> {
+        let (directory, profile) = self.profile.map(|(name, profile)| (name.directory(), profile))?;
+        let stored = stored.as_str().strip_prefix(&directory)?;
+        let (name, _) = profile.files.iter().find(|(_, file)| file.stored == stored)?;
+        FilePath::try_new(&format!("{directory}{name}")).ok()
+    }
+
+    /// A template is attached as `NAME`, and its author knows it as `NAME.j2`.
+    fn stored_name(&self, attached: &FilePath) -> Option<FilePath> {
+        let (directory, profile) = self.profile.map(|(name, profile)| (name.directory(), profile))?;
+        let name = attached.as_str().strip_prefix(&directory)?;
+        let file = profile
+            .files
+            .get(name)
+            .or_else(|| profile.files.get(name.strip_suffix(".j2")?))?;
+        FilePath::try_new(&format!("{directory}{}", file.stored)).ok()
     }
 
     async fn open(&mut self, role: Role, path: &FilePath) -> Result<Option<Arc<OpenFile>>, String> {
