@@ -130,6 +130,23 @@ fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket()
 }
 
 #[test]
+fn profile_that_a_device_could_not_boot_does_not_replace_a_working_one() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let before = machines.cli("profiles show debian")?;
+        for (cmdline, problem) in [
+            ("a={{dsik}}", "dsik"),
+            ("ks={{profile_url}}/ks.cfg", "`ks.cfg`, which is not attached"),
+        ] {
+            let store = format!("boot /var/lib/quorate/linux --profile debian --cmdline {cmdline}");
+            let said = machines.cli_says(&store, 1, "web1 could no longer boot")?;
+            ensure!(said.contains(problem), "{said}");
+        }
+        ensure!(machines.cli("profiles show debian")? == before);
+        Ok(())
+    })
+}
+
+#[test]
 fn template_source_is_read_only_with_the_token() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let listed = machines.cli("files ls")?;

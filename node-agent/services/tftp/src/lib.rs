@@ -25,6 +25,7 @@ pub use tftp_files::{content, path, state};
 pub use tftp_protocol::{netascii, packet};
 pub use tftp_rules::boot::{BootFault, WebPort};
 pub use tftp_rules::template::{TemplateRequest, sheet_rows};
+pub use tftp_rules::templates::TRIAL_TIME_MAX;
 pub use tftp_sources as sources;
 
 /// The three front ends, and their settings.

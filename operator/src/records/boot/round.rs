@@ -79,9 +79,10 @@ impl<'a> Round<'a> {
         if self.send(gone).await? {
             return Ok(true);
         }
-        let usable = self.profiles(profiles).await?;
+        let (usable, outdated) = self.profiles(profiles).await?;
         let described = BTreeSet::from_iter(profiles.iter().map(|profile| profile.name_any()));
-        self.devices(devices, &known, (&usable, &described)).await?;
+        self.devices(devices, &known, [&usable, &outdated, &described])
+            .await?;
         Ok(self.has_more)
     }
 
@@ -110,24 +111,27 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Returns the profiles that devices can get now. They must not boot a version that is about to be replaced.
+    /// Returns the profiles that the group has as they are meant, and those of which it has a former version.
     async fn profiles(
         &mut self,
         resources: &[Arc<Decoded<BootProfile>>],
-    ) -> Result<BTreeSet<String>, ClientError> {
+    ) -> Result<(BTreeSet<String>, BTreeSet<String>), ClientError> {
         let listed = self.link.leader.boot_profiles().await?.profiles;
         let mut stored =
             BTreeMap::from_iter(listed.into_iter().map(|profile| (profile.name, profile.declared)));
         let mut usable = BTreeSet::from(["local", "raspberry-pi"].map(str::to_owned));
-        let mut updates = Vec::new();
+        let (mut outdated, mut updates) = (BTreeSet::new(), Vec::new());
         for resource in resources {
             let digest = stored.remove(&resource.name_any()).flatten();
+            let is_stored = digest.is_some();
             let standing = match whole(resource) {
                 Ok(profile) => self.profile(profile, digest).await?,
                 Err(standing) => standing,
             };
             if matches!(standing, Standing::InForce(_)) {
                 usable.insert(resource.name_any());
+            } else if is_stored {
+                outdated.insert(resource.name_any());
             }
             updates.extend(Update::of(resource, standing, |_| {}));
         }
@@ -141,7 +145,7 @@ impl<'a> Round<'a> {
                 .filter(|(_, digest)| digest.is_none())
                 .map(|(name, _)| name),
         );
-        Ok(usable)
+        Ok((usable, outdated))
     }
 
     async fn profile(
@@ -168,7 +172,7 @@ impl<'a> Round<'a> {
         &mut self,
         resources: &[Arc<Decoded<BootDevice>>],
         known: &BTreeMap<String, admin::BootDevice>,
-        (usable, described): (&BTreeSet<String>, &BTreeSet<String>),
+        [usable, outdated, described]: [&BTreeSet<String>; 3],
     ) -> Result<(), ClientError> {
         let (mut requests, mut updates) = (Vec::new(), Vec::new());
         for resource in resources {
@@ -181,9 +185,13 @@ impl<'a> Round<'a> {
                 let is_current = |record: &&admin::BootDevice| {
                     digest_of(record) == Some(&declared.digest) && (has_profile || !is_armed(record))
                 };
+                // An installation must not boot a version that is about to be replaced. Any other edit must not wait for
+                // the new version, because the group refuses that until the devices have its variables.
+                let can_boot = usable.contains(&declared.profile)
+                    || declared.installation.is_none() && outdated.contains(&declared.profile);
                 if let Some(record) = record.filter(is_current) {
                     (standing, is_in_force) = (Some(boot::of_device(record)), true);
-                } else if !usable.contains(&declared.profile) {
+                } else if !can_boot {
                     standing = Some(Standing::Pending(
                         "WaitingForProfile",
                         format!("the profile {} is not ready", declared.profile),

@@ -3,10 +3,11 @@
 use tftp_files::state::TftpState;
 use tftp_inventory::{
     Choice, Confirmation, Device, Identity, Loader, PROFILE_SCRIPT, Profile, ProfileName, StoredFiles as _,
+    is_name_character,
 };
 
 use crate::offer::effective_choice;
-use crate::script::{self, ONCE_SCRIPT};
+use crate::script::{self, Cmdline, ONCE_SCRIPT};
 use crate::url::{split, without_ticket};
 use crate::{Boot, LOCAL, PROFILES, ROOT, START, Ticket, grub};
 
@@ -101,6 +102,30 @@ pub fn is_template_source(state: &TftpState, path: &str) -> bool {
             None => file.ends_with(".j2"),
         }
     })
+}
+
+/// A name below `profile_url` in the command line with which no file of the profile starts. A prefix is enough, because
+/// cloud-init appends its own names.
+#[must_use]
+pub fn missing_file(
+    state: &TftpState,
+    (name, profile): (&ProfileName, &Profile),
+    profile_url: &str,
+    cmdline: &Cmdline,
+) -> Option<String> {
+    let (cmdline, directory) = (cmdline.to_string(), format!("{profile_url}/"));
+    let mut named = cmdline.split(&directory).skip(1).filter_map(|rest| {
+        rest.split(|character| character != '/' && !is_name_character(character))
+            .next()
+    });
+    let is_missing = |file: &&str| {
+        !profile.files.keys().any(|attached| attached.starts_with(file))
+            && state
+                .files_with(&format!("{}{file}", name.directory()))
+                .next()
+                .is_none()
+    };
+    named.find(is_missing).map(str::to_owned)
 }
 
 /// Splits a path in a profile's directory into the profile's name, its record, and the rest.

@@ -77,12 +77,15 @@ pub fn of(
     if let Some(DeviceName::Given(name)) = name {
         set("name", name);
     }
-    let view = boot.map(|boot| format!("for/{boot}/")).unwrap_or_default();
     set("profile", profile.to_string());
-    set(
-        "profile_url",
-        format!("{server_url}/{ROOT}{view}profiles/{profile}"),
-    );
+    set("profile_url", profile_url(profile, boot, server_url));
     set("server_url", server_url.to_owned());
     variables.into_iter().collect()
+}
+
+/// The URL of the profile's directory for this boot, without a final slash.
+#[must_use]
+pub fn profile_url(profile: &ProfileName, boot: Option<&Boot>, server_url: &str) -> String {
+    let view = boot.map(|boot| format!("for/{boot}/")).unwrap_or_default();
+    format!("{server_url}/{ROOT}{view}profiles/{profile}")
 }

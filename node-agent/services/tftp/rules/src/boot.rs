@@ -198,7 +198,14 @@ impl Naming {
             Start::Kernel { cmdline, .. } => cmdline.parse(),
             Start::Script(_) | Start::Nothing => Ok(Cmdline::default()),
         };
-        cmdline.map_err(|error: InvalidCmdline| BootFault::Faulty(error.to_string()))
+        let cmdline = cmdline.map_err(|error: InvalidCmdline| BootFault::Faulty(error.to_string()))?;
+        let url = variables::profile_url(name, boot, &self.server_url(request));
+        match files.local(|state| route::missing_file(state, (name, profile), &url, &cmdline)) {
+            Some(file) => Err(BootFault::Faulty(format!(
+                "the command line names `{file}`, which is not attached to the profile `{name}`"
+            ))),
+            None => Ok(cmdline),
+        }
     }
 
     async fn render_attached(

@@ -30,6 +30,7 @@ use inputs::Inputs;
 use pool::TemplatePool;
 pub use render::render_templates;
 use render::{Job, Role};
+pub use review::TRIAL_TIME_MAX;
 
 /// The alarm for [`Rendered::escapes_twice`]. It omits the value, which may be a password.
 const ESCAPES_TWICE: &str = "it escapes a value that looks escaped already, so `&amp;` is served as `&amp;amp;`: \

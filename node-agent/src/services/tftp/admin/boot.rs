@@ -16,10 +16,11 @@ use operator_api::admin::boot::{
     DeviceEdits, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection,
 };
 use tftp::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
-use tftp::boot::{Boot, DEVICES, Device, Identity, PROFILES, ProfileName};
+use tftp::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
 use tftp::files::BootError;
 use tftp::state::TftpState;
-use tftp::{BootFault, TemplateRequest};
+use tftp::{BootFault, TRIAL_TIME_MAX, TemplateRequest};
+use tokio::time::Instant;
 
 use super::{Adapter, checked, propose_error, put_error, read_error};
 pub(super) use declared::Fetches;
@@ -79,24 +80,55 @@ impl Adapter {
         Ok(())
     }
 
-    /// Why the device cannot boot its profile. One that has no known MAC address is checked when it boots.
-    async fn problem(&self, name: &DeviceName) -> Option<String> {
+    /// Refuses a new version of a profile that a device could not boot although it can boot the stored one. Returns the
+    /// problems that devices have with both.
+    async fn try_profile(
+        &self,
+        name: &ProfileName,
+        new: &Profile,
+    ) -> Result<BTreeMap<String, String>, FileError> {
+        let devices: Vec<_> = self.replica.local(|state| {
+            let devices = state.inventory().devices_after(None);
+            let devices = devices.filter(|(_, own)| own.will_boot(name));
+            devices.map(|(name, _)| name.clone()).collect()
+        });
+        let (mut problems, deadline) = (BTreeMap::new(), Instant::now() + TRIAL_TIME_MAX);
+        for device in devices.iter().take_while(|_| Instant::now() < deadline) {
+            // A profile without templates is checked without any wait.
+            tokio::task::yield_now().await;
+            let Some(problem) = self.problem(device, Some(new)).await else {
+                continue;
+            };
+            if self.problem(device, None).await.is_none() {
+                return Err(invalid(format!(
+                    "{device} could no longer boot: {problem}; the change is refused, and the stored version stays"
+                )));
+            }
+            if problems.len() < CHECKED_DEVICES_MAX {
+                problems.insert(device.to_string(), problem);
+            }
+        }
+        Ok(problems)
+    }
+
+    /// Why the device cannot boot its profile, or the `new` version of that.
+    async fn problem(&self, name: &DeviceName, new: Option<&Profile>) -> Option<String> {
         let (name, profile, identity) = self.replica.local(|state| {
             let (_, record) = state.inventory().device(name)?;
             let name = record.profile()?;
-            let profile = state.inventory().profile(name)?;
+            let profile = new.or(state.inventory().profile(name))?;
             // The machine states what the record lacks when it boots.
-            let (mut mac, mut uuid, mut serial) = (None, uuid::Uuid::nil(), "unknown".to_owned());
+            let (mut mac, mut uuid, mut serial) = (Mac([0; 6]), uuid::Uuid::nil(), "unknown".to_owned());
             for device in record.identifiers.keys().chain(record.declared()) {
                 match device {
-                    Device::Mac(own) => mac = Some(*own),
+                    Device::Mac(own) => mac = *own,
                     Device::Uuid(own) => uuid = *own,
                     Device::Serial(own) => serial.clone_from(own),
                     Device::Default => {}
                 }
             }
             let identity = Identity {
-                mac: mac?,
+                mac,
                 uuid: Some(uuid),
                 serial: Some(serial),
             };
@@ -154,7 +186,7 @@ impl BootInventory for Adapter {
             let Some(device) = self.read(accepts_stale, find).await? else {
                 return Ok(None);
             };
-            let problem = self.problem(&name).await;
+            let problem = self.problem(&name, None).await;
             Ok(Some(BootDevice { problem, ..device }))
         })
     }
@@ -173,7 +205,7 @@ impl BootInventory for Adapter {
             let mut results = Vec::new();
             for edited in self.change(change).await? {
                 let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
-                    true => self.problem(&edited.name).await,
+                    true => self.problem(&edited.name, None).await,
                     false => None,
                 };
                 results.push(DeviceEdited {
@@ -251,25 +283,8 @@ impl BootInventory for Adapter {
             self.check_own()?;
             let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(profile)?);
             self.check_templates(&name, &profile).await?;
-            self.change(Change::PutProfile(name.clone(), profile)).await?;
-            let devices: Vec<_> = self.replica.local(|state| {
-                let devices = state
-                    .inventory()
-                    .devices_after(None)
-                    .filter(|(_, own)| own.will_boot(&name));
-                devices
-                    .take(CHECKED_DEVICES_MAX)
-                    .map(|(name, _)| name.clone())
-                    .collect()
-            });
-            let mut problems = BTreeMap::new();
-            for device in devices {
-                problems.extend(
-                    self.problem(&device)
-                        .await
-                        .map(|problem| (device.to_string(), problem)),
-                );
-            }
+            let problems = self.try_profile(&name, &profile).await?;
+            self.change(Change::PutProfile(name, profile)).await?;
             Ok(ProfileStored { problems })
         })
     }

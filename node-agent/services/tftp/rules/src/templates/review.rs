@@ -19,8 +19,8 @@ use crate::Naming;
 use crate::template::trial::{Objection, Verdict, device_of};
 use crate::template::{Finding, Severity};
 
-/// How long the renderings for one change may take. The command waits meanwhile.
-const TRIAL_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long the renderings for one change of templates, tables or a profile may take. The command waits meanwhile.
+pub const TRIAL_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of templates that are tried for one change.
 const TRIALS_MAX: usize = 64;
 /// Maximum number of stored files among which templates are looked for, and how many are read under one lock.

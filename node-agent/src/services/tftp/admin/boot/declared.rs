@@ -151,6 +151,7 @@ impl Adapter {
                 .with_context(|| format!("fetching {own_name}"))?;
         }
         self.check_templates(name, &profile).await?;
+        self.try_profile(name, &profile).await?;
         self.change(Change::Declare(Declared::Profile(name.clone(), profile, digest)))
             .await?;
         Ok(())
