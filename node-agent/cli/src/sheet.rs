@@ -1,6 +1,5 @@
 //! The CSV files from which `devices import` and `profiles import` read, as spreadsheets save them.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
@@ -10,7 +9,7 @@ const BYTES_MAX: u64 = tftp::boot::inventory::BYTES_MAX as u64;
 
 /// A header, and at least one row.
 pub(crate) struct Sheet {
-    /// The names in lower case, with `_` for anything but letters and digits. Empty for a column without a name.
+    /// The names in lower case, with `_` for anything but letters and digits.
     columns: Vec<String>,
     pub(crate) rows: Vec<Row>,
 }
@@ -34,53 +33,22 @@ impl Sheet {
     }
 
     pub(crate) fn parse(bytes: Vec<u8>) -> anyhow::Result<Self> {
-        let rows = tftp::sheet_rows(bytes).map_err(|reason| anyhow!(reason))?;
-        let mut rows = rows.into_iter().map(|(line, cells)| Row { line, cells });
-        let header = rows.next().context("the file is empty")?;
-        let sheet = Self {
-            columns: header.cells.iter().map(|name| column_name(name)).collect(),
-            rows: rows.collect(),
-        };
-        let mut seen = BTreeSet::new();
-        for column in sheet.columns() {
-            ensure!(seen.insert(column), "two columns are named `{column}`");
-        }
-        ensure!(!sheet.rows.is_empty(), "the sheet has a header, but no rows");
-        for Row { line, cells } in &sheet.rows {
-            let is_named = |index| {
-                sheet
-                    .columns
-                    .get(index)
-                    .is_some_and(|name: &String| !name.is_empty())
-            };
-            let stray = cells
-                .iter()
-                .enumerate()
-                .find(|(index, cell)| !cell.is_empty() && !is_named(*index));
-            ensure!(
-                stray.is_none(),
-                "line {line} has a cell in a column without a name: quote a cell that contains the separator"
-            );
-        }
-        Ok(sheet)
+        let (header, rows) = tftp::sheet_rows(bytes).map_err(|reason| anyhow!(reason))?;
+        ensure!(!rows.is_empty(), "the sheet has a header, but no rows");
+        Ok(Self {
+            columns: header.iter().map(|name| column_name(name)).collect(),
+            rows: Vec::from_iter(rows.into_iter().map(|(line, cells)| Row { line, cells })),
+        })
     }
 
     /// The names of the columns.
     pub(crate) fn columns(&self) -> impl Iterator<Item = &str> {
-        self.columns
-            .iter()
-            .map(String::as_str)
-            .filter(|name| !name.is_empty())
+        self.columns.iter().map(String::as_str)
     }
 
-    /// Each column's name with the row's cell, which is empty if the row ends before it.
+    /// Each column's name with the row's cell.
     pub(crate) fn cells<'a>(&'a self, row: &'a Row) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let cells = row.cells.iter().map(String::as_str).chain(std::iter::repeat(""));
-        self.columns
-            .iter()
-            .map(String::as_str)
-            .zip(cells)
-            .filter(|(name, _)| !name.is_empty())
+        self.columns().zip(row.cells.iter().map(String::as_str))
     }
 }
 

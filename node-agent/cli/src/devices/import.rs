@@ -84,6 +84,15 @@ fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
         has(Column::Profile) == has(Column::Once),
         "the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`"
     );
+    let mut variables = BTreeMap::new();
+    for column in sheet
+        .columns()
+        .filter(|name| Column::of(name) == Column::Variable)
+    {
+        if let Some(other) = variables.insert(variable(column), column) {
+            bail!("the columns `{other}` and `{column}` would be the same variable");
+        }
+    }
     let (mut edits, mut lines) = (Vec::new(), BTreeMap::new());
     for row in &sheet.rows {
         let (edit, keys) = edit(sheet, row).with_context(|| format!("line {}", row.line))?;
@@ -110,7 +119,7 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
     for (name, cell) in sheet.cells(row) {
         let wrong = |what| format!("`{}` in the column `{name}` is not {what}", cell.escape_debug());
         match Column::of(name) {
-            Column::Variable => drop(edit.variables.insert(name.to_owned(), Some(cell.to_owned()))),
+            Column::Variable => drop(edit.variables.insert(variable(name), Some(cell.to_owned()))),
             _ if cell.is_empty() => {}
             Column::Name => keys.push(
                 cell.parse()
@@ -154,6 +163,10 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
         edit.once =
             once.context("the column `once` is empty: write `yes` for an installation, and else `no`")?;
     }
+    ensure!(
+        edit.profile.is_some() || once.is_none(),
+        "the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment"
+    );
     let is_placeholder =
         |key: &DeviceName| matches!(key, DeviceName::Identifier(device) if device.is_placeholder());
     keys.retain(|key| !is_placeholder(key));
@@ -171,6 +184,15 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
         .context("the row has no name, MAC address, UUID or serial number")?
         .to_string();
     Ok((edit, keys))
+}
+
+/// The variable for a column, whose name a template may be unable to use, or the server may set itself.
+fn variable(column: &str) -> String {
+    let name = column.replace(|character: char| !character.is_ascii(), "_");
+    match tftp::boot::variables::check_name(&name) {
+        Ok(()) => name,
+        Err(_) => format!("_{name}"),
+    }
 }
 
 fn yes_or_no(cell: &str) -> Option<bool> {
@@ -203,13 +225,24 @@ mod tests {
     }
 
     #[test]
+    fn any_column_becomes_a_variable() {
+        let edits = read("mac,Address,Größe,2nd disk\n525400000001,a,b,c\n").unwrap();
+        assert_eq!(
+            Vec::from_iter(edits[0].variables.keys()),
+            ["_2nd_disk", "_address", "gr__e"]
+        );
+    }
+
+    #[test]
     fn faulty_sheet_is_refused_with_its_cause() {
         let sheets = [
             "mac,profile,once\n",
             "PXE MAC,BMC MAC\n1,2\n",
             "mac,profile,one time\n525400000001,debian,yes\n",
             "mac,profile,once\n525400000001,debian,\n",
+            "mac,profile,once\n525400000001,,no\n",
             "mac,x\n5.254E+11,1\n",
+            "mac,disk\n525400000001,#N/A\n",
             "mac,x\n525400000001,1\n52-54-00-00-00-01,2\n",
             "mac,x\n525400000001,1,2\n",
         ];
@@ -218,9 +251,11 @@ mod tests {
             no column identifies the devices: call one `mac`, `uuid`, `serial` or `name`. The columns are: pxe_mac, bmc_mac
             the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`
             line 2: the column `once` is empty: write `yes` for an installation, and else `no`
-            line 2: `5.254E+11` in the column `mac` is not a MAC address; format the column as text
+            line 2: the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment
+            line 2: the column `mac` has a number with an exponent: format the column as text
+            line 2: the column `disk` has a formula's error
             lines 2 and 3 both have 52:54:00:00:00:01
-            line 2 has a cell in a column without a name: quote a cell that contains the separator
+            line 2 has a value in column 3, which has no name in line 1: the first row must name all columns, and a cell with `,` needs quotes
         "#]].assert_eq(&String::from_iter(sheets.map(|sheet| read(sheet).unwrap_err())));
     }
 }

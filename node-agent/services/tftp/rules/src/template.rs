@@ -35,7 +35,7 @@ use request::Asked;
 pub use request::TemplateRequest;
 use source::{Options, Source};
 pub(crate) use table::Table;
-pub use table::sheet_rows;
+pub use table::{SheetRows, sheet_rows};
 
 /// The engine's fuel limit for one rendering. A step is one instruction, or 64 bytes of created data. A table row that
 /// renders eight lines of three values takes about 150 steps, so 10,000 rows need less than a third of the limit.

@@ -155,11 +155,14 @@ fn add_nested_rows(value: &Value, depth: usize, rows: &mut Vec<Row>) {
     }
 }
 
-/// Reads a CSV file as a template's table is read. Returns the header and the rows, each with the number of its line.
+/// The names of a sheet's columns, and for each row the number of its line and one cell for each column.
+pub type SheetRows = (Vec<String>, Vec<(usize, Vec<String>)>);
+
+/// Reads a CSV file as a spreadsheet saves it, with the checks of a table.
 ///
 /// # Errors
-/// When the file is no CSV text. The message is meant for its author.
-pub fn sheet_rows(bytes: Vec<u8>) -> Result<Vec<(usize, Vec<String>)>, String> {
+/// When the file is no CSV text, or has a flawed cell. The message is meant for its author.
+pub fn sheet_rows(bytes: Vec<u8>) -> Result<SheetRows, String> {
     sheet::rows(&decode(bytes)?)
 }
 

@@ -8,7 +8,7 @@ use minijinja::Value;
 
 use super::csv::{Record, Records};
 use super::map::{Keys, MapBuilder, Misses, Values};
-use super::parse_mac;
+use super::{SheetRows, parse_mac};
 use crate::template::error::shorten;
 
 /// Of two separators that fit equally well, the later one is used.
@@ -103,14 +103,23 @@ pub(super) fn parse(text: &str, misses: &Misses) -> Result<(Value, Option<String
     Ok((rows.finish(misses), flaw))
 }
 
-/// Returns the header and the rows below it, each with the number of its line.
-pub(super) fn rows(text: &str) -> Result<Vec<(usize, Vec<String>)>, String> {
+/// Returns the names of the columns, and each row's line with its cells in them. A flawed cell is an error.
+pub(super) fn rows(text: &str) -> Result<SheetRows, String> {
     let (layout, records) = Layout::find(text)?;
-    let records =
-        records.skip_while(|record| record.as_ref().is_ok_and(|title| title.line < layout.header.line));
-    records
-        .map(|record| record.map(|record| (record.line, record.cells)))
-        .collect()
+    layout.columns()?;
+    let named = |record: &Record| {
+        let cells = layout.values(record)?;
+        Ok::<_, String>(Vec::from_iter(cells.split('\0').map(str::to_owned)))
+    };
+    let mut rows = Vec::new();
+    for record in records {
+        let record = record?;
+        if record.line > layout.header.line {
+            layout.flawed_cell(&record).map_or(Ok(()), Err)?;
+            rows.push((record.line, named(&record)?));
+        }
+    }
+    Ok((named(&layout.header)?, rows))
 }
 
 impl Layout {
@@ -237,6 +246,12 @@ impl Layout {
         if !values.contains('#') && !values.contains("E+") {
             return None;
         }
+        self.flawed_cell(record)
+    }
+
+    /// What a spreadsheet has written instead of a cell's value.
+    fn flawed_cell(&self, record: &Record) -> Option<String> {
+        let line = record.line;
         record.cells.iter().enumerate().find_map(|(column, text)| {
             let what = match text.as_str() {
                 text if FORMULA_ERRORS.contains(&text) => "a formula's error",
