@@ -176,15 +176,17 @@ impl Inventory {
         self.confirmed(confirmation, files).is_some()
     }
 
-    /// The variables for a device's templates: its own over those of `default`.
+    /// The variables for a device's templates: its own over those of `default`. An empty cell of a sheet overrides none.
     #[must_use]
     pub fn variables(&self, record: Option<&DeviceRecord>) -> BTreeMap<String, String> {
-        let records = self
-            .holder(&Device::Default)
-            .map(|(_, default)| default)
-            .into_iter()
-            .chain(record);
-        records.flat_map(|record| record.variables.clone()).collect()
+        let default = self.holder(&Device::Default);
+        let mut variables = default.map(|(_, own)| own.variables.clone()).unwrap_or_default();
+        for (name, value) in record.iter().flat_map(|record| &record.variables) {
+            if !value.is_empty() || !variables.contains_key(name) {
+                variables.insert(name.clone(), value.clone());
+            }
+        }
+        variables
     }
 
     pub(crate) fn observe(&mut self, index: u64, identity: &Identity) {

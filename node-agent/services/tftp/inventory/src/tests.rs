@@ -309,6 +309,28 @@ fn retried_request_does_not_arm_a_boot_that_has_started() {
 }
 
 #[test]
+fn empty_variable_gives_way_to_that_of_default() {
+    let mut group = Group::new();
+    let set = |device, values: [(&str, &str); 2]| Edit {
+        variables: values
+            .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
+            .into(),
+        ..Edit::of(device, Action::Keep)
+    };
+    let default = set(
+        "default".parse().unwrap(),
+        [("disk", "sda"), ("password", "site")],
+    );
+    group
+        .edit(vec![default, set(port(1), [("note", ""), ("password", "")])])
+        .unwrap();
+    let variables = group
+        .inventory
+        .variables(group.inventory.device(&port(1)).map(|(_, own)| own));
+    expect![[r#"{"disk": "sda", "note": "", "password": "site"}"#]].assert_eq(&format!("{variables:?}"));
+}
+
+#[test]
 fn refused_edit_undoes_those_before_it() {
     let mut group = Group::new();
     group.assign(port(1), once());
