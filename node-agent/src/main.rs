@@ -61,6 +61,7 @@ impl Command {
 fn main() -> ExitCode {
     reject_command_of_missing_service();
     let cli = Cli::parse();
+    raise_open_file_limit();
     let outcome = runtime(&cli.command).and_then(|runtime| {
         let outcome = runtime.block_on(dispatch(cli.command));
         // A thread that still reads a file must not delay the exit.
@@ -76,6 +77,22 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Each connection and upload needs a descriptor, and shells set a soft limit of 1,024 only for the sake of select(2).
+fn raise_open_file_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If this fails, the former limit stays, and `process_max_fds` shows it.
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )
+    .ok();
 }
 
 /// Exits with a usage error that names the cargo feature if the command belongs to a service that is not built in.

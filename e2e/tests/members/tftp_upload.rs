@@ -67,6 +67,36 @@ fn stock_clients_upload_and_replace_files() -> anyhow::Result<()> {
 }
 
 #[test]
+fn five_hundred_clients_upload_at_the_same_moment() -> anyhow::Result<()> {
+    const CLIENTS: usize = 500;
+    let group = group()?;
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|_| group.raw_client().unwrap()));
+    // Every client takes each step before any takes the next, so all uploads run together.
+    for block in 0..=2_u16 {
+        let datagram = |number: usize| match block {
+            0 => wire::request(2, &format!("backup/{number}"), "octet", &[]),
+            1 => [&[0, 3, 0, 1][..], &[b'x'; 512]].concat(),
+            _ => [&[0, 3, 0, 2], number.to_string().as_bytes()].concat(),
+        };
+        for (number, client) in clients.iter().enumerate() {
+            client.send(&datagram(number))?;
+        }
+        for (number, client) in clients.iter_mut().enumerate() {
+            loop {
+                match wire::decode(client.ask(&datagram(number))?)? {
+                    Packet::Ack { block: acknowledged } if acknowledged == block => break,
+                    Packet::Ack { .. } => {}
+                    other => bail!("client {number} got {other:?}"),
+                }
+            }
+        }
+    }
+    assert_eq!(group.ls()?.len(), CLIENTS);
+    assert_eq!(group.get("backup/499")?, [&[b'x'; 512][..], b"499"].concat());
+    Ok(())
+}
+
+#[test]
 fn text_is_converted_on_its_way() -> anyhow::Result<()> {
     let group = group()?;
     let local = group.scratch().join("notes");

@@ -56,15 +56,14 @@ pub use forward::{DeclineKind, Declined};
 pub use group::Group;
 pub use import::{IMPORT_FILES_MAX, Import, ImportError, ImportedFile, Skipped, import};
 pub use open::OpenFileOf;
-pub use partial::{PartialUpload, UploadId, UploadSpec};
+pub use partial::{FAST_UPLOADS_MAX, PartialUpload, UploadId, UploadSpec};
 pub use peer::FetchError;
 use pins::Pins;
 pub use restore::ContentRestorer;
 pub use review::{Accepted, Proposal};
 pub use sharing::Sharing;
 
-/// Maximum number of files being received concurrently; further puts wait. TFTP uploads can occupy 16 of these slots,
-/// for minutes if their clients are switched off. The limit is higher so that other puts can still proceed.
+/// Maximum number of files being received concurrently; further puts wait. TFTP uploads have their own limit.
 const RECEIVED_MAX: usize = 64;
 
 /// Maximum number of received files being replicated to a quorum concurrently; further puts wait.

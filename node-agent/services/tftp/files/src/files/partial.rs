@@ -28,11 +28,17 @@ use crate::state::{ContentHash, FileVersion, SessionKey};
 pub(super) use replicate::REQUEST_VERSION;
 
 /// Maximum number of partial uploads on a member: enough for those of the current and the previous leader.
-const PARTIAL_UPLOADS_MAX: usize = 512;
-/// The buffer is written to disk when it reaches this size, or when the upload ends.
-const FLUSH_BYTES: usize = 256 << 10;
-/// Backpressure: while more than this many bytes await the disk, the client's next ACK is delayed.
-const UNFLUSHED_BYTES_MAX: u64 = 2 << 20;
+const PARTIAL_UPLOADS_MAX: usize = 4096;
+/// The number of concurrent uploads that get large buffers. All others together then buffer about as much as these.
+pub const FAST_UPLOADS_MAX: usize = 16;
+const LARGE_BUFFER: Buffer = Buffer {
+    flush_bytes: 256 << 10,
+    unflushed_bytes_max: 2 << 20,
+};
+const SMALL_BUFFER: Buffer = Buffer {
+    flush_bytes: 32 << 10,
+    unflushed_bytes_max: 64 << 10,
+};
 /// Maximum bytes of an upload that are sent to another member in one message.
 const PART_BYTES_MAX: usize = 1 << 20;
 /// A partial upload that no leader has refreshed for this long is deleted. Clients give up after 25 s at most.
@@ -81,12 +87,22 @@ pub struct Extent {
     pub is_whole: bool,
 }
 
+/// How much of an upload stays in memory.
+#[derive(Debug, Clone, Copy)]
+struct Buffer {
+    /// The buffer is written to disk when it reaches this size, or when the upload ends.
+    flush_bytes: usize,
+    /// Backpressure: while more than this many bytes await the disk, the client's next ACK is delayed.
+    unflushed_bytes_max: u64,
+}
+
 /// This member's copy of an upload in progress.
 #[derive(Debug)]
 pub struct PartialUpload {
     pub(crate) id: UploadId,
     /// What the client and the server have agreed on.
     pub spec: UploadSpec,
+    buffer: Buffer,
     tail: Mutex<Tail>,
     extent: watch::Sender<Extent>,
     /// Number of bytes written to disk.
@@ -134,10 +150,11 @@ impl Tail {
 }
 
 impl PartialUpload {
-    fn new(id: UploadId, spec: UploadSpec) -> Self {
+    fn new(id: UploadId, spec: UploadSpec, buffer: Buffer) -> Self {
         Self {
             id,
             spec,
+            buffer,
             tail: Mutex::default(),
             extent: watch::Sender::default(),
             written: watch::Sender::default(),
@@ -180,7 +197,7 @@ impl PartialUpload {
         {
             tail.bytes.extend_from_slice(new);
             tail.is_whole = is_whole;
-            if is_whole || tail.bytes.len() >= FLUSH_BYTES {
+            if is_whole || tail.bytes.len() >= self.buffer.flush_bytes {
                 self.to_write.notify_one();
             }
             self.extent.send_replace(tail.extent());
@@ -192,7 +209,7 @@ impl PartialUpload {
         loop {
             {
                 let tail = lock(&self.tail);
-                if tail.is_whole || tail.bytes.len() >= FLUSH_BYTES {
+                if tail.is_whole || tail.bytes.len() >= self.buffer.flush_bytes {
                     return (Bytes::copy_from_slice(&tail.bytes), tail.is_whole);
                 }
             }
@@ -204,17 +221,21 @@ impl PartialUpload {
         let mut tail = lock(&self.tail);
         tail.bytes.advance(length);
         tail.from += length as u64;
+        if tail.is_whole && tail.bytes.is_empty() {
+            // A finished upload lingers, and needs no buffer meanwhile.
+            tail.bytes = BytesMut::new();
+        }
         self.written.send_replace(tail.from);
     }
 
-    /// Waits until at most [`UNFLUSHED_BYTES_MAX`] bytes await the disk.
+    /// Waits until at most [`Buffer::unflushed_bytes_max`] bytes await the disk.
     async fn has_room(&self) {
         let bytes = self.extent().bytes;
         let mut written = self.written.subscribe();
         // After a disk error `written` never advances, so also stop waiting when the write has ended.
         tokio::select! {
             biased;
-            _ = written.wait_for(|written| bytes - written <= UNFLUSHED_BYTES_MAX) => {}
+            _ = written.wait_for(|written| bytes - written <= self.buffer.unflushed_bytes_max) => {}
             _ = self.stored() => {}
         }
     }
@@ -295,7 +316,15 @@ impl<G: Group> FilesOf<G> {
                 "too many unfinished uploads on this server (limit {PARTIAL_UPLOADS_MAX}): try again later"
             ));
         }
-        let partial = Arc::new(PartialUpload::new(id, spec.clone()));
+        let running = partials
+            .values()
+            .filter(|partial| partial.stored.borrow().is_none());
+        let buffer = if running.count() < FAST_UPLOADS_MAX {
+            LARGE_BUFFER
+        } else {
+            SMALL_BUFFER
+        };
+        let partial = Arc::new(PartialUpload::new(id, spec.clone(), buffer));
         partials.insert(id, Arc::clone(&partial));
         self.inner.upload_started.notify_one();
         Ok(partial)
@@ -411,17 +440,14 @@ impl<G: Group> FilesOf<G> {
     ) -> Result<FileVersion, PutError> {
         let spec = &partial.spec;
         let mode = PutMode::unless_exists(spec.overwrite);
-        let (content, size) = {
-            let _permit = self.acquire(&self.inner.received).await?;
-            self.check_leads()?;
-            if !is_resumed {
-                self.check_name(&spec.path, mode)?;
-            }
-            if spec.declared > Some(self.room_for(&spec.path)) {
-                return Err(self.too_large());
-            }
-            partial.stored().await.map_err(|error| self.not_stored(error))?
-        };
+        self.check_leads()?;
+        if !is_resumed {
+            self.check_name(&spec.path, mode)?;
+        }
+        if spec.declared > Some(self.room_for(&spec.path)) {
+            return Err(self.too_large());
+        }
+        let (content, size) = partial.stored().await.map_err(|error| self.not_stored(error))?;
         if let Some(declared) = spec.declared
             && declared != size
         {

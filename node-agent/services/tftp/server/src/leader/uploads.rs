@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::error_chain;
 use futures::FutureExt as _;
 use tftp_files::content::ContentError;
-use tftp_files::files::{PartialUpload, PutError, UploadSpec};
+use tftp_files::files::{FAST_UPLOADS_MAX, PartialUpload, PutError, UploadSpec};
 use tftp_files::state::{FileVersion, SessionKey};
 use tftp_protocol::packet::{self, ErrorCode, Request};
 use tftp_protocol::refusal::Refusal;
@@ -20,10 +20,11 @@ use tracing::{info, warn};
 use super::{Done, Leader};
 use crate::open;
 
-/// Maximum number of uploads being received or stored. Further requests get ERROR 0.
-const UPLOADS_MAX: usize = 16;
+/// Maximum number of uploads being received or stored: a site's switches save their configurations at the same moment.
+/// Further requests get ERROR 0.
+const UPLOADS_MAX: usize = 512;
 /// Maximum number of uploads, including finished ones that linger to acknowledge a retransmitted last block.
-const LINGERING_MAX: usize = 256;
+const LINGERING_MAX: usize = 2048;
 /// Maximum number of blocks buffered while the previous leader's uploads are being recovered.
 const EARLY_MAX: usize = 64;
 
@@ -47,6 +48,18 @@ pub(super) struct IncomingUploads {
     early: Option<BTreeMap<SessionKey, (u16, Vec<u8>)>>,
     /// A lower bound of the deadlines of all uploads.
     pub(super) deadline: Option<Duration>,
+}
+
+impl IncomingUploads {
+    /// Large windows take memory, so only the first uploads get one. A retransmitted request gets its former response.
+    fn window_size_max(&self, key: SessionKey) -> u16 {
+        let is_active = |running: &&RunningUpload| !running.upload.lingers();
+        match self.running.get(&key).filter(is_active) {
+            Some(own) => own.partial.spec.window_size,
+            None if self.running.values().filter(is_active).count() < FAST_UPLOADS_MAX => u16::MAX,
+            None => 1,
+        }
+    }
 }
 
 /// The result of an upload's background job.
@@ -74,9 +87,11 @@ impl Leader {
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         };
-        let (filtered, limits) = (
-            open::without_ignored_options(request, &terms),
-            open::sizes_max(options, key, &terms),
+        let filtered = open::without_ignored_options(request, &terms);
+        let (block_size_max, window_size_max) = open::sizes_max(options, key, &terms);
+        let limits = (
+            block_size_max,
+            window_size_max.min(self.incoming.window_size_max(key)),
         );
         let wanted = match options.uploads.check(&filtered, &name, key.client(), limits) {
             Ok(wanted) => wanted,
