@@ -10,6 +10,7 @@ pub mod admin;
 pub mod alerts;
 pub mod archive;
 pub mod boot_site;
+pub mod browser;
 pub mod campaign;
 pub mod client;
 pub mod clock;

@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Context, ensure};
 use e2e::boot_site::{BootSite, MAC, VIRTUAL_IP};
+use e2e::browser::Browser;
 use e2e::clock::{DEADLINE, eventually};
 use e2e::data::MIB;
 use e2e::firmware::{Firmware, RELAYED_RANGE, Switch};
@@ -113,7 +114,7 @@ fn missing_variable_fails_the_boot_visibly_and_a_cancellation_voids_its_ticket()
         eventually("the page shows the failure", DEADLINE, || {
             let page = curl("http://10.0.0.1:9401/").text()?;
             ensure!(
-                page.contains("Network boots") && page.contains("<td>failed</td>"),
+                page.contains("Network boots") && page.contains(">failed</td>"),
                 "{page}"
             );
             Ok(())
@@ -170,6 +171,56 @@ fn template_source_is_read_only_with_the_token() -> anyhow::Result<()> {
         machines
             .cli_says("profiles show debian", 0, "{{ profile_url }}")
             .map(drop)
+    })
+}
+
+/// The name and stage of each device whose cells all lie within the screen's width, with whether the stage has a colour.
+const ROWS_IN_SIGHT: &str = "[...document.querySelectorAll('#boots tbody tr')]
+    .filter((row) => [...row.cells].every((cell) => cell.getBoundingClientRect().right <= innerWidth - 16))
+    .map(({cells: [name, stage]}) =>
+        [name.innerText, stage.innerText, getComputedStyle(stage).color !== getComputedStyle(name).color])";
+
+/// It leaves its pictures in cargo's `target/tmp`.
+#[test]
+fn browser_shows_failures_and_pending_installations_first_on_a_laptop_and_a_phone() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let (long, server) = ("a".repeat(64), server(1));
+        let failing = ticket(&server, "525400000003__")?;
+        ensure!(may_start(&failing, &server)?);
+        request(&server, "for/525400000003__/failed/0x2e008001", &[])?;
+        request(&server, "select/525400000003__", &[])?;
+        machines.cli(&format!("devices set {long} --mac 525400000009"))?;
+        machines.cli(&format!("profiles assign local {long}"))?;
+        request(&server, &format!("select/525400000009_{UUID}_"), &[])?;
+
+        let mut browser = Browser::open("http://10.0.0.1:9401/", machines.scratch())?;
+        let rows = json!([
+            ["web2", "failed", true],
+            ["web1", "pending", true],
+            [long, "local", false]
+        ]);
+        for (width, height) in [(1280, 1000), (375, 1400)] {
+            browser.resize(width, height)?;
+            eventually("every stage is in sight", DEADLINE, || {
+                let shown = browser.evaluate(ROWS_IN_SIGHT)?;
+                ensure!(shown == rows, "at {width} pixels: {shown}");
+                Ok(())
+            })?;
+            ensure!(browser.evaluate("document.documentElement.scrollWidth <= innerWidth")? == true);
+            browser.save_picture(format!("{}/status-{width}.png", env!("CARGO_TARGET_TMPDIR")).as_ref())?;
+        }
+
+        let shows_missed = "document.body.innerText.includes('missed-name')";
+        ensure!(browser.evaluate("document.body.innerText.includes('select/')")? == false);
+        browser.resize(1280, 1000)?;
+        browser.evaluate("document.querySelector('summary').click()")?;
+        request(&server, "missed-name", &[])?;
+        eventually("the unfolded history is updated", DEADLINE, || {
+            ensure!(browser.evaluate(shows_missed)? == true);
+            Ok(())
+        })?;
+        browser.evaluate("document.querySelector('summary').scrollIntoView()")?;
+        browser.save_picture(concat!(env!("CARGO_TARGET_TMPDIR"), "/status-history.png").as_ref())
     })
 }
 

@@ -25,6 +25,8 @@ pub type Done<'a, T> = BoxFuture<'a, Result<T, FileError>>;
 pub trait BootInventory: Send + Sync {
     /// Lists at most [`PAGE_DEVICES_MAX`] devices.
     fn devices(&self, query: BootDevicesQuery, accepts_stale: bool) -> Done<'_, Vec<BootDevice>>;
+    /// At most `limit` devices from this member's state: failed ones, pending installations, and then the latest boots.
+    fn overview(&self, limit: usize) -> Done<'_, Vec<BootDevice>>;
     /// The device with this name or identifier.
     fn device(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootDevice>>;
     /// Makes all edits, or none.
@@ -68,7 +70,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 
 impl Admin {
     /// With access rules, the inventory needs the token: it names files that only some clients may know of.
-    async fn inventory_for(&self, reader: Reader) -> Result<&dyn BootInventory, ErrorResponse> {
+    pub(super) async fn inventory_for(&self, reader: Reader) -> Result<&dyn BootInventory, ErrorResponse> {
         if self.view(reader).await?.is_restricted() {
             return Err(needs_token(
                 "the group has access rules, so the list of its devices and profiles",
@@ -83,7 +85,7 @@ impl Admin {
             .ok_or_else(|| not_found("this service has no boot devices".to_owned()))
     }
 
-    pub(super) async fn boot_devices(
+    async fn boot_devices(
         &self,
         reader: Reader,
         query: BootDevicesQuery,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::response::Response;
 use futures::future::BoxFuture;
-use operator_api::admin::boot::{BootDevice, BootDevicesQuery, Selection};
+use operator_api::admin::boot::BootDevice;
 use operator_api::admin::devices::{Devices, DevicesQuery};
 use prometheus::proto::MetricFamily;
 use replication::{NodeStatus, RecentEntry};
-use status_page::{DEVICES_SHOWN, Page};
+use status_page::{BOOTS_SHOWN, DEVICES_SHOWN, Page};
 
 use super::{Admin, Reader};
 
@@ -33,21 +33,10 @@ async fn devices(admin: &Admin, reader: Reader) -> Option<(Devices, Vec<BootDevi
         ..DevicesQuery::default()
     };
     let devices = admin.devices_for(reader, query).await.ok()?;
-    let mut boots = Vec::new();
-    for only in [Selection::Recent, Selection::Waiting] {
-        let query = BootDevicesQuery {
-            only,
-            ..BootDevicesQuery::default()
-        };
-        boots.extend(
-            admin
-                .boot_devices(reader, query, true)
-                .await
-                .unwrap_or_default()
-                .into_iter()
-                .take(DEVICES_SHOWN),
-        );
-    }
+    let boots = match admin.inventory_for(reader).await {
+        Ok(inventory) => inventory.overview(BOOTS_SHOWN).await.unwrap_or_default(),
+        Err(_) => Vec::new(),
+    };
     Some((devices, boots))
 }
 

@@ -32,7 +32,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-pub use devices::DEVICES_SHOWN;
+pub use devices::{BOOTS_SHOWN, DEVICES_SHOWN};
 use history::{History, Recorded};
 use members::Group;
 use others::{PeerStatus, PeerStatusCache};
@@ -157,11 +157,12 @@ impl PageData<'_> {
             let group = Group::new(status, detail, self.responses);
             group.write_verdict(page)?;
             group.write(page)?;
+            devices::write_boots(page, self.devices.map_or(&[], |(_, boots)| boots), now)?;
             self.history.write(page, group.other_leader().as_deref(), now)?;
             let shows_names = !self.hides_names && services::shows_names(&detail.service_detail);
             let hidden = if shows_names { &[] } else { services::PRIVATE };
             detail::write(page, service.list, &detail.service_detail, hidden, now)?;
-            devices::write(page, self.devices, now)?;
+            devices::write_requests(page, self.devices.map(|(devices, _)| devices), now)?;
             self.history.events.write(page, now)?;
             log::write(page, status, detail, self.log, shows_names, now)?;
         }

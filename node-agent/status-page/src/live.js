@@ -12,6 +12,8 @@ const morph = (old, next) => {
     if (old.data !== next.data) old.data = next.data;
     return;
   }
+  // Only the reader folds and unfolds.
+  if (old.nodeName === "DETAILS") next.open = old.open;
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);

@@ -178,6 +178,15 @@ impl BootInventory for Adapter {
         })
     }
 
+    fn overview(&self, limit: usize) -> Done<'_, Vec<BootDevice>> {
+        Box::pin(async move {
+            let stages = self.stages().await?;
+            Ok(self
+                .replica
+                .local(|state| stages.overview(state.inventory(), limit)))
+        })
+    }
+
     fn device(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootDevice>> {
         Box::pin(async move {
             let (name, stages) = (input::parsed(&name)?, self.stages().await?);

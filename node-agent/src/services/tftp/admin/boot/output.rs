@@ -67,9 +67,37 @@ impl Stages {
         }
     }
 
+    /// The devices that need an administrator or are about to be installed, and then those that have booted last.
+    pub(super) fn overview(&self, inventory: &Inventory, limit: usize) -> Vec<BootDevice> {
+        let pending = |is_held: bool| {
+            let devices = inventory.devices_after(None).filter(move |(_, own)| {
+                own.assignment.as_ref().is_some_and(Assignment::is_pending)
+                    && inventory.hold(own).is_some() == is_held
+            });
+            devices.take(limit).map(|entry| self.device(inventory, entry))
+        };
+        let failed = self.latest(inventory, limit, |stage| !stage.reason.is_empty());
+        let all = failed.into_iter().chain(pending(true)).chain(pending(false));
+        let mut seen = BTreeSet::new();
+        all.chain(self.recent(inventory, limit))
+            .filter(|device| seen.insert(device.name.clone()))
+            .take(limit)
+            .collect()
+    }
+
     /// The devices with a stage, the latest first. A machine without a record goes by its MAC address.
     pub(super) fn recent(&self, inventory: &Inventory, limit: usize) -> Vec<BootDevice> {
-        let (mut macs, mut seen) = (Vec::from_iter(&self.0), BTreeSet::new());
+        self.latest(inventory, limit, |_| true)
+    }
+
+    fn latest(
+        &self,
+        inventory: &Inventory,
+        limit: usize,
+        is_wanted: fn(&BootStage) -> bool,
+    ) -> Vec<BootDevice> {
+        let macs = self.0.iter().filter(|(_, stage)| is_wanted(stage));
+        let (mut macs, mut seen) = (Vec::from_iter(macs), BTreeSet::new());
         macs.sort_by_key(|(_, stage)| Reverse(stage.unix_ms));
         let devices = macs.into_iter().map(|(mac, stage)| {
             let known = inventory.device(&DeviceName::Identifier(Device::Mac(*mac)));
@@ -82,7 +110,8 @@ impl Stages {
                 })
         });
         devices
-            .filter(|device| seen.insert(device.name.clone()))
+            // A device's stage is that of the port which booted last.
+            .filter(|device| device.stage.as_ref().is_some_and(is_wanted) && seen.insert(device.name.clone()))
             .take(limit)
             .collect()
     }
