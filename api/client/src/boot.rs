@@ -38,6 +38,12 @@ impl AdminClient {
         .await
     }
 
+    /// `PUT /v1/boot/ignored/IDENTIFIER`: makes the group ignore a UUID or serial number that several boards have.
+    pub async fn ignore_boot_identifier(&self, identifier: &str) -> Result<(), ClientError> {
+        let request = self.request(Method::PUT, &["v1", "boot", "ignored", identifier])?;
+        self.send(request, Body::new("")).await.map(drop)
+    }
+
     /// `GET /v1/boot/profiles`: all profiles.
     pub async fn boot_profiles(&self) -> Result<BootProfiles, ClientError> {
         self.get(&["v1", "boot", "profiles"], LIST_BYTES_MAX).await

@@ -77,9 +77,9 @@ pub struct BootAssignment {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootStage {
-    /// `offered`, `loading`, `started`, `local` or `failed`.
+    /// `offered`, `loading`, `started`, `local`, `failed` or `conflict`.
     pub stage: String,
-    /// Why it has failed. Empty otherwise.
+    /// Why the device has not booted its profile. Empty otherwise.
     pub reason: String,
     /// The time of the device's latest request, in milliseconds since the Unix epoch.
     pub unix_ms: u64,

@@ -148,6 +148,21 @@ fn profile_that_a_device_could_not_boot_does_not_replace_a_working_one() -> anyh
 }
 
 #[test]
+fn shared_uuid_is_shown_as_a_conflict_until_it_is_ignored() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let [first, second] = ["525400000001", "525400000003"].map(|mac| format!("{mac}_{UUID}_"));
+        ensure!(may_start(&ticket(&server(1), &first)?, &server(1))?);
+        ensure!(Ticket::select(&server(1), &second)?.is_none());
+        let conflict = "conflict: one machine has presented identifiers of both web2 and web1";
+        machines.await_cli("devices show web2", 0, conflict)?;
+        machines.cli(&format!("devices ignore {UUID}"))?;
+        ensure!(!machines.cli("devices ls")?.contains("conflict"));
+        ensure!(may_start(&ticket(&server(2), &second)?, &server(2))?);
+        Ok(())
+    })
+}
+
+#[test]
 fn template_source_is_read_only_with_the_token() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let listed = machines.cli("files ls")?;

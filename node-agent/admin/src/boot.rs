@@ -31,6 +31,8 @@ pub trait BootInventory: Send + Sync {
     fn device(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootDevice>>;
     /// Makes all edits, or none.
     fn edit(&self, edits: DeviceEdits) -> Done<'_, Vec<DeviceEdited>>;
+    /// Makes the group ignore a UUID or serial number that several boards have.
+    fn ignore(&self, identifier: String) -> Done<'_, ()>;
     /// Lists the profiles.
     fn profiles(&self, accepts_stale: bool) -> Done<'_, BootProfiles>;
     /// The profile with this name.
@@ -53,6 +55,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/boot/devices", get(devices).post(edit))
         .route("/v1/boot/devices/{device}", get(device))
+        .route("/v1/boot/ignored/{identifier}", put(ignore))
         .route("/v1/boot/profiles", get(profiles))
         .route(
             "/v1/boot/profiles/{name}",
@@ -163,6 +166,16 @@ async fn edit(
     }
     let edited = admin.inventory()?.edit(edits).await;
     edited.map(Json).map_err(|error| admin.file_refusal(error))
+}
+
+async fn ignore(
+    State(admin): Shared,
+    _: Authorized,
+    Path(identifier): Path<String>,
+) -> Result<StatusCode, ErrorResponse> {
+    let done = admin.inventory()?.ignore(identifier).await;
+    done.map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| admin.file_refusal(error))
 }
 
 async fn profiles(

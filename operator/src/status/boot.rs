@@ -31,9 +31,7 @@ pub(crate) fn of_device(record: &BootDevice) -> Standing {
             ),
         ),
         (_, "") => Standing::InForce("the group has the device".to_owned()),
-        (_, why) => Standing::InForce(format!(
-            "the group has the device, and its last boot failed: {why}"
-        )),
+        (stage, why) => Standing::InForce(format!("the group has the device; {stage}: {why}")),
     }
 }
 

@@ -49,6 +49,11 @@ pub(super) enum Command {
         #[arg(long, conflicts_with = "devices")]
         all: bool,
     },
+    /// Ignore a UUID or serial number that several boards have, so that it causes no conflict.
+    Ignore {
+        /// A UUID, or `serial:TEXT`.
+        identifier: tftp::boot::Device,
+    },
     /// Remove devices with their variables and assignments. The default profile then applies to them.
     Rm {
         /// The devices.
@@ -114,28 +119,12 @@ impl Command {
             }
             Self::Set(args) => return report(&editor.apply(&[args.into_edit()]).await?),
             Self::Import { sheet, dry_run } => return import::run(&leader, &sheet, dry_run).await,
-            Self::Resume { mut devices, all } => {
-                if all {
-                    let waiting = list(&leader, Selection::Waiting).await?;
-                    devices = waiting
-                        .iter()
-                        .map(|device| device.name.parse())
-                        .collect::<Result<_, _>>()?;
-                    ensure!(!devices.is_empty(), "no one-time boot waits");
-                }
-                let edits = edits(&devices, DeviceAction::Resume);
-                if let Some(idle) = editor
-                    .try_out(&edits)
-                    .await?
-                    .iter()
-                    .find(|edited| edited.assigned.is_none())
-                {
-                    bail!(
-                        "{} has no one-time boot that waits, so nothing was changed",
-                        base::printable(&idle.name)
-                    );
-                }
-                return report(&editor.apply(&edits).await?);
+            Self::Resume { devices, all } => return resume(&leader, devices, all).await,
+            Self::Ignore { identifier } => {
+                let shared = &identifier.to_string();
+                return leader
+                    .ask(|client, _| async move { client.ignore_boot_identifier(shared).await })
+                    .await;
             }
             Self::Rm { devices } => {
                 let edits = edits(&devices, DeviceAction::Remove);
@@ -155,6 +144,30 @@ impl Command {
         };
         Ok(output::stdout().write_all(text.as_bytes())?)
     }
+}
+
+async fn resume(leader: &Leader, mut devices: Vec<DeviceName>, all: bool) -> anyhow::Result<()> {
+    if all {
+        let waiting = list(leader, Selection::Waiting).await?;
+        devices = waiting
+            .iter()
+            .map(|device| device.name.parse())
+            .collect::<Result<_, _>>()?;
+        ensure!(!devices.is_empty(), "no one-time boot waits");
+    }
+    let (editor, edits) = (Editor::new(leader), edits(&devices, DeviceAction::Resume));
+    if let Some(idle) = editor
+        .try_out(&edits)
+        .await?
+        .iter()
+        .find(|edited| edited.assigned.is_none())
+    {
+        bail!(
+            "{} has no one-time boot that waits, so nothing was changed",
+            base::printable(&idle.name)
+        );
+    }
+    report(&editor.apply(&edits).await?)
 }
 
 impl SetArgs {

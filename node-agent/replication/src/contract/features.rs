@@ -69,6 +69,9 @@ features! {
         "continuous backup notices reverted disks only while the group's log is shorter than the archived one";
     FormerRules = 14, "a boot server's former rules, which protect restored files",
         "`files restore` is refused if the rules have changed since";
+    BootSafeguards = 15, "boot devices that are never merged; deadlines of installations; profiles that install; profiles in \
+         the trash",
+        "the former rules decide about sheets and resources; deadlines, `--installs` and `devices ignore` are refused";
 }
 
 #[cfg(test)]

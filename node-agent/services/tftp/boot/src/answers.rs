@@ -70,7 +70,7 @@ pub fn check(
         let (_, record) = inventory.record_of(identity)?;
         let is_valid =
             record.profile() == Some(profile) && inventory.accepts(&(*ticket)?.of(identity), state);
-        record.assignment.filter(|_| is_valid)
+        record.assignment.as_ref().filter(|_| is_valid)
     });
     match (assignment.ok_or(Withheld::NotBooting)?.started, part) {
         (Some(Started { unix_ms, .. }), _) if now_ms.abs_diff(unix_ms) > ANSWER_HOURS * 3_600_000 => {

@@ -37,7 +37,7 @@ impl Platform {
 pub enum Standing {
     /// A profile, or an administrator's script.
     Assigned,
-    /// Its local disk, also while its one-time boot waits.
+    /// Its local disk, also while its one-time boot waits or its identifiers disagree.
     Local,
     /// The files of a Raspberry Pi.
     RaspberryPi,
@@ -60,7 +60,7 @@ impl Standing {
     pub fn of(state: &TftpState, identity: &Identity) -> Self {
         match state.boot_choice(identity) {
             Choice::Unknown => Self::Unknown,
-            Choice::Local | Choice::Held(_) => Self::Local,
+            Choice::Local | Choice::Held(_) | Choice::Conflict(_) => Self::Local,
             Choice::RaspberryPi => Self::RaspberryPi,
             Choice::Always(_) | Choice::Once(..) | Choice::Script(_) => Self::Assigned,
         }

@@ -161,7 +161,9 @@ fn select(state: &TftpState, identity: Identity) -> Route {
                 generated: None,
             };
         }
-        Choice::Unknown | Choice::Local | Choice::RaspberryPi | Choice::Held(_) => LOCAL.to_owned(),
+        Choice::Unknown | Choice::Local | Choice::RaspberryPi | Choice::Held(_) | Choice::Conflict(_) => {
+            LOCAL.to_owned()
+        }
         _ if state.boot_choice(&identity) == Choice::Unknown => Device::Default.script_path(),
         Choice::Always(_) | Choice::Once(..) => Device::Mac(identity.mac).script_path(),
     };

@@ -167,7 +167,7 @@ pub fn selection(state: &TftpState, identity: &Identity, nonce: u64) -> String {
             )
         }
         Choice::Script(device) => format!("#!ipxe\nchain --timeout 5000 ../devices/{}\n", device.file_name()),
-        Choice::Local | Choice::Held(_) => LOCAL.to_owned(),
+        Choice::Local | Choice::Held(_) | Choice::Conflict(_) => LOCAL.to_owned(),
         Choice::Unknown | Choice::RaspberryPi => "#!ipxe\n".to_owned(),
     }
 }
@@ -183,6 +183,6 @@ pub(crate) fn assignment(device: &Device, choice: &Choice) -> Option<String> {
         }
         Choice::Always(profile) => chain(&format!("for/{IDENTITY}/profiles/{profile}/{PROFILE_SCRIPT}")),
         Choice::Once(..) => chain(&format!("select/{IDENTITY}")),
-        Choice::Local | Choice::RaspberryPi | Choice::Held(_) => Some(LOCAL.to_owned()),
+        Choice::Local | Choice::RaspberryPi | Choice::Held(_) | Choice::Conflict(_) => Some(LOCAL.to_owned()),
     }
 }

@@ -61,7 +61,7 @@ pub fn of(
     let (name, record) = identity
         .and_then(|identity| inventory.record_of(identity))
         .unzip();
-    let mut variables = inventory.variables(record.as_ref());
+    let mut variables = inventory.variables(record);
     let mut set = |name: &str, value: String| variables.insert(name.to_owned(), value);
     let known = record
         .iter()
@@ -75,7 +75,7 @@ pub fn of(
         };
     }
     if let Some(DeviceName::Given(name)) = name {
-        set("name", name);
+        set("name", name.clone());
     }
     set("profile", profile.to_string());
     set("profile_url", profile_url(profile, boot, server_url));

@@ -23,7 +23,7 @@ pub enum Change {
     PutProfile(ProfileName, Profile),
     /// Removes a profile that no device will boot, with all files in its directory.
     RemoveProfile(ProfileName),
-    /// Records that these identifiers belong to one machine, if any of them is known.
+    /// Lets the device that these identifiers lead to learn the others.
     Observe(Identity),
     /// Uses up a one-time assignment.
     Confirm(Confirmation),
@@ -42,6 +42,11 @@ pub enum Change {
     },
     /// Changes what a Kubernetes resource owns. It needs log format 12.
     Declare(Declared),
+    /// Puts the present rules in force for all later entries. This and the following variants need the log format of
+    /// `Feature::BootSafeguards`.
+    Adopt,
+    /// Makes the group forget a UUID or serial number that several boards have, and never learn it again.
+    Ignore(Device),
 }
 
 /// A change of one device. `None` leaves a field as it is.
@@ -148,7 +153,9 @@ pub enum Refusal {
     #[error("there is no profile `{0}`: `quorate-agent boot --profile {0}` stores one")]
     NoProfile(ProfileName),
     /// The first device cannot get this identifier, because it belongs to the second.
-    #[error("{0} cannot get {1}, which belongs to the device {2}: rename, change or remove {2} first")]
+    #[error(
+        "{0} cannot get {1}, which belongs to the device {2}: if both are one machine, rename it with `quorate-agent devices set {2} --name {0}`"
+    )]
     IdentifierTaken(DeviceName, Device, DeviceName),
     /// Another device has this name.
     #[error("there is already a device `{0}`")]
@@ -196,6 +203,17 @@ pub enum Refusal {
     /// A resource describes a device or profile that an administrator has made.
     #[error("the {0} was made by hand, and no resource takes it over: remove or rename one of them")]
     MadeByHand(String),
+    /// An identifier to ignore is declared for this device.
+    #[error("{0} is declared for the device {1}: remove it there first")]
+    Declared(Device, DeviceName),
+}
+
+impl Change {
+    /// Whether the change can only follow a [`Change::Adopt`].
+    #[must_use]
+    pub const fn needs_safeguards(&self) -> bool {
+        matches!(self, Self::Ignore(_))
+    }
 }
 
 impl Edit {

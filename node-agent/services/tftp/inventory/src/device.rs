@@ -74,6 +74,14 @@ impl Device {
         }
     }
 
+    /// Whether `others` have identifiers of this kind, apart from placeholders, and this is none of them.
+    pub(crate) fn differs_from<'a>(&self, others: impl Iterator<Item = &'a Self>) -> bool {
+        let kind = std::mem::discriminant(self);
+        let others = others.filter(|other| std::mem::discriminant(*other) == kind && !other.is_placeholder());
+        let others = Vec::from_iter(others.map(Self::canonical));
+        !others.is_empty() && !others.contains(&self.canonical())
+    }
+
     /// This identifier, and for a UUID also its other byte order.
     pub(crate) fn spellings(self) -> impl Iterator<Item = Self> {
         let other = match self {

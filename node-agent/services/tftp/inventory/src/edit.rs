@@ -159,7 +159,8 @@ impl Transaction<'_> {
                     return Err(Refusal::IdentifierTaken(name.clone(), device, holder));
                 }
                 let mut other = self.take(&holder).unwrap_or_default();
-                if holder.is_given() {
+                // Only an identifier by which an administrator has named a device says that it is this machine.
+                if holder.is_given() || origin == Some(Origin::Learned) && self.inventory.has_safeguards() {
                     other.forget(&device);
                     record.last_start = record.last_start.max(other.last_start);
                     self.put(holder, other);

@@ -4,8 +4,8 @@
 //!
 //! - Each boot gets a ticket with the assignment's generation and a random number. It starts only after a
 //!   compare-and-swap with that ticket. The same ticket succeeds again, so a lost response can be retried.
-//! - Identifiers that one boot presents belong to one machine, so its other ports find the assignment used up. They
-//!   never start it: only an identifier that an administrator has named does.
+//! - A device learns the UUID and serial number of its machine, so its other ports find the assignment used up. Only
+//!   identifiers that an administrator has named start it, and identifiers that disagree mean the local disk.
 //! - An assignment from before a restore waits for an administrator, because the lost log may have used it.
 //!
 //! `machine.rs` has the rules for a boot, `edit.rs` those for an administrator's changes, and `declared.rs` those for
@@ -15,10 +15,12 @@ mod change;
 mod declared;
 mod device;
 mod edit;
+mod former;
 mod machine;
 mod placeholder;
 mod profile;
 mod record;
+mod safeguards;
 #[cfg(test)]
 mod tests;
 
@@ -30,11 +32,12 @@ use serde::{Deserialize, Serialize};
 pub use change::{Action, Change, Confirmation, Edit, Edited, Meaning, Migrated, Refusal};
 pub use declared::{Declaration, Declarations, Declared, DeclaredDevice};
 pub use device::{Device, Identity, InvalidDevice, Mac};
-pub use machine::{Choice, Hold};
+pub use machine::{Choice, Conflict, Hold};
 pub use profile::{
     Attachment, InvalidProfileName, Loader, PROFILE_SCRIPT, Profile, ProfileName, Start, is_name_character,
 };
 pub use record::{Assignment, DeviceName, DeviceRecord, InvalidDeviceName, Origin, Started, Target};
+pub use safeguards::Safeguards;
 
 /// The prefix of the scripts that administrators store for devices.
 pub const DEVICES: &str = "quorate-boot/devices/";
@@ -96,6 +99,9 @@ pub struct Inventory {
     /// A snapshot of format 12 stores these after the rest.
     #[serde(skip)]
     declarations: Declarations,
+    /// `None` until [`Change::Adopt`]. A snapshot stores them after the declarations.
+    #[serde(skip)]
+    safeguards: Option<Safeguards>,
 }
 
 impl Inventory {
@@ -182,8 +188,14 @@ impl Inventory {
                 applied.obsolete = self.put_profile(at.index, name, profile, files)?
             }
             Change::RemoveProfile(name) => applied.obsolete = self.remove_profile(at.index, &name, files)?,
-            Change::Observe(identity) => self.observe(at.index, &identity),
-            Change::Confirm(confirmation) => self.confirm(at, &confirmation, files)?,
+            Change::Observe(identity) if self.has_safeguards() => self.observe(at.index, &identity),
+            Change::Observe(identity) => self.former_observe(at.index, &identity),
+            Change::Confirm(ticket) if self.has_safeguards() => self.confirm(at, &ticket, files)?,
+            Change::Confirm(ticket) => self.former_confirm(at, &ticket, files)?,
+            Change::Adopt => {
+                self.adopt(at.index);
+            }
+            Change::Ignore(device) => self.ignore(at.index, &device)?,
             Change::Migrate(scripts) => {
                 for script in scripts {
                     if files.version(&script.path) == Some(script.version) && self.migrate(at.index, &script)

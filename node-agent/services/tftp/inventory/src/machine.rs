@@ -1,11 +1,13 @@
-//! Finds the records of a booting machine, decides what it boots, and confirms its one-time boot. Pure.
+//! Finds the record of a booting machine, decides what it boots, and confirms its one-time boot. Pure.
+//!
+//! A machine has at most one record. If its identifiers say otherwise, it boots its local disk, and nothing is learned
+//! or merged: a borrowed dock, a moved card and a shared UUID all look alike from here.
 
 use std::collections::BTreeMap;
 
-use crate::record::supersedes;
 use crate::{
-    Assignment, At, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX, Identity, Inventory,
-    Loader, Origin, ProfileName, Refusal, Started, StoredFiles, Target,
+    At, Confirmation, Device, DeviceName, DeviceRecord, IDENTIFIERS_MAX, Identity, Inventory, Loader, Origin,
+    ProfileName, Refusal, Started, StoredFiles, Target,
 };
 
 /// What a machine boots now.
@@ -13,7 +15,7 @@ use crate::{
 pub enum Choice {
     /// Nothing is assigned.
     Unknown,
-    /// Its local disk: by assignment, after its one-time boot, or because the profile is for another of its identifiers.
+    /// Its local disk: by assignment, or after its one-time boot.
     Local,
     /// The files that a Raspberry Pi requests by itself.
     RaspberryPi,
@@ -23,6 +25,8 @@ pub enum Choice {
     Once(ProfileName, u64),
     /// Its local disk, while its one-time boot waits for an administrator.
     Held(Hold),
+    /// Its local disk, because it is not certain which device it is.
+    Conflict(Conflict),
     /// The script that is stored for this identifier.
     Script(Device),
 }
@@ -33,7 +37,7 @@ pub enum Hold {
     /// The log after the backup is lost, and may have used or cancelled the assignment.
     #[error("it was pending before the group was restored or recovered, so it may have run already")]
     Restored,
-    /// Two named devices are either ports of one machine, or boards with an unknown placeholder.
+    /// It has taken an identifier from a device that has started since the assignment.
     #[error(
         "another device with the same UUID or serial number has started a one-time boot, and may be the same machine"
     )]
@@ -46,62 +50,27 @@ pub enum Hold {
     CannotConfirm,
 }
 
-type Entry<'a> = (&'a DeviceName, &'a DeviceRecord);
-
-/// The records that a machine's identifiers lead to.
-#[derive(Default)]
-struct Machine<'a> {
-    /// The records of this machine, the most specific match first.
-    records: Vec<Entry<'a>>,
-    /// Records with its UUID or serial number that must stay apart, because an administrator has named both.
-    rivals: Vec<Entry<'a>>,
-    /// Whether only a declared placeholder has matched, which other machines match too.
-    is_shared: bool,
+/// How a machine's identifiers disagree with the records.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Conflict {
+    /// They lead to both of these devices.
+    #[error("one machine has presented identifiers of both {0} and {1}")]
+    TwoDevices(DeviceName, DeviceName),
+    /// They lead to this device, which has another identifier of that kind, or has not been assigned by that one.
+    #[error("a machine with an identifier of {0} has presented {1}, which is not declared for it")]
+    Undeclared(DeviceName, Device),
 }
 
-/// The UUID and the serial number of a board, in canonical form and without placeholders.
-#[derive(Default, Clone)]
-struct Board([Option<Device>; 2]);
+pub(crate) type Entry<'a> = (&'a DeviceName, &'a DeviceRecord);
 
-impl Board {
-    fn of(devices: impl Iterator<Item = Device>) -> Self {
-        let mut board = Self::default();
-        for device in devices.filter(|device| !device.is_placeholder()) {
-            match device {
-                Device::Uuid(_) => board.0[0] = Some(device.canonical()),
-                Device::Serial(_) => board.0[1] = Some(device),
-                Device::Mac(_) | Device::Default => {}
-            }
+impl Conflict {
+    /// The devices that the machine might be.
+    #[must_use]
+    pub fn devices(&self) -> Vec<&DeviceName> {
+        match self {
+            Self::TwoDevices(one, other) => vec![one, other],
+            Self::Undeclared(name, _) => vec![name],
         }
-        board
-    }
-
-    fn of_record(record: &DeviceRecord) -> Self {
-        Self::of(record.identifiers.keys().cloned())
-    }
-
-    /// Whether the record is known to be of another board.
-    fn contradicts(&self, record: &DeviceRecord) -> bool {
-        let mut pairs = self.0.iter().zip(Self::of_record(record).0);
-        pairs.any(|(own, other)| own.is_some() && other.is_some() && *own != other)
-    }
-}
-
-impl<'a> Machine<'a> {
-    /// The record whose assignment applies.
-    fn deciding(&self) -> Option<Entry<'a>> {
-        let records = self.records.iter().copied();
-        records.reduce(|own, other| {
-            match supersedes(other.1.assignment.as_ref(), own.1.assignment.as_ref()) {
-                true => other,
-                false => own,
-            }
-        })
-    }
-
-    fn last_start(&self) -> u64 {
-        let all = self.records.iter().chain(&self.rivals);
-        all.map(|(_, record)| record.last_start).max().unwrap_or(0)
     }
 }
 
@@ -112,30 +81,21 @@ impl Inventory {
         if let Some(device) = self.script_of(identity, files) {
             return Choice::Script(device);
         }
-        let machine = self.machine(identity);
-        let deciding = machine.deciding();
-        match deciding.map_or(Choice::Unknown, |(_, record)| {
-            self.choose(record, machine.last_start())
-        }) {
-            Choice::Always(_) | Choice::Once(..) if !self.is_addressee(identity) => Choice::Local,
-            choice => choice,
-        }
-    }
-
-    /// Whether the machine presents an identifier for which its device's assignment was made.
-    #[must_use]
-    pub fn is_addressee(&self, identity: &Identity) -> bool {
-        let machine = self.machine(identity);
-        let addressees = self
-            .joined(identity, &machine)
-            .map(|(_, record)| record.addressees());
-        let stated = identity
-            .devices()
-            .filter(|device| machine.is_shared || !device.is_placeholder());
-        addressees.is_some_and(|addressees| {
-            stated
-                .flat_map(Device::spellings)
-                .any(|own| addressees.contains(&own))
+        let (name, record) = match self.identify(identity) {
+            Ok(Some(entry)) => entry,
+            Ok(None) => return Choice::Unknown,
+            Err(conflict) => return Choice::Conflict(conflict),
+        };
+        // A learned identifier may be shared with another board, so it never starts a profile.
+        let unnamed = (!presents(identity, &record.addressees())).then_some(Device::Mac(identity.mac));
+        let choice = self.choose(record, record.last_start);
+        let doubt = match choice {
+            Choice::Always(_) => unnamed,
+            Choice::Once(..) => unnamed.or_else(|| undeclared(identity, record)),
+            _ => None,
+        };
+        doubt.map_or(choice, |device| {
+            Choice::Conflict(Conflict::Undeclared(name.clone(), device))
         })
     }
 
@@ -158,10 +118,10 @@ impl Inventory {
         }
     }
 
-    /// This machine's record, as it is once [`Change::Observe`](crate::Change::Observe) has joined all of its records.
+    /// This machine's record; `None` also if its identifiers disagree.
     #[must_use]
-    pub fn record_of(&self, identity: &Identity) -> Option<(DeviceName, DeviceRecord)> {
-        self.joined(identity, &self.machine(identity))
+    pub fn record_of(&self, identity: &Identity) -> Option<(&DeviceName, &DeviceRecord)> {
+        self.identify(identity).ok()?
     }
 
     /// Whether [`Change::Observe`](crate::Change::Observe) would change anything.
@@ -190,22 +150,16 @@ impl Inventory {
     }
 
     pub(crate) fn observe(&mut self, index: u64, identity: &Identity) {
-        let Some((former, name, mut record)) = self.learned(identity) else {
+        let Some((name, identifiers)) = self.learned(identity) else {
             return;
         };
-        for former in former {
-            self.take(&former);
-            if former != name {
-                self.removed = index;
+        for device in identifiers {
+            // Only a network card can have another holder here. It has moved, and that record was of another board.
+            if let Some(other) = self.holders.get(&device).cloned() {
+                self.update(index, &other, |other| other.forget(&device));
             }
+            self.update(index, &name, |record| record.add(device, Origin::Learned));
         }
-        // A network card that was learned in another machine has moved to this one.
-        let mac = Device::Mac(identity.mac);
-        if let Some(other) = self.holders.get(&mac).cloned() {
-            self.update(index, &other, |other| other.forget(&mac));
-        }
-        (record.changed, self.changed) = (index, index);
-        self.insert(name, record);
     }
 
     pub(crate) fn confirm(
@@ -214,23 +168,18 @@ impl Inventory {
         confirmation: &Confirmation,
         files: &dyn StoredFiles,
     ) -> Result<(), Refusal> {
-        let (machine, nonce) = self.confirmed(confirmation, files).ok_or(Refusal::Void)?;
-        let (name, record) = machine.deciding().ok_or(Refusal::Void)?;
-        if !record.assignment.as_ref().is_some_and(Assignment::is_pending) {
-            return Ok(());
-        }
-        let all = machine.records.iter().chain(&machine.rivals);
-        let (name, all) = (name.clone(), Vec::from_iter(all.map(|(name, _)| (*name).clone())));
-        for other in &all {
-            self.update(at.index, other, |record| record.last_start = at.index);
-        }
+        let (name, nonce) = self.confirmed(confirmation, files).ok_or(Refusal::Void)?;
         self.update(at.index, &name, |record| {
-            if let Some(assignment) = &mut record.assignment {
-                assignment.started = Some(Started {
-                    nonce,
-                    index: at.index,
-                    unix_ms: at.unix_ms,
-                });
+            if let Some(assignment) = record.assignment.as_mut().filter(|own| own.is_pending()) {
+                let At { index, unix_ms } = at;
+                (assignment.started, record.last_start) = (
+                    Some(Started {
+                        nonce,
+                        index,
+                        unix_ms,
+                    }),
+                    index,
+                );
             }
         });
         if let Confirmation::Ticket { identity, .. } = confirmation {
@@ -239,48 +188,38 @@ impl Inventory {
         Ok(())
     }
 
-    /// The machine and the ticket's random number, if its assignment is pending or this very boot has used it.
-    fn confirmed(&self, confirmation: &Confirmation, files: &dyn StoredFiles) -> Option<(Machine<'_>, u64)> {
-        let (machine, generation, nonce) = match confirmation {
-            Confirmation::Ticket { identity, .. } if self.script_of(identity, files).is_some() => {
-                return None;
-            }
+    /// The device and the ticket's random number, if its assignment is pending or this very boot has used it.
+    fn confirmed(&self, confirmation: &Confirmation, files: &dyn StoredFiles) -> Option<(DeviceName, u64)> {
+        let (choice, (name, record), generation, nonce) = match confirmation {
             Confirmation::Ticket {
                 identity,
                 generation,
                 nonce,
-            } => (self.machine(identity), *generation, *nonce),
-            Confirmation::Script(device) if files.version(&device.script_path()).is_some() => return None,
+            } => (
+                self.choice(identity, files),
+                self.record_of(identity)?,
+                *generation,
+                *nonce,
+            ),
             Confirmation::Script(device) => {
                 let entry = self.holder(device)?;
                 let migrated = entry.1.assignment.as_ref().filter(|own| own.request.is_none())?;
-                let machine = Machine {
-                    records: vec![entry],
-                    ..Machine::default()
-                };
-                (machine, migrated.generation, 0)
+                (self.choice_of(device, files), entry, migrated.generation, 0)
             }
         };
-        let (_, record) = machine.deciding()?;
         let assignment = record
             .assignment
             .as_ref()
             .filter(|own| own.generation == generation)?;
-        let is_valid = match assignment.started {
-            Some(started) => started.nonce == nonce && generation > self.restored_at,
-            None => match confirmation {
-                Confirmation::Ticket { identity, .. } => {
-                    matches!(self.choice(identity, files), Choice::Once(..))
-                }
-                Confirmation::Script(_) => {
-                    matches!(self.choose(record, machine.last_start()), Choice::Once(..))
-                }
-            },
+        let is_valid = match (choice, assignment.started) {
+            (Choice::Once(..), _) => true,
+            (Choice::Local, Some(started)) => started.nonce == nonce && generation > self.restored_at,
+            _ => false,
         };
-        is_valid.then_some((machine, nonce))
+        is_valid.then(|| (name.clone(), nonce))
     }
 
-    fn choose(&self, record: &DeviceRecord, last_start: u64) -> Choice {
+    pub(crate) fn choose(&self, record: &DeviceRecord, last_start: u64) -> Choice {
         let Some(assignment) = &record.assignment else {
             return Choice::Unknown;
         };
@@ -303,7 +242,7 @@ impl Inventory {
     }
 
     /// The identifier whose stored script applies. An assignment for a more specific identifier wins over it.
-    fn script_of(&self, identity: &Identity, files: &dyn StoredFiles) -> Option<Device> {
+    pub(crate) fn script_of(&self, identity: &Identity, files: &dyn StoredFiles) -> Option<Device> {
         for device in identity.devices() {
             let mut spellings = device.clone().spellings();
             if let Some(found) = spellings.find(|spelling| files.version(&spelling.script_path()).is_some()) {
@@ -319,92 +258,64 @@ impl Inventory {
         None
     }
 
-    fn machine(&self, identity: &Identity) -> Machine<'_> {
-        let (mac, stated) = (Device::Mac(identity.mac), Board::of(identity.devices()));
-        let own = self.holder(&mac);
-        let own =
-            own.filter(|(_, own)| own.origin(&mac) == Some(Origin::Declared) || !stated.contradicts(own));
-        let has_moved = own.is_some_and(|(_, own)| stated.contradicts(own));
-        // DHCP carries no serial number, but the record may have it from an earlier boot.
-        let remembered = own.filter(|_| !has_moved).into_iter();
-        let remembered = remembered.flat_map(|(_, own)| own.identifiers.keys().cloned());
-        let known = Board::of(remembered.chain(identity.devices()));
-        let mut machine = Machine {
-            records: Vec::from_iter(own),
-            ..Machine::default()
+    /// The one record that the machine's identifiers lead to.
+    fn identify(&self, identity: &Identity) -> Result<Option<Entry<'_>>, Conflict> {
+        let (placeholders, stated): (Vec<_>, Vec<_>) = identity.devices().partition(Device::is_placeholder);
+        // A machine has several MAC addresses, but one UUID and one serial number.
+        let other_board = |record: &DeviceRecord| {
+            let mut board = stated.iter().filter(|device| !matches!(device, Device::Mac(_)));
+            board.find(|device| device.differs_from(record.identifiers.keys()))
         };
-        for other in stated.0.iter().flatten().filter_map(|device| self.holder(device)) {
-            if known.contradicts(other.1) || machine.records.iter().any(|(name, _)| *name == other.0) {
-                continue;
-            }
-            let are_named = other.0.is_given() && machine.records.iter().any(|(name, _)| name.is_given());
-            match has_moved || are_named {
-                true => machine.rivals.push(other),
-                false => machine.records.push(other),
-            }
-        }
-        if machine.records.is_empty() {
+        // What another board has presented too, such as the serial number of a chassis, says nothing about this one.
+        let mut holders = stated.iter().filter_map(|device| {
+            let holder = self.holder(device);
+            holder
+                .filter(|(_, own)| own.origin(device) == Some(Origin::Declared) || other_board(own).is_none())
+        });
+        let Some((name, record)) = holders.next() else {
             // A record that also has an identifier of its own means that machine, and no other.
-            let placeholders = identity.devices().filter(Device::is_placeholder);
-            let mut holders = placeholders.filter_map(|device| self.holder(&device));
-            machine
-                .records
-                .extend(holders.find(|(_, record)| record.declared().all(Device::is_placeholder)));
-            machine.is_shared = true;
+            let mut holders = placeholders.iter().filter_map(|device| self.holder(device));
+            return Ok(holders.find(|(_, record)| record.declared().all(Device::is_placeholder)));
+        };
+        match (holders.find(|(other, _)| *other != name), other_board(record)) {
+            (Some((other, _)), _) => Err(Conflict::TwoDevices(name.clone(), other.clone())),
+            (None, Some(device)) => Err(Conflict::Undeclared(name.clone(), device.clone())),
+            (None, None) => Ok(Some((name, record))),
         }
-        machine
     }
 
-    /// The machine's records as one, with the identifiers that it states.
-    fn joined(&self, identity: &Identity, machine: &Machine<'_>) -> Option<(DeviceName, DeviceRecord)> {
-        let (first, others) = machine.records.split_first()?;
-        let named = machine.records.iter().find(|(name, _)| name.is_given());
-        let (name, kept) = named.unwrap_or(first);
-        let mut record = first.1.clone();
-        others
-            .iter()
-            .for_each(|(_, other)| record.absorb((*other).clone()));
-        record.variables.extend(kept.variables.clone());
-        record.imported = kept.imported.clone().or(record.imported);
-        record.last_start = machine.last_start();
-        for device in identity
-            .devices()
-            .filter(|device| !machine.is_shared && !device.is_placeholder())
-        {
-            if matches!(device, Device::Mac(_)) {
-                record.add(device, Origin::Learned);
-            } else if record.origin(&device).is_none() {
-                // A board has one UUID and one serial number, so a different one means that it was replaced.
-                let is_same_kind =
-                    |other: &Device| std::mem::discriminant(other) == std::mem::discriminant(&device);
-                record
-                    .identifiers
-                    .retain(|other, origin| *origin == Origin::Declared || !is_same_kind(other));
-                let is_declared = record
-                    .declared()
-                    .any(|own| is_same_kind(own) && !own.is_placeholder());
-                if !is_declared && self.holder(&device).is_none() {
-                    record.add(device, Origin::Learned);
-                }
-            }
-        }
-        Some(((*name).clone(), record))
+    /// The identifiers that a device learns from a machine which fits all that is declared for it.
+    fn learned(&self, identity: &Identity) -> Option<(DeviceName, Vec<Device>)> {
+        let (name, record) = self.record_of(identity)?;
+        let named = record.declared().filter(|device| !device.is_placeholder());
+        let is_certain = presents(identity, named) && undeclared(identity, record).is_none();
+        let new = Vec::from_iter(identity.devices().filter(|device| {
+            let is_free = matches!(device, Device::Mac(_)) || self.holder(device).is_none();
+            is_free && record.origin(device).is_none() && !device.is_placeholder() && !self.is_ignored(device)
+        }));
+        let fits = (1..=IDENTIFIERS_MAX.saturating_sub(record.identifiers.len())).contains(&new.len());
+        (is_certain && fits).then(|| (name.clone(), new))
     }
 
-    /// The names of the machine's records, and the one record that replaces them, if that is a change.
-    fn learned(&self, identity: &Identity) -> Option<(Vec<DeviceName>, DeviceName, DeviceRecord)> {
-        let machine = self.machine(identity);
-        let (name, record) = self.joined(identity, &machine)?;
-        let is_new = machine.records.len() > 1 || machine.records[0].1 != &record;
-        let former = machine.records.iter().map(|(name, _)| (*name).clone());
-        (is_new && record.identifiers.len() <= IDENTIFIERS_MAX).then(|| (former.collect(), name, record))
-    }
-
-    fn update(&mut self, index: u64, name: &DeviceName, change: impl FnOnce(&mut DeviceRecord)) {
+    pub(crate) fn update(&mut self, index: u64, name: &DeviceName, change: impl FnOnce(&mut DeviceRecord)) {
         if let Some(mut record) = self.take(name) {
             change(&mut record);
             (record.changed, self.changed) = (index, index);
             self.insert(name.clone(), record);
         }
     }
+}
+
+/// Whether the machine presents one of these identifiers.
+fn presents<'a>(identity: &Identity, devices: impl IntoIterator<Item = &'a Device>) -> bool {
+    let mut devices = devices.into_iter().map(Device::canonical);
+    devices.any(|device| identity.devices().any(|own| own.canonical() == device))
+}
+
+/// An identifier of the machine of whose kind an administrator has named others for the device.
+fn undeclared(identity: &Identity, record: &DeviceRecord) -> Option<Device> {
+    let addressees = record.addressees();
+    identity
+        .devices()
+        .find(|device| device.differs_from(record.declared().chain(&addressees)))
 }

@@ -60,6 +60,13 @@ fn row(name: &str, ports: &[u8], action: Action) -> Edit {
 
 impl Group {
     fn new() -> Self {
+        let mut group = Self::former();
+        group.apply(Change::Adopt).unwrap();
+        group
+    }
+
+    /// A group whose log has the rules of formats 11 to 13.
+    fn former() -> Self {
         let mut group = Self::default();
         group.put_profile("debian", false);
         group
@@ -101,7 +108,10 @@ impl Group {
     }
 
     fn choice(&self, identity: &Identity) -> Choice {
-        self.inventory.choice(identity, &self.files)
+        match self.inventory.has_safeguards() {
+            true => self.inventory.choice(identity, &self.files),
+            false => self.inventory.former_choice(identity, &self.files),
+        }
     }
 
     /// The first step of a boot. Returns the ticket of a one-time boot.
@@ -137,7 +147,12 @@ impl Group {
     /// The state as another member gets it from a snapshot.
     fn reloaded(&self) -> Inventory {
         let bytes = postcard::to_stdvec(&self.inventory).unwrap();
-        postcard::from_bytes::<Inventory>(&bytes).unwrap().indexed()
+        let inventory = postcard::from_bytes::<Inventory>(&bytes).unwrap().indexed();
+        let inventory = inventory.with_declarations(self.inventory.declarations().clone());
+        match self.inventory.safeguards() {
+            Some(safeguards) => inventory.with_safeguards(safeguards),
+            None => inventory,
+        }
     }
 }
 
@@ -154,17 +169,66 @@ fn ticket_succeeds_again_after_a_lost_response_and_no_other_does() {
 }
 
 #[test]
-fn second_port_finds_the_boot_used_up_by_uuid_in_either_order_or_by_serial_number() {
+fn second_port_is_not_installed_and_only_a_former_log_merges_its_record() {
     let swapped = "33221100-5544-7766-8899-aabbccddeeff";
     for (first, second) in [((UUID, ""), (swapped, "")), (("", "CZ1"), ("", "CZ1"))] {
-        let mut group = Group::new();
-        group.assign(port(1), once());
-        group.assign(port(2), once());
-        assert!(group.installs(&machine(1, first.0, first.1)));
-        assert!(!group.installs(&machine(2, second.0, second.1)));
-        assert_eq!(group.choice(&machine(3, second.0, second.1)), Choice::Local);
-        assert_eq!(group.inventory.devices.len(), 1);
+        for (mut group, records) in [(Group::new(), 2), (Group::former(), 1)] {
+            group.assign(port(1), once());
+            group.assign(port(2), once());
+            assert!(group.installs(&machine(1, first.0, first.1)));
+            assert!(!group.installs(&machine(2, second.0, second.1)));
+            assert_eq!(group.choice(&machine(3, second.0, second.1)), Choice::Local);
+            assert_eq!(group.inventory.devices.len(), records);
+        }
     }
+}
+
+#[test]
+fn machine_in_a_borrowed_dock_boots_its_disk_and_teaches_the_group_nothing() {
+    let mut group = Group::new();
+    let laptop = |name, dock, uuid: &str, target| Edit {
+        uuid: Some(uuid.parse().ok()),
+        ..row(name, &[dock], Action::Assign(target))
+    };
+    group
+        .edit(vec![
+            laptop("used", 1, UUID, Target::Local),
+            laptop("spare", 2, OTHER_UUID, once()),
+        ])
+        .unwrap();
+    let before = group.inventory.clone();
+    let strangers = [
+        (2, UUID),
+        (2, "77112233-4455-6677-8899-aabbccddeeff"),
+        (3, OTHER_UUID),
+    ];
+    let conflicts = strangers.map(|(dock, uuid)| {
+        assert!(!group.installs(&machine(dock, uuid, "CZ1")));
+        let Choice::Conflict(conflict) = group.choice(&machine(dock, uuid, "CZ1")) else {
+            panic!("{uuid} in dock {dock} is no conflict");
+        };
+        format!("{conflict}\n")
+    });
+    expect![[r#"
+        one machine has presented identifiers of both spare and used
+        a machine with an identifier of spare has presented 77112233-4455-6677-8899-aabbccddeeff, which is not declared for it
+        a machine with an identifier of spare has presented 52:54:00:00:00:03, which is not declared for it
+    "#]].assert_eq(&conflicts.concat());
+    assert_eq!(group.inventory, before);
+    assert!(group.installs(&machine(2, OTHER_UUID, "")));
+}
+
+#[test]
+fn serial_number_of_a_chassis_gives_no_node_the_record_or_installation_of_its_neighbour() {
+    let (mut group, neighbour) = (Group::new(), machine(1, UUID, "chassis"));
+    group.assign(port(1), once());
+    assert!(group.installs(&neighbour));
+    let node = Edit {
+        serial: Some(neighbour.serial.clone()),
+        ..row("node2", &[2], Action::Assign(once()))
+    };
+    group.edit(vec![node]).unwrap();
+    assert!(!group.installs(&neighbour) && group.installs(&machine(2, OTHER_UUID, "chassis")));
 }
 
 #[test]
@@ -217,31 +281,22 @@ fn placeholder_in_a_sheet_gives_no_other_board_the_installation() {
 }
 
 #[test]
-fn second_named_device_with_the_same_uuid_waits_until_it_is_resumed() {
-    let mut group = Group::new();
-    let rows = [("a", 1), ("b", 2)].map(|(name, port)| row(name, &[port], Action::Import(once())));
-    group.edit(rows.to_vec()).unwrap();
-    group.select(&machine(1, UUID, ""));
-    assert!(group.installs(&machine(2, UUID, "")));
-    assert_eq!(
-        group.choice(&machine(1, UUID, "")),
-        Choice::Held(Hold::SameMachine)
-    );
-    group
-        .edit(
-            ["a", "b"]
-                .map(|name| Edit::of(name.parse().unwrap(), Action::Resume))
-                .to_vec(),
-        )
-        .unwrap();
-    assert!(!group.installs(&machine(2, UUID, "")));
-    assert!(group.installs(&machine(1, UUID, "")));
+fn second_board_with_the_same_uuid_is_installed_once_that_is_ignored() {
+    let (mut group, uuid) = (Group::new(), UUID.parse::<Device>().unwrap());
+    [1, 2]
+        .into_iter()
+        .for_each(|number| group.assign(port(number), once()));
+    assert!(group.installs(&machine(1, UUID, "")) && !group.installs(&machine(2, UUID, "")));
+    group.apply(Change::Ignore(uuid)).unwrap();
+    assert!(!group.installs(&machine(1, UUID, "")) && group.installs(&machine(2, UUID, "")));
+    assert_eq!(group.choice(&machine(1, UUID, "")), Choice::Local);
 }
 
 #[test]
-fn later_assignment_by_uuid_applies_after_a_used_boot() {
+fn later_assignment_by_a_learned_uuid_applies_after_a_used_boot() {
     let (mut group, server) = (Group::new(), machine(1, UUID, ""));
     group.assign(port(1), Target::Local);
+    group.select(&server);
     for _ in 0..2 {
         group.assign(UUID.parse().unwrap(), once());
         assert!(group.installs(&server) && !group.installs(&server));
@@ -279,16 +334,12 @@ fn board_that_shares_an_unrecognised_uuid_never_gets_the_installation_of_another
         if has_record {
             group.assign(port(2), Target::Local);
         }
-        for (number, own, other) in [
-            (1, &server, &stranger),
-            (1, &server, &stranger),
-            (2, &stranger, &server),
-        ] {
-            group.assign(port(number), once());
-            group.select(own);
+        for _ in 0..2 {
+            group.assign(port(1), once());
+            group.select(&server);
             assert!(
-                !group.installs(other) && group.installs(own),
-                "{name:?} {has_record} {number}"
+                !group.installs(&stranger) && group.installs(&server),
+                "{name:?} {has_record}"
             );
         }
     }
@@ -340,7 +391,7 @@ fn refused_edit_undoes_those_before_it() {
         row("b", &[2], Action::Keep),
     ]);
     expect![
-        "b cannot get 52:54:00:00:00:02, which belongs to the device a: rename, change or remove a first"
+        "b cannot get 52:54:00:00:00:02, which belongs to the device a: if both are one machine, rename it with `quorate-agent devices set a --name b`"
     ]
     .assert_eq(&refused.unwrap_err().to_string());
     assert_eq!(group.inventory, before);
@@ -418,7 +469,7 @@ fn identifiers_are_read_in_any_spelling_and_found_by_their_file_name() {
 /// Logs and snapshots of format 11 hold these bytes.
 #[test]
 fn changes_and_snapshots_keep_their_bytes() {
-    let (mut group, server) = (Group::new(), machine(1, UUID, "CZ1"));
+    let (mut group, server) = (Group::former(), machine(1, UUID, "CZ1"));
     let edit = Edit {
         name: Some("b".to_owned()),
         uuid: Some(server.uuid),

@@ -131,7 +131,7 @@ impl Naming {
                     nonce,
                 }),
             ),
-            Choice::Local | Choice::Held(_) => return Ok(grub::LOCAL.to_owned()),
+            Choice::Local | Choice::Held(_) | Choice::Conflict(_) => return Ok(grub::LOCAL.to_owned()),
             Choice::Unknown | Choice::RaspberryPi | Choice::Script(_) => {
                 return Ok(grub::UNASSIGNED.to_owned());
             }
@@ -253,7 +253,7 @@ fn permit(files: &Files, rendered: (&ProfileName, Part), boot: Option<&Boot>) ->
     checked.map_err(|why| BootFault::Refused(why.to_string()))
 }
 
-/// Records that the machine's identifiers belong together, and logs a one-time boot that waits.
+/// Records that the machine's identifiers belong together, and logs why it boots its disk instead of a profile.
 async fn observe(files: &Files, identity: &Identity) {
     if files.local(|state| state.inventory().would_learn(identity)) {
         let report = files.report_boot(BootReport::Observed(identity.clone()));
@@ -261,11 +261,15 @@ async fn observe(files: &Files, identity: &Identity) {
             debug!(mac = %identity.mac, error = error_chain(&error), "could not record a machine's identifiers");
         }
     }
-    if let Choice::Held(reason) = files.local(|state| state.boot_choice(identity)) {
-        warn!(
+    match files.local(|state| state.boot_choice(identity)) {
+        Choice::Held(reason) => warn!(
             mac = %identity.mac, %reason,
             "a one-time boot waits for `quorate-agent devices resume`; the machine boots its local disk"
-        );
+        ),
+        Choice::Conflict(reason) => {
+            warn!(mac = %identity.mac, reason = reason.to_string(), "a machine's identifiers disagree; it boots its local disk");
+        }
+        _ => {}
     }
 }
 

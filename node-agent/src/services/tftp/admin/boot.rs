@@ -51,7 +51,8 @@ impl Adapter {
     async fn stages(&self) -> Result<Stages, FileError> {
         let metrics = self.metrics.clone();
         let stages = base::blocking(move || Stages::of(&metrics.history())).await;
-        stages.map_err(|error| FileError::Unavailable(error.to_string()))
+        let stages = stages.map_err(|error| FileError::Unavailable(error.to_string()))?;
+        Ok(self.replica.local(|state| stages.with_conflicts(state)))
     }
 
     /// Checks a profile's stored templates. Its command line is stored first, if that is one.
@@ -231,6 +232,17 @@ impl BootInventory for Adapter {
                 });
             }
             Ok(results)
+        })
+    }
+
+    fn ignore(&self, identifier: String) -> Done<'_, ()> {
+        Box::pin(async move {
+            match input::parsed(&identifier)? {
+                Device::Mac(_) | Device::Default => {
+                    Err(invalid("only a UUID or `serial:TEXT` can be ignored"))
+                }
+                shared => self.change(Change::Ignore(shared)).await.map(drop),
+            }
         })
     }
 

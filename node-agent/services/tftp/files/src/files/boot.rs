@@ -92,17 +92,27 @@ impl<G: Group> FilesOf<G> {
         if let Leadership::Follower { leader } = *self.inner.group.leadership().borrow() {
             return Err(BootError::Propose(ProposeError::NotLeader { leader }));
         }
-        let is_declared = matches!(change, Change::Declare(_));
+        let feature = match &change {
+            change if change.needs_safeguards() => Feature::BootSafeguards,
+            Change::Declare(_) => Feature::DeclaredRecords,
+            _ => Feature::BootInventory,
+        };
         let upgraded = async {
-            while !self.supports_inventory()
-                || is_declared && self.inner.group.format() < Feature::DeclaredRecords.format()
-            {
+            while !self.supports(feature) {
                 sleep(FORMAT_CHECK_INTERVAL).await;
             }
         };
         timeout(FORMAT_WAIT, upgraded)
             .await
             .map_err(|_| BootError::NotUpgraded)?;
+        if self.supports(Feature::BootSafeguards) && !self.local(|state| state.inventory().has_safeguards()) {
+            let adopted = self
+                .inner
+                .group
+                .propose(Command::Boot(Box::new(Change::Adopt)))
+                .await;
+            adopted.map_err(BootError::Propose)?;
+        }
         let outcome = match change {
             // A migrated script that came back from the trash would arm its one-time boot again.
             Change::Migrate(_) => self.inner.group.propose(Command::Boot(Box::new(change))).await,
@@ -140,6 +150,12 @@ impl<G: Group> FilesOf<G> {
 
     async fn commit_report(&self, report: BootReport) -> Result<(), BootError> {
         let change = match report {
+            // An edge cache does not know which identifiers are ignored, and an older one would merge records.
+            BootReport::Observed(identity)
+                if !self.local(|state| state.inventory().would_learn(&identity)) =>
+            {
+                return Ok(());
+            }
             BootReport::Observed(identity) => Change::Observe(identity),
             BootReport::Loaded(confirmation) => Change::Confirm(confirmation),
         };

@@ -67,6 +67,8 @@ const fn describe_boot(change: &Change) -> &'static str {
         Change::Confirm(_) => "one-time boot reported",
         Change::Migrate(_) => "boot scripts migrated",
         Change::Declare(_) => "boot device or profile of a resource changed",
+        Change::Adopt => "safeguards of network boot put in force",
+        Change::Ignore(_) => "shared identifier ignored",
         Change::Mirror { .. } => "boot devices and profiles copied",
     }
 }

@@ -20,6 +20,8 @@ const SNAPSHOT_VERSION_EXTENDED: u8 = 3;
 const SNAPSHOT_VERSION_INVENTORY: u8 = 4;
 /// The version byte of a snapshot that also has what Kubernetes resources own; since log format 12.
 const SNAPSHOT_VERSION_DECLARED: u8 = 5;
+/// The version byte of a snapshot that also has the inventory's safeguards; since [`replication::Feature::BootSafeguards`].
+const SNAPSHOT_VERSION_SAFEGUARDS: u8 = 6;
 
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
@@ -47,13 +49,19 @@ impl TftpState {
         if self.is_extended {
             let parts = (snapshot, &self.origins.0, &self.source_records, &self.trash);
             let declarations = self.inventory.declarations();
-            let bytes = match self.has_inventory() {
-                true if !declarations.is_empty() => postcard::to_extend(
+            let bytes = match (self.has_inventory(), self.inventory.safeguards()) {
+                (_, Some(safeguards)) => postcard::to_extend(
+                    &(parts, &self.inventory, declarations, safeguards),
+                    vec![SNAPSHOT_VERSION_SAFEGUARDS],
+                ),
+                (true, None) if !declarations.is_empty() => postcard::to_extend(
                     &(parts, &self.inventory, declarations),
                     vec![SNAPSHOT_VERSION_DECLARED],
                 ),
-                true => postcard::to_extend(&(parts, &self.inventory), vec![SNAPSHOT_VERSION_INVENTORY]),
-                false => postcard::to_extend(&parts, vec![SNAPSHOT_VERSION_EXTENDED]),
+                (true, None) => {
+                    postcard::to_extend(&(parts, &self.inventory), vec![SNAPSHOT_VERSION_INVENTORY])
+                }
+                (false, None) => postcard::to_extend(&parts, vec![SNAPSHOT_VERSION_EXTENDED]),
             };
             return bytes.expect("serializing into a Vec cannot fail when all lengths are known");
         }
@@ -71,10 +79,10 @@ impl TftpState {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
         let unreadable = |reason: String| RestoreError { reason };
         let (version, body) = match bytes.split_first() {
-            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_DECLARED, body)) => (*version, body),
+            Some((version @ SNAPSHOT_VERSION..=SNAPSHOT_VERSION_SAFEGUARDS, body)) => (*version, body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_DECLARED}"
+                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_SAFEGUARDS}"
                 )));
             }
             None => return Err(unreadable("TFTP state is empty".to_owned())),
@@ -130,6 +138,13 @@ fn inventory(version: u8, bytes: &[u8]) -> postcard::Result<Inventory> {
     let (inventory, rest) = postcard::take_from_bytes::<Inventory>(bytes)?;
     Ok(match version {
         SNAPSHOT_VERSION_DECLARED => inventory.indexed().with_declarations(postcard::from_bytes(rest)?),
+        SNAPSHOT_VERSION_SAFEGUARDS => {
+            let (declarations, safeguards) = postcard::from_bytes(rest)?;
+            inventory
+                .indexed()
+                .with_declarations(declarations)
+                .with_safeguards(safeguards)
+        }
         _ => inventory.indexed(),
     })
 }

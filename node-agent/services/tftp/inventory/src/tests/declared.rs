@@ -203,7 +203,7 @@ fn resources_leave_alone_what_was_made_by_hand() {
 /// Logs and snapshots of format 12 hold these bytes.
 #[test]
 fn declarations_keep_their_bytes() {
-    let (mut group, name) = (Group::new(), "p".parse::<ProfileName>().unwrap());
+    let (mut group, name) = (Group::former(), "p".parse::<ProfileName>().unwrap());
     let profile = group
         .inventory
         .profile(&"debian".parse().unwrap())

@@ -185,8 +185,9 @@ proptest! {
             world.take(Step::Assign(machine, true));
         }
         for machine in 0..MACHINES {
-            prop_assert!(world.group.installs(&identity(machine, side)), "machine {machine} does not start");
-            prop_assert!(!world.group.installs(&identity(machine, 1 - side)));
+            // Of two records for one machine, that of the port which has booted first holds its UUID.
+            let starts = [side, 1 - side].map(|side| world.group.installs(&identity(machine, side)));
+            prop_assert!(starts[0] != starts[1], "machine {machine}: {starts:?}");
         }
     }
 }

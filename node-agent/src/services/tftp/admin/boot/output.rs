@@ -7,23 +7,41 @@ use operator_api::admin::boot::{
     AttachedFile, BootAssignment, BootDevice, BootProfile, BootStage, Declaration,
 };
 use tftp::boot::inventory::{
-    Assignment, DeviceName, DeviceRecord, Hold, Inventory, Loader, Origin, Profile, Start, Target,
+    Assignment, Choice, DeviceName, DeviceRecord, Hold, Inventory, Loader, Origin, Profile, Start, Target,
 };
 use tftp::boot::stage::{self, Stage};
-use tftp::boot::{Device, Mac};
+use tftp::boot::{Device, Identity, Mac, identity_in};
 use tftp::history::History;
+use tftp::state::TftpState;
 
 /// The stage of the latest boot through each network card.
-pub(super) struct Stages(BTreeMap<Mac, BootStage>);
+#[derive(Default)]
+pub(super) struct Stages {
+    by_mac: BTreeMap<Mac, BootStage>,
+    /// The machines that were sent to their local disks, as they have presented themselves.
+    local: Vec<Identity>,
+    /// The conflict that each device is part of.
+    conflicts: BTreeMap<DeviceName, BootStage>,
+}
 
 impl Stages {
     pub(super) fn of(history: &History) -> Self {
-        let stages = history.devices().into_iter().filter_map(|device| {
+        let mut local = Vec::new();
+        let by_mac = history.devices().into_iter().filter_map(|device| {
             let (stage, reason) = match stage::of(&device.requests)? {
                 Stage::Offered => ("offered", String::new()),
                 Stage::Loading => ("loading", String::new()),
                 Stage::Started => ("started", String::new()),
-                Stage::Local => ("local", String::new()),
+                Stage::Local => {
+                    local.extend(
+                        device
+                            .requests
+                            .iter()
+                            .rev()
+                            .find_map(|request| identity_in(&request.name)),
+                    );
+                    ("local", String::new())
+                }
                 Stage::Failed(reason) => ("failed", reason),
             };
             let stage = BootStage {
@@ -33,7 +51,26 @@ impl Stages {
             };
             Some((device.mac?, stage))
         });
-        Self(stages.collect())
+        Self {
+            by_mac: by_mac.collect(),
+            local,
+            ..Self::default()
+        }
+    }
+
+    /// Marks the machines whose identifiers disagree with the records. A correction of these thus clears the mark.
+    pub(super) fn with_conflicts(mut self, state: &TftpState) -> Self {
+        for identity in &self.local {
+            if let Choice::Conflict(conflict) = state.boot_choice(identity)
+                && let Some(stage) = self.by_mac.get_mut(&identity.mac)
+            {
+                (stage.stage, stage.reason) = ("conflict".to_owned(), conflict.to_string());
+                let devices = conflict.devices().into_iter();
+                self.conflicts
+                    .extend(devices.map(|name| (name.clone(), stage.clone())));
+            }
+        }
+        self
     }
 
     pub(super) fn device(
@@ -46,7 +83,7 @@ impl Stages {
             identifiers.map(|(device, _)| device.to_string()).collect()
         };
         let stages = record.identifiers.keys().filter_map(|device| match device {
-            Device::Mac(mac) => self.0.get(mac),
+            Device::Mac(mac) => self.by_mac.get(mac),
             _ => None,
         });
         BootDevice {
@@ -58,7 +95,10 @@ impl Stages {
                 .assignment
                 .as_ref()
                 .map(|own| assignment(own, inventory.hold(record))),
-            stage: stages.max_by_key(|stage| stage.unix_ms).cloned(),
+            stage: stages
+                .chain(self.conflicts.get(name))
+                .max_by_key(|stage| stage.unix_ms)
+                .cloned(),
             declaration: inventory.declarations().device(name).map(|known| Declaration {
                 digest: known.digest.clone(),
                 installation: known.installation,
@@ -96,7 +136,7 @@ impl Stages {
         limit: usize,
         is_wanted: fn(&BootStage) -> bool,
     ) -> Vec<BootDevice> {
-        let macs = self.0.iter().filter(|(_, stage)| is_wanted(stage));
+        let macs = self.by_mac.iter().filter(|(_, stage)| is_wanted(stage));
         let (mut macs, mut seen) = (Vec::from_iter(macs), BTreeSet::new());
         macs.sort_by_key(|(_, stage)| Reverse(stage.unix_ms));
         let devices = macs.into_iter().map(|(mac, stage)| {
