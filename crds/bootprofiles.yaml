@@ -117,6 +117,9 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              installs:
+                description: 'Whether the profile installs a system. A device then boots it only with `once: true` or `everyBoot`.'
+                type: boolean
               kernel:
                 description: The kernel.
                 properties:

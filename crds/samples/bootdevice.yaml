@@ -1,5 +1,6 @@
 # Boots one machine into Debian's installer, once, from the TftpCluster `racks` of tftpcluster-address.yaml. From then on
-# the machine boots its disk. To install it again, raise `installation`.
+# the machine boots its disk. Set `installBefore` to a time in the near future first: until then, this file installs nothing.
+# To install the machine again, raise `installation` and set a new deadline.
 apiVersion: quorate.dev/v1alpha1
 kind: BootProfile
 metadata:
@@ -7,6 +8,7 @@ metadata:
 spec:
   cluster:
     name: racks
+  installs: true
   script: |
     #!ipxe
     set from http://deb.debian.org/debian/dists/stable/main/installer-amd64/current/images/netboot/debian-installer/amd64
@@ -33,3 +35,4 @@ spec:
   profile: debian
   once: true
   installation: 1
+  installBefore: "2026-01-31T18:00:00Z"

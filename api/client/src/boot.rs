@@ -3,7 +3,7 @@
 use hyper::{Method, header};
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
-    DeviceEdits, ProfileProgress, ProfileStored, Selection,
+    EditsOnTerms, Marked, OnTerms, ProfileProgress, ProfileStored, Selection,
 };
 
 use crate::{AdminClient, Body, ClientError, LIST_BYTES_MAX, MESSAGE_BYTES_MAX, encoded};
@@ -30,7 +30,7 @@ impl AdminClient {
     }
 
     /// `POST /v1/boot/devices`: creates, changes, assigns or removes devices.
-    pub async fn edit_boot_devices(&self, body: &DeviceEdits) -> Result<Vec<DeviceEdited>, ClientError> {
+    pub async fn edit_boot_devices(&self, body: &EditsOnTerms) -> Result<Vec<DeviceEdited>, ClientError> {
         self.json(
             self.post(&["v1", "boot", "devices"], body).await?,
             MESSAGE_BYTES_MAX,
@@ -50,7 +50,7 @@ impl AdminClient {
     }
 
     /// `GET /v1/boot/profiles/NAME`.
-    pub async fn boot_profile(&self, name: &str) -> Result<BootProfile, ClientError> {
+    pub async fn boot_profile(&self, name: &str) -> Result<Marked<BootProfile>, ClientError> {
         self.get(&["v1", "boot", "profiles", name], MESSAGE_BYTES_MAX)
             .await
     }
@@ -59,7 +59,7 @@ impl AdminClient {
     pub async fn put_boot_profile(
         &self,
         name: &str,
-        profile: &BootProfile,
+        profile: &Marked<BootProfile>,
     ) -> Result<ProfileStored, ClientError> {
         let response = self.put(&["v1", "boot", "profiles", name], profile).await?;
         self.json(response, MESSAGE_BYTES_MAX).await
@@ -72,7 +72,11 @@ impl AdminClient {
     }
 
     /// `PUT /v1/boot/declared/devices/NAME`: creates or changes a device, unless it was made by hand. Safe to retry.
-    pub async fn declare_device(&self, name: &str, device: &DeclaredDevice) -> Result<(), ClientError> {
+    pub async fn declare_device(
+        &self,
+        name: &str,
+        device: &OnTerms<DeclaredDevice>,
+    ) -> Result<(), ClientError> {
         self.put(&["v1", "boot", "declared", "devices", name], device)
             .await
             .map(drop)
@@ -88,7 +92,7 @@ impl AdminClient {
     pub async fn declare_profile(
         &self,
         name: &str,
-        profile: &DeclaredProfile,
+        profile: &Marked<DeclaredProfile>,
     ) -> Result<ProfileProgress, ClientError> {
         let response = self
             .put(&["v1", "boot", "declared", "profiles", name], profile)

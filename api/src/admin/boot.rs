@@ -77,15 +77,57 @@ pub struct BootAssignment {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootStage {
-    /// `offered`, `loading`, `started`, `local`, `failed` or `conflict`.
+    /// `offered`, `loading`, `started`, `local`, `failed`, `conflict` or `expired`.
     pub stage: String,
     /// Why the device has not booted its profile. Empty otherwise.
     pub reason: String,
-    /// The time of the device's latest request, in milliseconds since the Unix epoch.
+    /// The time of the device's latest request, in milliseconds since the Unix epoch; 0 if the members remember none.
     pub unix_ms: u64,
 }
 
 /// The body of `POST /v1/boot/devices`. All edits are made, or none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct EditsOnTerms {
+    /// At most [`PAGE_DEVICES_MAX`] edits, which are made in this order.
+    pub edits: Vec<OnTerms<DeviceEdit>>,
+    /// A random number. A retry with the same number does not arm a one-time boot again.
+    pub request_id: Option<u64>,
+    /// Whether to report the results without changing anything.
+    pub dry_run: bool,
+}
+
+/// A [`DeviceEdit`] or [`DeclaredDevice`] with the terms of its assignment. In JSON, all fields are in one object.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OnTerms<T> {
+    /// The device and its assignment.
+    #[serde(flatten)]
+    pub device: T,
+    /// For a one-time boot: the time from which it no longer starts, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub install_before_unix_ms: Option<u64>,
+    /// For a permanent assignment: whether it is meant even if the profile installs a system.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub every_boot: bool,
+}
+
+/// A [`BootProfile`] or [`DeclaredProfile`] with its mark. In JSON, all fields are in one object.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Marked<T> {
+    /// The profile.
+    #[serde(flatten)]
+    pub profile: T,
+    /// Whether it installs a system. The group keeps the mark for the profile's name, also if a request omits it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub installs: bool,
+}
+
+/// [`EditsOnTerms`] without any terms.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct DeviceEdits {
@@ -304,7 +346,33 @@ pub enum ProfileProgress {
     Failed(String),
 }
 
+impl<T> From<T> for OnTerms<T> {
+    fn from(device: T) -> Self {
+        Self {
+            device,
+            install_before_unix_ms: None,
+            every_boot: false,
+        }
+    }
+}
+
+impl<T> Marked<T> {
+    /// The profile with this mark.
+    pub const fn new(profile: T, installs: bool) -> Self {
+        Self { profile, installs }
+    }
+}
+
 impl BootDevice {
+    /// The time of its latest request, in milliseconds since the Unix epoch, if the members remember one.
+    #[must_use]
+    pub fn seen_unix_ms(&self) -> Option<u64> {
+        self.stage
+            .as_ref()
+            .map(|stage| stage.unix_ms)
+            .filter(|unix_ms| *unix_ms > 0)
+    }
+
     /// What the device boots, in words.
     #[must_use]
     pub fn boots(&self) -> String {
@@ -328,5 +396,25 @@ impl BootDevice {
             (None, Some(stage)) => (&stage.stage, &stage.reason),
             (None, None) => ("", ""),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn edit_without_terms_has_its_former_json_and_a_mistyped_term_is_refused() {
+        let plain = DeviceEdit {
+            device: "a".to_owned(),
+            ..DeviceEdit::default()
+        };
+        assert_eq!(json!(OnTerms::from(plain.clone())), json!(plain));
+        let dated: OnTerms<DeviceEdit> =
+            from_value(json!({"device": "a", "installBeforeUnixMs": 7})).unwrap();
+        assert_eq!((dated.device, dated.install_before_unix_ms), (plain, Some(7)));
+        assert!(from_value::<OnTerms<DeviceEdit>>(json!({"device": "a", "installBefore": 7})).is_err());
     }
 }

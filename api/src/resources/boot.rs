@@ -60,6 +60,9 @@ pub struct BootProfileSpec {
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub files: Vec<BootFile>,
+    /// Whether the profile installs a system. A device then boots it only with `once: true` or `everyBoot`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installs: Option<bool>,
 }
 
 /// A file on a web server.
@@ -166,6 +169,12 @@ pub struct BootDeviceSpec {
     #[serde(default = "crate::resources::one")]
     #[schemars(range(min = 1, max = 2_147_483_647))]
     pub installation: i32,
+    /// With `once`: the deadline of the installation, such as `2027-01-31T18:00:00Z`. No group starts it later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub install_before: Option<Time>,
+    /// With `once: false`: confirms that the machine is to boot a profile that installs, every time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every_boot: Option<bool>,
 }
 
 /// What the group knows of a machine.
@@ -180,8 +189,8 @@ pub struct BootDeviceStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub boots: Option<String>,
-    /// How far its latest boot has come: `offered`, `loading`, `started`, `local` or `failed`. `waiting` while its
-    /// installation waits for an administrator.
+    /// How far its latest boot has come: `offered`, `loading`, `started`, `local`, `failed` or `conflict`. `waiting`
+    /// while its installation waits for an administrator, and `expired` after its deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub stage: Option<String>,

@@ -12,6 +12,11 @@ const SAMPLE: &str = include_str!("../../../crds/samples/bootdevice.yaml");
 /// The sample's machine, as iPXE names it.
 const MACHINE: &str = "52-54-00-12-34-56__";
 
+/// The sample with a deadline that has not passed.
+fn sample() -> String {
+    SAMPLE.replace("installBefore: \"2026-", "installBefore: \"2126-")
+}
+
 /// Waits until the device is ready and has this stage. Returns its status.
 pub(crate) fn await_stage(space: &Namespace<'_>, stage: &str) -> Value {
     space
@@ -62,7 +67,7 @@ fn install(server: &str) -> Ticket {
 fn device_installs_again_only_when_its_number_is_raised() -> anyhow::Result<()> {
     ClusterTest::shared("installs").run(|space, operator| {
         let (_racks, server) = racks(space);
-        apply(space, SAMPLE);
+        apply(space, &sample());
         let (_, answers) = install(&server).fetch(&server, "debian", "preseed.cfg")?;
         assert!(
             answers.contains("hostname string web1") && answers.contains("/dev/sda"),
@@ -85,19 +90,19 @@ fn device_installs_again_only_when_its_number_is_raised() -> anyhow::Result<()> 
             );
             Ok(())
         })?;
-        apply(space, SAMPLE);
+        apply(space, &sample());
         assert!(Ticket::select(&server, MACHINE)?.is_none());
         // The same machine under another name.
         space.kubectl(&["delete", "bootdevice", "web1"])?;
-        space.apply(&SAMPLE.replace("web1", "renamed"))?;
+        space.apply(&sample().replace("web1", "renamed"))?;
         space.await_condition("bootdevice", "renamed", "Ready", DEADLINE)?;
         assert!(Ticket::select(&server, MACHINE)?.is_none());
         space.kubectl(&["delete", "bootdevice", "renamed"])?;
 
-        apply(space, &SAMPLE.replace("installation: 1", "installation: 2"));
+        apply(space, &sample().replace("installation: 1", "installation: 2"));
         install(&server);
         // A revert in Git.
-        apply(space, SAMPLE);
+        apply(space, &sample());
         assert!(Ticket::select(&server, MACHINE)?.is_none());
 
         space.kubectl(&["delete", "tftpcluster", "racks"])?;
@@ -121,19 +126,19 @@ fn installation_is_disarmed_while_its_edit_is_held_back_or_its_profile_is_gone()
             })
             .unwrap();
         };
-        apply(space, SAMPLE);
-        let mistyped = SAMPLE
+        apply(space, &sample());
+        let mistyped = sample()
             .replace("34:56", "34:57")
             .replace("profile: debian", "profile: debain");
         space.apply(&mistyped)?;
         await_disarmed();
 
-        apply(space, SAMPLE);
+        apply(space, &sample());
         assert!(Ticket::select(&server, MACHINE)?.is_some());
         space.kubectl(&["delete", "bootprofile", "debian"])?;
         await_disarmed();
         space.await_status("bootdevice", "web1", ("Ready", "False"), DEADLINE)?;
-        apply(space, SAMPLE);
+        apply(space, &sample());
         install(&server);
         Ok(())
     })
@@ -156,7 +161,7 @@ fn commands_work_in_a_pod_and_resources_leave_their_records_alone() -> anyhow::R
         let before = (agent("profiles show debian"), agent("devices"));
 
         // With the refused profile, the device would only wait.
-        let local = SAMPLE.replace("profile: debian\n  once: true", "profile: local");
+        let local = sample().replace("profile: debian\n  once: true", "profile: local");
         space.apply(&local)?;
         for (kind, name) in [("bootprofile", "debian"), ("bootdevice", "web1")] {
             let stalled = space.await_status(kind, name, ("Stalled", "True"), DEADLINE)?;

@@ -163,6 +163,34 @@ fn shared_uuid_is_shown_as_a_conflict_until_it_is_ignored() -> anyhow::Result<()
 }
 
 #[test]
+fn sheet_makes_no_installation_permanent_and_its_deadline_ends_the_order_at_an_edge_cache()
+-> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let import = |once: &str, deadline: &str, code, part| {
+            let sheet = format!("name,profile,once,install_before\nweb2,debian,{once},{deadline}\n");
+            machines.write_file(1, "devices.csv", sheet)?;
+            machines.cli_says(IMPORT, code, part)
+        };
+        import("no", "", 1, "the profile `debian` installs a system")?;
+        import("yes", "", 0, "installations without a deadline: 1")?;
+        let loading = ticket(&server(2), "525400000003__")?;
+        let soon = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(2);
+        import("yes", &soon.to_string(), 0, "0 with a new assignment")?;
+        eventually("the edge cache offers no installation", DEADLINE, || {
+            ensure!(Ticket::select(&server(2), "525400000003__")?.is_none());
+            Ok(())
+        })?;
+        ensure!(!may_start(&loading, &server(2))?);
+        machines.cli_says(
+            "devices ls",
+            0,
+            "expired: the deadline of debian (once) has passed",
+        )?;
+        import("always", "", 0, "web2 boots debian\n").map(drop)
+    })
+}
+
+#[test]
 fn template_source_is_read_only_with_the_token() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let listed = machines.cli("files ls")?;

@@ -10,7 +10,7 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
-    DeviceEdits, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, REQUEST_BYTES_MAX,
+    EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, REQUEST_BYTES_MAX,
 };
 
 use super::access::needs_token;
@@ -30,23 +30,23 @@ pub trait BootInventory: Send + Sync {
     /// The device with this name or identifier.
     fn device(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootDevice>>;
     /// Makes all edits, or none.
-    fn edit(&self, edits: DeviceEdits) -> Done<'_, Vec<DeviceEdited>>;
+    fn edit(&self, edits: EditsOnTerms) -> Done<'_, Vec<DeviceEdited>>;
     /// Makes the group ignore a UUID or serial number that several boards have.
     fn ignore(&self, identifier: String) -> Done<'_, ()>;
     /// Lists the profiles.
     fn profiles(&self, accepts_stale: bool) -> Done<'_, BootProfiles>;
     /// The profile with this name.
-    fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootProfile>>;
+    fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<Marked<BootProfile>>>;
     /// Whether a command line is a template, whose source only a token reads.
     fn is_template(&self, cmdline: &str) -> bool;
     /// Creates or replaces a profile.
-    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored>;
+    fn put_profile(&self, name: String, profile: Marked<BootProfile>) -> Done<'_, ProfileStored>;
     /// Removes a profile with its files.
     fn remove_profile(&self, name: String) -> Done<'_, ()>;
     /// Creates or changes a device for its Kubernetes resource. `None` says that the resource is gone.
-    fn declare_device(&self, name: String, device: Option<DeclaredDevice>) -> Done<'_, ()>;
+    fn declare_device(&self, name: String, device: Option<OnTerms<DeclaredDevice>>) -> Done<'_, ()>;
     /// Starts or continues to store a profile for its Kubernetes resource.
-    fn declare_profile(&self, name: String, profile: DeclaredProfile) -> Done<'_, ProfileProgress>;
+    fn declare_profile(&self, name: String, profile: Marked<DeclaredProfile>) -> Done<'_, ProfileProgress>;
     /// Removes a profile whose resource is gone.
     fn release_profile(&self, name: String) -> Done<'_, ()>;
 }
@@ -158,7 +158,7 @@ async fn device(
 async fn edit(
     State(admin): Shared,
     _: Authorized,
-    Body(edits): Body<DeviceEdits, REQUEST_BYTES_MAX>,
+    Body(edits): Body<EditsOnTerms, REQUEST_BYTES_MAX>,
 ) -> Result<Json<Vec<DeviceEdited>>, ErrorResponse> {
     if edits.edits.len() > PAGE_DEVICES_MAX {
         let error = format!("a request may have at most {PAGE_DEVICES_MAX} edits");
@@ -196,7 +196,7 @@ async fn profile(
     reader: Reader,
     headers: HeaderMap,
     Path(name): Path<String>,
-) -> Result<Json<BootProfile>, ErrorResponse> {
+) -> Result<Json<Marked<BootProfile>>, ErrorResponse> {
     let found = admin
         .inventory_for(reader)
         .await?
@@ -208,18 +208,18 @@ async fn profile(
             "there is no profile `{name}`: see `quorate-agent profiles ls`"
         ))
     };
-    let mut profile = found.ok_or_else(missing)?;
-    if matches!(reader, Reader::Anonymous(_)) && admin.inventory()?.is_template(&profile.cmdline) {
-        "(needs the token)".clone_into(&mut profile.cmdline);
+    let mut marked = found.ok_or_else(missing)?;
+    if matches!(reader, Reader::Anonymous(_)) && admin.inventory()?.is_template(&marked.profile.cmdline) {
+        "(needs the token)".clone_into(&mut marked.profile.cmdline);
     }
-    Ok(Json(profile))
+    Ok(Json(marked))
 }
 
 async fn put_profile(
     State(admin): Shared,
     _: Authorized,
     Path(name): Path<String>,
-    Body(profile): Body<BootProfile, REQUEST_BYTES_MAX>,
+    Body(profile): Body<Marked<BootProfile>, REQUEST_BYTES_MAX>,
 ) -> Result<Json<ProfileStored>, ErrorResponse> {
     let stored = admin.inventory()?.put_profile(name, profile).await;
     stored.map(Json).map_err(|error| admin.file_refusal(error))
@@ -239,7 +239,7 @@ async fn declare_device(
     State(admin): Shared,
     _: Authorized,
     Path(name): Path<String>,
-    Body(device): Body<DeclaredDevice, REQUEST_BYTES_MAX>,
+    Body(device): Body<OnTerms<DeclaredDevice>, REQUEST_BYTES_MAX>,
 ) -> Result<StatusCode, ErrorResponse> {
     let done = admin.inventory()?.declare_device(name, Some(device)).await;
     done.map(|()| StatusCode::NO_CONTENT)
@@ -260,7 +260,7 @@ async fn declare_profile(
     State(admin): Shared,
     _: Authorized,
     Path(name): Path<String>,
-    Body(profile): Body<DeclaredProfile, REQUEST_BYTES_MAX>,
+    Body(profile): Body<Marked<DeclaredProfile>, REQUEST_BYTES_MAX>,
 ) -> Result<Json<ProfileProgress>, ErrorResponse> {
     let done = admin.inventory()?.declare_profile(name, profile).await;
     done.map(Json).map_err(|error| admin.file_refusal(error))

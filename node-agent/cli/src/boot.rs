@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
-use operator_api::admin::boot::{AttachedFile, BootProfile};
+use operator_api::admin::boot::{AttachedFile, BootProfile, Marked};
 use sha2::{Digest as _, Sha256};
 use tftp::boot::ProfileName;
 use tftp::boot::inventory::{DeviceName, PROFILE_SCRIPT};
@@ -56,6 +56,9 @@ pub struct ProfileArgs {
     /// Return each machine to its local disk once it has loaded the profile, as an installation needs.
     #[arg(long, requires = "devices")]
     pub(crate) once: bool,
+    /// Mark the profile as one that installs a system, so that no sheet or resource assigns it for every boot by mistake.
+    #[arg(long)]
+    pub(crate) installs: bool,
     /// The profile's name. It replaces a profile of that name, for all its devices. Default: derived from the content.
     #[arg(long, value_name = "NAME")]
     pub(crate) profile: Option<ProfileName>,
@@ -70,7 +73,7 @@ pub struct ProfileArgs {
 pub struct Profile {
     name: ProfileName,
     inputs: Vec<Input>,
-    record: BootProfile,
+    record: Marked<BootProfile>,
     /// iPXE's builds, unless the profile has a loader of its own. A BIOS gets iPXE instead of shim.
     loaders: Option<Loaders>,
     secure_boot: Option<SecureBoot>,
@@ -153,7 +156,7 @@ impl ProfileArgs {
                 .profile
                 .map_or_else(|| format!("boot-{}", hex::encode(&digest[..4])).parse(), Ok)?,
             inputs,
-            record,
+            record: Marked::new(record, self.installs),
             loaders,
             secure_boot,
             devices: self.devices,

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use admin_client::leader::Leader;
 use anyhow::{bail, ensure};
-use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, DeviceEdit, Selection};
+use operator_api::admin::boot::{BootDevice, BootProfile, DeviceAction, DeviceEdit, Marked, Selection};
 use operator_api::admin::devices::DevicesQuery;
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
@@ -61,7 +61,8 @@ enum Command {
         #[arg(value_name = "DEVICE", required = true)]
         devices: Vec<DeviceName>,
     },
-    /// Store a profile for each row of a CSV file with the columns name, kernel, initrd, cmdline, script, attach and loader.
+    /// Store a profile for each row of a CSV file with the columns name, kernel, initrd, cmdline, script, attach, loader
+    /// and installs.
     Import {
         /// The CSV file. Paths in it are relative to its directory.
         sheet: PathBuf,
@@ -238,9 +239,15 @@ fn device_json(device: &BootDevice) -> impl Iterator<Item = Value> {
     identifiers.map(move |identifier| json!({"device": identifier, "profile": profile, "once": once}))
 }
 
-fn render(name: &str, profile: &BootProfile) -> String {
+fn render(
+    name: &str,
+    Marked {
+        profile, installs, ..
+    }: &Marked<BootProfile>,
+) -> String {
     let row = |field: &str, value: &str| [field.to_owned(), value.to_owned()];
     let mut rows = vec![row("loader", profile.loader.as_deref().unwrap_or("ipxe"))];
+    rows.extend(installs.then(|| row("installs", "yes")));
     rows.extend(profile.script.iter().map(|script| row("script", script)));
     rows.extend(profile.kernel.iter().map(|kernel| row("kernel", kernel)));
     rows.extend(profile.initrds.iter().map(|initrd| row("initrd", initrd)));

@@ -58,3 +58,12 @@ fn column_name(header: &str) -> String {
         .join("_")
         .to_lowercase()
 }
+
+/// Reads a cell as spreadsheets and their users write truth values.
+pub(crate) fn yes_or_no(cell: &str) -> Option<bool> {
+    match cell.to_lowercase().as_str() {
+        "yes" | "y" | "true" | "1" | "x" => Some(true),
+        "no" | "n" | "false" | "0" => Some(false),
+        _ => None,
+    }
+}

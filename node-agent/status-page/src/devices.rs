@@ -46,12 +46,12 @@ fn write_boot(page: &mut String, device: &BootDevice, now: Now) -> fmt::Result {
         // Any such stage is that of a boot from before the assignment.
         ("" | "local" | "started", _) if is_pending => ("pending", "pending", ""),
         (stage, "") => (stage, if is_pending { "pending" } else { "plain" }, ""),
+        ("expired", reason) => ("expired", "soft", reason),
         (stage, reason) => (stage, "bad", reason),
     };
     let seen = device
-        .stage
-        .as_ref()
-        .map(|stage| ago(Duration::from_millis(now.unix_ms.saturating_sub(stage.unix_ms))));
+        .seen_unix_ms()
+        .map(|seen| ago(Duration::from_millis(now.unix_ms.saturating_sub(seen))));
     writeln!(
         page,
         "<tr><th>{}</th><td class=\"stage {class}\">{}</td><td>{}</td><td class=\"soft\">{}</td><td>{}</td></tr>",

@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use operator_api::admin::boot::{BootDevice, ProfileProgress};
-use operator_api::resources::BootDeviceStatus;
+use operator_api::resources::{BootDeviceSpec, BootDeviceStatus};
 
 use super::records::Standing;
 
@@ -22,13 +22,16 @@ pub(crate) fn of_profile(progress: Result<ProfileProgress, String>) -> Standing 
 }
 
 /// The standing of a device whose record has the resource's version.
-pub(crate) fn of_device(record: &BootDevice) -> Standing {
+pub(crate) fn of_device(record: &BootDevice, spec: &BootDeviceSpec) -> Standing {
     match record.progress() {
         ("waiting", why) => Standing::Stalled(
             "InstallationWaits",
             format!(
                 "the installation waits, because {why}. Check the machine. Then raise `installation` to install it, or set `profile: local`"
             ),
+        ),
+        (_, "") if spec.once == Some(true) && spec.install_before.is_none() => Standing::InForce(
+            "the group has the device. Its installation has no deadline, so a new group would run it again: set `installBefore`".to_owned(),
         ),
         (_, "") => Standing::InForce("the group has the device".to_owned()),
         (stage, why) => Standing::InForce(format!("the group has the device; {stage}: {why}")),
@@ -42,14 +45,18 @@ pub(crate) fn show(status: &mut BootDeviceStatus, record: Option<&BootDevice>) {
         return;
     };
     match record.progress() {
-        ("", _) => drop(status.stage.take_if(|stage| stage == "waiting")),
+        ("", _) => drop(
+            status
+                .stage
+                .take_if(|stage| matches!(stage.as_str(), "waiting" | "expired")),
+        ),
         (stage, _) => status.stage = Some(stage.to_owned()),
     }
     let started = record
         .assignment
         .as_ref()
         .and_then(|assignment| assignment.started_unix_ms);
-    let unix_ms = started.max(record.stage.as_ref().map(|stage| stage.unix_ms));
+    let unix_ms = started.max(record.seen_unix_ms());
     let time = unix_ms.and_then(|unix_ms| Timestamp::from_second(i64::try_from(unix_ms / 1000).ok()?).ok());
     status.last_boot = time.max(status.last_boot.as_ref().map(|time| time.0)).map(Time);
     let given = record

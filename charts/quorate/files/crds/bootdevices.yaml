@@ -53,6 +53,13 @@ spec:
                 required:
                 - name
                 type: object
+              everyBoot:
+                description: 'With `once: false`: confirms that the machine is to boot a profile that installs, every time.'
+                type: boolean
+              installBefore:
+                description: 'With `once`: the deadline of the installation, such as `2027-01-31T18:00:00Z`. No group starts it later.'
+                format: date-time
+                type: string
               installation:
                 default: 1
                 description: 'With `once`: the number of the installation. Each number boots at most once, so raise it to install again. Default: 1.'
@@ -175,7 +182,7 @@ spec:
                 format: int64
                 type: integer
               stage:
-                description: 'How far its latest boot has come: `offered`, `loading`, `started`, `local` or `failed`. `waiting` while its installation waits for an administrator.'
+                description: 'How far its latest boot has come: `offered`, `loading`, `started`, `local`, `failed` or `conflict`. `waiting` while its installation waits for an administrator, and `expired` after its deadline.'
                 maxLength: 32
                 type: string
             type: object

@@ -30,9 +30,9 @@ pub(super) enum Command {
     },
     /// Create or change a device. `profiles assign` chooses what it boots.
     Set(SetArgs),
-    /// Create or change a device for each row of a CSV file. Importing a sheet again never installs again.
+    /// Create or change a device for each row of a CSV file. A row never installs a device twice.
     ///
-    /// The columns are name, mac, uuid, serial, profile and once. Any other column is a variable.
+    /// The columns are name, mac, uuid, serial, profile, once and install_before. Any other column is a variable.
     Import {
         /// The CSV file.
         sheet: PathBuf,
@@ -196,10 +196,7 @@ impl SetArgs {
 /// A table of what each device boots, and its stage.
 pub(super) fn stages(devices: &[BootDevice]) -> String {
     let rows = devices.iter().map(|device| {
-        let seen = device
-            .stage
-            .as_ref()
-            .map_or_else(|| "-".to_owned(), |stage| time(stage.unix_ms));
+        let seen = device.seen_unix_ms().map_or_else(|| "-".to_owned(), time);
         [device.name.clone(), device.boots(), seen, progress(device)]
     });
     table::render(["DEVICE", "BOOTS", "SEEN (UTC)", "STAGE"], &Vec::from_iter(rows))

@@ -5,14 +5,14 @@ use std::io::Write as _;
 use std::path::Path;
 
 use admin_client::leader::Leader;
-use anyhow::{Context, bail, ensure};
-use operator_api::admin::boot::{DeviceAction, DeviceEdit};
+use anyhow::{Context, anyhow, bail, ensure};
+use operator_api::admin::boot::{DeviceAction, DeviceEdit, OnTerms};
 use tftp::boot::inventory::DeviceName;
 use tftp::boot::{Device, Mac};
 
 use super::Editor;
 use crate::output;
-use crate::sheet::{Row, Sheet};
+use crate::sheet::{Row, Sheet, yes_or_no};
 
 /// What a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +23,7 @@ enum Column {
     Serial,
     Profile,
     Once,
+    InstallBefore,
     Variable,
 }
 
@@ -47,8 +48,19 @@ pub(super) async fn run(leader: &Leader, path: &Path, is_dry_run: bool) -> anyho
         "{} devices: {new} new, {assigned} with a new assignment{ending}",
         edited.len()
     )?;
+    let undated = edits
+        .iter()
+        .filter(|row| row.device.once && row.install_before_unix_ms.is_none())
+        .count();
+    if undated > 0 {
+        writeln!(
+            output::stderr(),
+            "warning: installations without a deadline: {undated}. A new group would run them again: add the column `install_before`"
+        )?;
+    }
     if assigned > 0 {
-        let is_unrecognisable = |edit: &DeviceEdit| edit.macs.is_none() && edit.uuid.is_none();
+        let is_unrecognisable =
+            |row: &OnTerms<DeviceEdit>| row.device.macs.is_none() && row.device.uuid.is_none();
         crate::profiles::warn_of_proxy_dhcp(leader, edits.iter().any(is_unrecognisable)).await?;
     }
     Ok(())
@@ -62,6 +74,7 @@ impl Column {
             "serial" | "serialnumber" => Self::Serial,
             "profile" => Self::Profile,
             "once" => Self::Once,
+            "installbefore" => Self::InstallBefore,
             other => match other.trim_end_matches(|last: char| last.is_ascii_digit()) {
                 "mac" | "macs" | "macaddress" | "macaddresses" => Self::Macs,
                 _ => Self::Variable,
@@ -70,7 +83,7 @@ impl Column {
     }
 }
 
-fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
+fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
     let has = |wanted| sheet.columns().any(|name| Column::of(name) == wanted);
     ensure!(
         [Column::Name, Column::Macs, Column::Uuid, Column::Serial]
@@ -95,7 +108,8 @@ fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
     }
     let (mut edits, mut lines) = (Vec::new(), BTreeMap::new());
     for row in &sheet.rows {
-        let (edit, keys) = edit(sheet, row).with_context(|| format!("line {}", row.line))?;
+        let read = edit(sheet, row).and_then(|(edit, keys)| Ok((assignment(sheet, row, edit)?, keys)));
+        let (edit, keys) = read.with_context(|| format!("line {}", row.line))?;
         for key in keys {
             if let Some(earlier) = lines
                 .insert(key.clone(), row.line)
@@ -115,7 +129,7 @@ fn edits(sheet: &Sheet) -> anyhow::Result<Vec<DeviceEdit>> {
 
 /// Also returns the name and the identifiers, which no other row may have.
 fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>)> {
-    let (mut edit, mut keys, mut once) = (DeviceEdit::default(), Vec::new(), None);
+    let (mut edit, mut keys) = (DeviceEdit::default(), Vec::new());
     for (name, cell) in sheet.cells(row) {
         let wrong = |what| format!("`{}` in the column `{name}` is not {what}", cell.escape_debug());
         match Column::of(name) {
@@ -151,22 +165,9 @@ fn edit(sheet: &Sheet, row: &Row) -> anyhow::Result<(DeviceEdit, Vec<DeviceName>
                 );
                 edit.serial = Some(cell.to_owned());
             }
-            Column::Profile => (edit.profile, edit.action) = (Some(cell.to_owned()), DeviceAction::Import),
-            Column::Once => once = Some(yes_or_no(cell).with_context(|| wrong("`yes` or `no`"))?),
+            Column::Profile | Column::Once | Column::InstallBefore => {}
         }
     }
-    if edit
-        .profile
-        .as_deref()
-        .is_some_and(|profile| !matches!(profile, "local" | "raspberry-pi"))
-    {
-        edit.once =
-            once.context("the column `once` is empty: write `yes` for an installation, and else `no`")?;
-    }
-    ensure!(
-        edit.profile.is_some() || once.is_none(),
-        "the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment"
-    );
     let is_placeholder =
         |key: &DeviceName| matches!(key, DeviceName::Identifier(device) if device.is_placeholder());
     keys.retain(|key| !is_placeholder(key));
@@ -195,12 +196,53 @@ fn variable(column: &str) -> String {
     }
 }
 
-fn yes_or_no(cell: &str) -> Option<bool> {
-    match cell.to_lowercase().as_str() {
-        "yes" | "y" | "true" | "1" | "x" => Some(true),
-        "no" | "n" | "false" | "0" => Some(false),
-        _ => None,
+/// Adds what the row's device is to boot.
+fn assignment(sheet: &Sheet, row: &Row, edit: DeviceEdit) -> anyhow::Result<OnTerms<DeviceEdit>> {
+    let cell = |column| {
+        sheet
+            .cells(row)
+            .find(|(name, _)| Column::of(name) == column)
+            .map_or("", |(_, cell)| cell)
+    };
+    let (profile, once, deadline) = (
+        cell(Column::Profile),
+        cell(Column::Once),
+        cell(Column::InstallBefore),
+    );
+    let mut row = OnTerms::from(edit);
+    if profile.is_empty() {
+        ensure!(
+            once.is_empty(),
+            "the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment"
+        );
+        return Ok(row);
     }
+    (row.device.profile, row.device.action) = (Some(profile.to_owned()), DeviceAction::Import);
+    if matches!(profile, "local" | "raspberry-pi") {
+        return Ok(row);
+    }
+    ensure!(
+        !once.is_empty(),
+        "the column `once` is empty: write `yes` for an installation, and else `no`"
+    );
+    row.every_boot = once.eq_ignore_ascii_case("always");
+    let wrong = || {
+        format!(
+            "`{}` in the column `once` is not `yes`, `no` or `always`",
+            once.escape_debug()
+        )
+    };
+    row.device.once = !row.every_boot && yes_or_no(once).with_context(wrong)?;
+    if !deadline.is_empty() {
+        ensure!(
+            row.device.once,
+            "a deadline is for an installation: write `yes` in `once`, or `local` in `profile`"
+        );
+        let time =
+            parse::time(deadline, None).map_err(|why| anyhow!("the column `install_before`: {why}"))?;
+        row.install_before_unix_ms = Some(u64::try_from(time.as_millisecond()).unwrap_or(0));
+    }
+    Ok(row)
 }
 
 #[cfg(test)]
@@ -209,7 +251,7 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> Result<Vec<DeviceEdit>, String> {
+    fn read(text: &str) -> Result<Vec<OnTerms<DeviceEdit>>, String> {
         let edits = Sheet::parse(text.into()).and_then(|sheet| edits(&sheet));
         edits.map_err(|error| format!("{error:#}\n"))
     }
@@ -218,7 +260,10 @@ mod tests {
     fn sheet_from_a_spreadsheet_gives_the_edits_of_the_clean_one() {
         let clean =
             read("name,mac,profile,once,bmc_mac\na,525400000001 525400000002,debian,yes,x\n").unwrap();
-        assert_eq!((clean[0].macs.as_ref().unwrap().len(), clean[0].once), (2, true));
+        assert_eq!(
+            (clean[0].device.macs.as_ref().unwrap().len(), clean[0].device.once),
+            (2, true)
+        );
         let saved = "\u{feff}sep=;\r\nName;MAC 1;MAC 2;Serial number;Profile;Once;BMC MAC;\r\n\
                      a;525400000001;\"525400000002\";Default string;debian;TRUE;x;\r\n;;;\r\n";
         assert_eq!(read(saved).unwrap(), clean);
@@ -228,7 +273,7 @@ mod tests {
     fn any_column_becomes_a_variable() {
         let edits = read("mac,Address,Größe,2nd disk\n525400000001,a,b,c\n").unwrap();
         assert_eq!(
-            Vec::from_iter(edits[0].variables.keys()),
+            Vec::from_iter(edits[0].device.variables.keys()),
             ["_2nd_disk", "_address", "gr__e"]
         );
     }
@@ -241,6 +286,8 @@ mod tests {
             "mac,profile,one time\n525400000001,debian,yes\n",
             "mac,profile,once\n525400000001,debian,\n",
             "mac,profile,once\n525400000001,,no\n",
+            "mac,profile,once,install_before\n525400000001,debian,no,2027-01-31T18:00:00Z\n",
+            "mac,profile,once,Install before\n525400000001,debian,yes,1/2/27\n",
             "mac,x\n5.254E+11,1\n",
             "mac,disk\n525400000001,#N/A\n",
             "mac,x\n525400000001,1\n52-54-00-00-00-01,2\n",
@@ -252,6 +299,8 @@ mod tests {
             the columns `profile` and `once` need each other: write `yes` in `once` for an installation, and else `no`
             line 2: the column `once` is empty: write `yes` for an installation, and else `no`
             line 2: the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment
+            line 2: a deadline is for an installation: write `yes` in `once`, or `local` in `profile`
+            line 2: the column `install_before`: `1/2/27` is not a time such as 2026-12-21T09:36:15Z
             line 2: the column `mac` has a number with an exponent: format the column as text
             line 2: the column `disk` has a formula's error
             lines 2 and 3 both have 52:54:00:00:00:01

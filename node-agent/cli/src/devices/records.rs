@@ -7,12 +7,17 @@ use admin_client::leader::Leader;
 use anyhow::Context;
 use base::printable;
 use operator_api::admin::boot::{
-    BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, DeviceEdits, PAGE_DEVICES_MAX,
-    Selection,
+    BootDevice, BootDevicesQuery, DeviceAction, DeviceEdit, DeviceEdited, EditsOnTerms, OnTerms,
+    PAGE_DEVICES_MAX, Selection,
 };
 use tftp::boot::inventory::DeviceName;
 
 use crate::output;
+
+/// An edit, with or without terms.
+pub(crate) trait Edit: Clone + Into<OnTerms<DeviceEdit>> {}
+
+impl<T: Clone + Into<OnTerms<DeviceEdit>>> Edit for T {}
 
 /// Sends the edits of one command. Its retries have one ID, so that none arms a one-time boot again.
 pub(crate) struct Editor<'a> {
@@ -29,26 +34,25 @@ impl<'a> Editor<'a> {
     }
 
     /// Returns what the edits would do.
-    pub(crate) async fn try_out(&self, edits: &[DeviceEdit]) -> anyhow::Result<Vec<DeviceEdited>> {
+    pub(crate) async fn try_out(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
         self.send(edits, true).await
     }
 
     /// Makes the edits. If they need several requests, it tries all of them first.
-    pub(crate) async fn apply(&self, edits: &[DeviceEdit]) -> anyhow::Result<Vec<DeviceEdited>> {
+    pub(crate) async fn apply(&self, edits: &[impl Edit]) -> anyhow::Result<Vec<DeviceEdited>> {
         if edits.len() > PAGE_DEVICES_MAX {
             self.try_out(edits).await?;
         }
         self.send(edits, false).await
     }
 
-    async fn send(&self, edits: &[DeviceEdit], dry_run: bool) -> anyhow::Result<Vec<DeviceEdited>> {
+    async fn send(&self, edits: &[impl Edit], dry_run: bool) -> anyhow::Result<Vec<DeviceEdited>> {
         let mut edited = Vec::new();
         for page in edits.chunks(PAGE_DEVICES_MAX) {
-            let body = &DeviceEdits {
-                edits: page.to_vec(),
-                request_id: Some(self.request_id),
-                dry_run,
-            };
+            let mut body = EditsOnTerms::default();
+            body.edits = page.iter().cloned().map(Into::into).collect();
+            (body.request_id, body.dry_run) = (Some(self.request_id), dry_run);
+            let body = &body;
             let sent = self
                 .leader
                 .ask(|client, _| async move { client.edit_boot_devices(body).await })

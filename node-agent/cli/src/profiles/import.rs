@@ -7,7 +7,7 @@ use admin_client::leader::Leader;
 use anyhow::{Context, bail, ensure};
 
 use crate::boot::{self, ProfileArgs};
-use crate::sheet::{Row, Sheet};
+use crate::sheet::{Row, Sheet, yes_or_no};
 
 /// Reads all files before it stores any profile, so that a mistake in one row changes nothing.
 pub(super) async fn run(leader: &Leader, path: &Path) -> anyhow::Result<()> {
@@ -49,8 +49,11 @@ fn arguments(sheet: &Sheet, row: &Row, directory: &Path) -> anyhow::Result<Profi
             "attach" => args.attach.extend(cell.split_whitespace().map(place)),
             "loader" if matches!(cell, "ipxe" | "shim") => args.loader = Some(cell.to_owned()),
             "loader" => args.loader = Some(place(cell)),
+            "installs" => {
+                args.installs = yes_or_no(cell).context("the column `installs` needs `yes` or `no`")?
+            }
             _ => bail!(
-                "the column `{column}` is none of name, kernel, initrd, cmdline, script, attach and loader"
+                "the column `{column}` is none of name, kernel, initrd, cmdline, script, attach, loader and installs"
             ),
         }
     }

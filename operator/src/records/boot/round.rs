@@ -154,7 +154,7 @@ impl<'a> Round<'a> {
         stored: Option<String>,
     ) -> Result<Standing, ClientError> {
         let declared = declared_profile(&resource.spec);
-        let progress = match stored.is_some_and(|digest| digest == declared.digest) {
+        let progress = match stored.is_some_and(|digest| digest == declared.profile.digest) {
             true => Ok(ProfileProgress::Stored),
             false => refusal(
                 self.link
@@ -179,7 +179,8 @@ impl<'a> Round<'a> {
             let (name, mut standing) = (resource.name_any(), whole(resource).err());
             let (record, mut is_in_force) = (known.get(&name), false);
             if let Some(device) = resource.whole() {
-                let declared = declared_device(device, &self.link.group_id);
+                let order = declared_device(device, &self.link.group_id);
+                let declared = &order.device;
                 let request = Request::Device(name.clone(), declared.digest.clone());
                 let has_profile = usable.contains(&declared.profile) || described.contains(&declared.profile);
                 let is_current = |record: &&admin::BootDevice| {
@@ -190,7 +191,7 @@ impl<'a> Round<'a> {
                 let can_boot = usable.contains(&declared.profile)
                     || declared.installation.is_none() && outdated.contains(&declared.profile);
                 if let Some(record) = record.filter(is_current) {
-                    (standing, is_in_force) = (Some(boot::of_device(record)), true);
+                    (standing, is_in_force) = (Some(boot::of_device(record, &device.spec)), true);
                 } else if !can_boot {
                     standing = Some(Standing::Pending(
                         "WaitingForProfile",
@@ -199,7 +200,7 @@ impl<'a> Round<'a> {
                 } else if let Some((why, _)) = self.refusals.0.get(&request) {
                     standing = Some(Standing::Stalled("Refused", why.clone()));
                 } else if requests.len() < CHANGES_MAX {
-                    requests.push((request, Some(declared)));
+                    requests.push((request, Some(order)));
                 }
             }
             // The record of an edit that is held back may name a machine that must not be installed. The installation
@@ -224,7 +225,7 @@ impl<'a> Round<'a> {
     /// Sends the requests that were not refused lately. Returns whether any has succeeded.
     async fn send(
         &mut self,
-        mut requests: Vec<(Request, Option<admin::DeclaredDevice>)>,
+        mut requests: Vec<(Request, Option<admin::OnTerms<admin::DeclaredDevice>>)>,
     ) -> Result<bool, ClientError> {
         requests.retain(|(request, _)| !self.refusals.0.contains_key(request));
         requests.truncate(CHANGES_MAX);

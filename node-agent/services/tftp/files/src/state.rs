@@ -481,9 +481,7 @@ impl State for TftpState {
 
     fn count_from(&mut self, number: u64) {
         self.note_restore(number);
-        if self.is_extended {
-            self.source_records.clear();
-            self.trash.count_from(number);
-        }
+        self.source_records.clear();
+        self.trash.count_from(number);
     }
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Declared, Device, DeviceName, DeviceRecord, Identity, Mac, Profile, ProfileName, Target};
+use crate::{
+    Declared, DeclaredDevice, Device, DeviceName, DeviceRecord, Identity, Mac, Profile, ProfileName, Target,
+    Terms,
+};
 
 /// A change of the inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +50,21 @@ pub enum Change {
     Adopt,
     /// Makes the group forget a UUID or serial number that several boards have, and never learn it again.
     Ignore(Device),
+    /// Like [`Change::Edit`], with terms for each edit.
+    EditOnTerms {
+        /// The edits.
+        edits: Vec<(Edit, Terms)>,
+        /// A random ID. A retry with the same ID does not assign again.
+        request: u64,
+        /// Whether to report the outcome without changing anything.
+        is_dry_run: bool,
+    },
+    /// Like [`Declared::Device`], with terms.
+    DeclareOnTerms(DeclaredDevice, Terms),
+    /// Records that the profile of this name installs a system. It may be stored later.
+    MarkInstaller(ProfileName),
+    /// Ends the orders whose deadlines have passed, as any other entry would.
+    Expire,
 }
 
 /// A change of one device. `None` leaves a field as it is.
@@ -135,7 +153,7 @@ pub struct Edited {
     pub former: Option<crate::Assignment>,
     /// Whether an administrator's script for it was removed.
     pub had_script: bool,
-    /// The target of the new assignment, if the edit made one.
+    /// The target of the new assignment, if the edit made one. An order that has expired already counts as `Local`.
     pub assigned: Option<Target>,
     /// Whether that is a one-time boot which waits for an administrator.
     pub is_waiting: bool,
@@ -206,13 +224,53 @@ pub enum Refusal {
     /// An identifier to ignore is declared for this device.
     #[error("{0} is declared for the device {1}: remove it there first")]
     Declared(Device, DeviceName),
+    /// A sheet or resource would assign a profile that installs permanently.
+    #[error(
+        "the profile `{1}` installs a system, and {0} would boot it every time: assign it once, or `local`. If every boot \
+         is meant, write `always` in a sheet's column `once`, or set a resource's `everyBoot`"
+    )]
+    Installs(DeviceName, ProfileName),
 }
 
 impl Change {
     /// Whether the change can only follow a [`Change::Adopt`].
     #[must_use]
     pub const fn needs_safeguards(&self) -> bool {
-        matches!(self, Self::Ignore(_))
+        matches!(
+            self,
+            Self::Ignore(_)
+                | Self::EditOnTerms { .. }
+                | Self::DeclareOnTerms(..)
+                | Self::MarkInstaller(_)
+                | Self::Expire
+        )
+    }
+
+    /// The entry for these edits, in the oldest log format that can hold them.
+    #[must_use]
+    pub fn edits(edits: Vec<(Edit, Terms)>, request: u64, is_dry_run: bool) -> Self {
+        if edits.iter().any(|(_, terms)| *terms != Terms::default()) {
+            return Self::EditOnTerms {
+                edits,
+                request,
+                is_dry_run,
+            };
+        }
+        let edits = edits.into_iter().map(|(edit, _)| edit).collect();
+        Self::Edit {
+            edits,
+            request,
+            is_dry_run,
+        }
+    }
+
+    /// The entry for a resource's device, in the oldest log format that can hold it.
+    #[must_use]
+    pub fn declare(device: DeclaredDevice, terms: Terms) -> Self {
+        match terms == Terms::default() {
+            true => Self::Declare(Declared::Device(device)),
+            false => Self::DeclareOnTerms(device, terms),
+        }
     }
 }
 

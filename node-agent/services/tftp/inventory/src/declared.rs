@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::{
     Action, Applied, At, Device, DeviceName, DeviceRecord, Edit, Edited, Inventory, Mac, Origin, Profile,
-    ProfileName, Refusal, StoredFiles, Target,
+    ProfileName, Refusal, StoredFiles, Target, Terms,
 };
 
 /// After a restore, the resources that arrive within this many milliseconds of the first one may be older than the
@@ -157,8 +157,8 @@ impl Inventory {
     ) -> Result<Applied, Refusal> {
         let mut applied = Applied::default();
         match declared {
-            Declared::Device(device) => return self.declare_device(at, device, files),
-            Declared::ReleaseDevice(name) => return self.release_device(at.index, name, files),
+            Declared::Device(device) => return self.declare_device(at, device, Terms::default(), files),
+            Declared::ReleaseDevice(name) => return self.release_device(at, name, files),
             Declared::Profile(name, profile, digest) => {
                 self.check_declarable(&name, files)?;
                 applied.obsolete = self.put_profile(at.index, name.clone(), profile, files)?;
@@ -188,10 +188,11 @@ impl Inventory {
             .is_some_and(|known| known.digest.is_none())
     }
 
-    fn declare_device(
+    pub(crate) fn declare_device(
         &mut self,
         at: At,
         device: DeclaredDevice,
+        terms: Terms,
         files: &dyn StoredFiles,
     ) -> Result<Applied, Refusal> {
         let former = self.former_name(&device, files)?;
@@ -201,8 +202,10 @@ impl Inventory {
             (seen, _) if seen != self.restored_at => (self.restored_at, at.unix_ms),
             same => same,
         };
-        let may_be_reapplied = known.changed < self.restored_at
-            && (known.changed > 0 || at.unix_ms < restore.1.saturating_add(REAPPLIED_WITHIN_MS));
+        let is_first_since_restore = known.changed < self.restored_at;
+        let lacks_history = is_first_since_restore || known.installation == 0 && device.installation > 1;
+        let is_early = known.changed > 0 || at.unix_ms < restore.1.saturating_add(REAPPLIED_WITHIN_MS);
+        let may_be_reapplied = is_first_since_restore && is_early || self.is_blind(terms, lacks_history);
         let is_once = matches!(device.target, Target::Once(_));
         let is_pending = record
             .and_then(|record| record.assignment.as_ref())
@@ -213,18 +216,15 @@ impl Inventory {
             Decision::Keep if is_doubtful && is_pending => Decision::Hold,
             decision => decision,
         };
+        if decision == Decision::Assign {
+            self.check_permanent((&device.name, &device.target, terms), &BTreeSet::new())?;
+        }
         let installed = record.filter(|record| record.last_start > 0);
-        let installed = Vec::from_iter(
-            installed
-                .iter()
-                .flat_map(|record| record.identifiers.keys().cloned()),
-        );
+        let installed = installed
+            .map(|record| record.identifiers.clone())
+            .unwrap_or_default();
         if decision != Decision::Keep {
-            known.withdrawn = if is_once {
-                None
-            } else {
-                self.withdrawn(at.index, &known, record)
-            };
+            known.withdrawn = self.withdrawn(at.index, &known, record).filter(|_| !is_once);
         }
         let action = match decision {
             Decision::Keep => Action::Keep,
@@ -232,8 +232,8 @@ impl Inventory {
             Decision::Local => Action::Assign(Target::Local),
         };
         let edit = edit(&device, former.clone(), record, action);
-        let applied = self.edit(at.index, vec![edit], (at.index, false), files)?;
-        self.retire(installed);
+        let applied = self.edit(at, vec![(edit, terms)], (at.index, false), files)?;
+        self.retire(installed.into_keys());
         let assignment = self
             .devices
             .get_mut(&device.name)
@@ -260,12 +260,16 @@ impl Inventory {
     ) -> bool {
         device.identifiers().any(|identifier| {
             let is_new = record.is_none_or(|record| record.origin(&identifier) != Some(Origin::Declared));
-            (is_new || known.installation == 0) && self.declarations.retired.contains(&identifier.canonical())
+            (is_new || known.installation == 0) && self.is_retired(&identifier)
         })
     }
 
+    pub(crate) fn is_retired(&self, identifier: &Device) -> bool {
+        self.declarations.retired.contains(&identifier.canonical())
+    }
+
     /// Remembers those of an installed device's former identifiers that no device has now.
-    fn retire(&mut self, identifiers: Vec<Device>) {
+    pub(crate) fn retire(&mut self, identifiers: impl IntoIterator<Item = Device>) {
         for identifier in identifiers {
             if !identifier.is_placeholder() && self.holder(&identifier).is_none() {
                 if self.declarations.retired.len() == RETIRED_MAX {
@@ -341,7 +345,7 @@ impl Inventory {
             _ if is_unchanged => Decision::Keep,
             // Only its profile is another one.
             Some(own) if own.is_pending() && known.target.as_ref() == Some(&own.target) => {
-                if self.hold(record).is_some() {
+                if self.doubt(record, record.last_start).is_some() {
                     Decision::Hold
                 } else {
                     Decision::Assign
@@ -368,7 +372,11 @@ impl Inventory {
         let (record, own) = record.and_then(|record| Some((record, record.assignment.as_ref()?)))?;
         match known.target.as_ref() {
             Some(target) if own.is_pending() && own.target == *target => {
-                Some(if self.hold(record).is_none() { index } else { 0 })
+                Some(if self.doubt(record, record.last_start).is_none() {
+                    index
+                } else {
+                    0
+                })
             }
             _ => known.withdrawn.filter(|_| own.generation <= known.changed),
         }
@@ -376,10 +384,11 @@ impl Inventory {
 
     fn release_device(
         &mut self,
-        index: u64,
+        at: At,
         name: DeviceName,
         files: &dyn StoredFiles,
     ) -> Result<Applied, Refusal> {
+        let index = at.index;
         let Some(mut known) = self
             .declarations
             .device(&name)
@@ -400,7 +409,7 @@ impl Inventory {
                 variables: record.variables.keys().map(|name| (name.clone(), None)).collect(),
                 ..Edit::of(name.clone(), action)
             };
-            applied = self.edit(index, vec![edit], (index, false), files)?;
+            applied = self.edit(at, vec![(edit, Terms::default())], (index, false), files)?;
         }
         // An index from before a restore stays, because the lost log may have had a later version of the resource.
         if known.changed >= self.restored_at {

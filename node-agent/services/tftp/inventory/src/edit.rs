@@ -6,15 +6,16 @@ use std::mem::discriminant;
 use uuid::Uuid;
 
 use crate::{
-    Action, Applied, Assignment, BYTES_MAX, Device, DeviceName, DeviceRecord, Edit, Edited, IDENTIFIERS_MAX,
-    Inventory, Loader, Mac, Origin, ProfileName, Refusal, StoredFiles, Target, VARIABLE_BYTES_MAX,
+    Action, Applied, Assignment, At, BYTES_MAX, Device, DeviceName, DeviceRecord, Edit, Edited,
+    IDENTIFIERS_MAX, Inventory, Loader, Mac, Origin, ProfileName, Refusal, StoredFiles, Target, Terms,
+    VARIABLE_BYTES_MAX,
 };
 
 /// The edits of one log entry, which can be undone until the last has succeeded.
 struct Transaction<'a> {
     inventory: &'a mut Inventory,
     files: &'a dyn StoredFiles,
-    index: u64,
+    at: At,
     request: u64,
     /// The record that each name had before the first edit.
     before: BTreeMap<DeviceName, Option<DeviceRecord>>,
@@ -22,13 +23,30 @@ struct Transaction<'a> {
     obsolete: Vec<String>,
     /// The unnamed profiles that have lost a device to another unnamed one.
     replaced: BTreeSet<ProfileName>,
+    /// The identifiers that installed devices have lost, in canonical form.
+    freed: BTreeSet<Device>,
+    /// The assignments that the edits have made, with their terms if a sheet has made them.
+    assigned: Vec<(DeviceName, Target, Option<Terms>)>,
 }
 
 impl Inventory {
+    /// Applies the edits of a command or a sheet.
+    pub(crate) fn edit_by_hand(
+        &mut self,
+        at: At,
+        edits: Vec<(Edit, Terms)>,
+        request: (u64, bool),
+        files: &dyn StoredFiles,
+    ) -> Result<Applied, Refusal> {
+        let applied = self.edit(at, edits, request, files)?;
+        self.forget_released(&applied.edited);
+        Ok(applied)
+    }
+
     pub(crate) fn edit(
         &mut self,
-        index: u64,
-        edits: Vec<Edit>,
+        at: At,
+        edits: Vec<(Edit, Terms)>,
         (request, is_dry_run): (u64, bool),
         files: &dyn StoredFiles,
     ) -> Result<Applied, Refusal> {
@@ -36,15 +54,21 @@ impl Inventory {
         let mut transaction = Transaction {
             inventory: self,
             files,
-            index,
+            at,
             request,
             before: BTreeMap::new(),
             obsolete: Vec::new(),
             replaced: BTreeSet::new(),
+            freed: BTreeSet::new(),
+            assigned: Vec::new(),
         };
-        let edited: Result<Vec<_>, _> = edits.into_iter().map(|edit| transaction.edit(edit)).collect();
+        let edited: Result<Vec<_>, _> = edits
+            .into_iter()
+            .map(|(edit, terms)| transaction.edit(edit, terms))
+            .collect();
         let is_full = transaction.inventory.bytes > BYTES_MAX.max(bytes);
         let edited = edited.and_then(|edited| if is_full { Err(Refusal::Full) } else { Ok(edited) });
+        let edited = edited.and_then(|edited| transaction.check_sheet().map(|()| edited));
         let obsolete = match edited.is_ok() && !is_dry_run {
             true => transaction.commit(),
             false => transaction.roll_back(),
@@ -54,19 +78,23 @@ impl Inventory {
 }
 
 impl Transaction<'_> {
-    fn edit(&mut self, edit: Edit) -> Result<Edited, Refusal> {
+    fn edit(&mut self, edit: Edit, terms: Terms) -> Result<Edited, Refusal> {
         let found = self.inventory.device(&edit.device).map(|(name, _)| name.clone());
         let mut record = found
             .as_ref()
             .and_then(|name| self.take(name))
             .unwrap_or_default();
-        let mut name = found.clone().unwrap_or_else(|| edit.device.clone());
+        let (before, mut name) = (
+            record.clone(),
+            found.clone().unwrap_or_else(|| edit.device.clone()),
+        );
         if let DeviceName::Identifier(device) = &edit.device
             && found.is_none()
         {
             record.add(device.clone(), Origin::Declared);
         }
         let has_absorbed = self.identify(&name, &mut record, &edit)?;
+        self.inherit(&before, &mut record);
         let states_identifiers = edit.macs.is_some() || edit.uuid.is_some() || edit.serial.is_some();
         if let Some(assignment) = record.assignment.as_mut().filter(|_| states_identifiers) {
             assignment.only.clear();
@@ -97,13 +125,14 @@ impl Transaction<'_> {
             }
             _ => None,
         };
-        let assigned = self.act(&name, &mut record, edit.action, only)?;
+        let assigned = self.order(&name, &mut record, (edit.action, terms), only)?;
         let is_waiting = assigned.is_some() && self.inventory.hold(&record).is_some();
         let had_script = (is_cancellation || assigned.is_some()) && self.remove_scripts(&record)?;
         let is_empty = !name.is_given() && record.assignment.is_none() && record.variables.is_empty();
         if !(is_removal || is_empty && is_cancellation) {
             self.put(name.clone(), record);
         }
+        self.free(&before);
         Ok(Edited {
             name,
             existed: found.is_some() || has_absorbed || had_script,
@@ -177,6 +206,78 @@ impl Transaction<'_> {
             record.add(device, Origin::Declared);
         }
         Ok(has_absorbed)
+    }
+
+    /// A device that gets an identifier which an installed one has lost may be that machine.
+    fn inherit(&self, before: &DeviceRecord, record: &mut DeviceRecord) {
+        let is_installed = record
+            .declared()
+            .filter(|device| before.origin(device).is_none())
+            .any(|device| self.freed.contains(&device.canonical()) || self.inventory.is_retired(device));
+        if is_installed && self.inventory.has_safeguards() {
+            record.last_start = record.last_start.max(1);
+            record
+                .assignment
+                .iter_mut()
+                .for_each(|own| own.needs_resume = true);
+        }
+    }
+
+    fn free(&mut self, before: &DeviceRecord) {
+        if before.last_start > 0 && self.inventory.has_safeguards() {
+            let lost = before
+                .identifiers
+                .keys()
+                .filter(|device| self.inventory.holder(device).is_none());
+            self.freed.extend(lost.map(Device::canonical));
+        }
+    }
+
+    /// Acts on these terms. Returns what the device is newly told to boot.
+    fn order(
+        &mut self,
+        name: &DeviceName,
+        record: &mut DeviceRecord,
+        (action, terms): (Action, Terms),
+        only: Option<Device>,
+    ) -> Result<Option<Target>, Refusal> {
+        let (is_import, had_expired) = (matches!(action, Action::Import(_)), record.has_expired());
+        let deadline_ms = if action == Action::Resume {
+            record.deadline_ms()
+        } else {
+            terms.deadline_ms
+        };
+        let assigned = self.act(name, record, action, only)?;
+        if let Some(unix_ms) = deadline_ms {
+            record.date(self.at, unix_ms);
+        }
+        if let Some(new) = record
+            .assignment
+            .as_mut()
+            .filter(|own| own.generation == self.at.index)
+        {
+            new.needs_resume |= is_import && self.inventory.is_blind(terms, self.inventory.restored_at > 0);
+            self.assigned
+                .push((name.clone(), new.target.clone(), is_import.then_some(terms)));
+        }
+        Ok(match (had_expired, record.has_expired()) {
+            (_, true) => assigned.map(|_| Target::Local),
+            (true, false) => record.assignment.as_ref().map(|own| own.target.clone()),
+            (false, false) => assigned,
+        })
+    }
+
+    fn check_sheet(&self) -> Result<(), Refusal> {
+        let ordered = self
+            .assigned
+            .iter()
+            .filter_map(|(_, target, _)| target.once())
+            .collect();
+        let mut rows = self
+            .assigned
+            .iter()
+            .filter_map(|(name, target, terms)| Some((name, target, (*terms)?)));
+        rows.try_for_each(|row| self.inventory.check_permanent(row, &ordered))
     }
 
     /// The name under which the record is stored after the edit.
@@ -259,7 +360,7 @@ impl Transaction<'_> {
         };
         let assignment = Assignment {
             target: target.clone(),
-            generation: self.index,
+            generation: self.at.index,
             request: Some(self.request),
             started: None,
             only,
@@ -322,7 +423,7 @@ impl Transaction<'_> {
     fn put(&mut self, name: DeviceName, mut record: DeviceRecord) {
         // Edge caches fetch only changed records, and importing a sheet again changes few.
         if self.before.entry(name.clone()).or_default().as_ref() != Some(&record) {
-            record.changed = self.index;
+            record.changed = self.at.index;
         }
         self.inventory.insert(name, record);
     }
@@ -330,11 +431,15 @@ impl Transaction<'_> {
     /// Returns the files that have become obsolete.
     fn commit(mut self) -> Vec<String> {
         let inventory = self.inventory;
-        inventory.changed = self.index;
+        inventory.changed = self.at.index;
+        inventory.retire(self.freed);
+        for profile in self.assigned.iter().filter_map(|(_, target, _)| target.once()) {
+            inventory.mark_installer(profile.clone());
+        }
         let is_gone =
             |(name, before): (_, &Option<_>)| before.is_some() && !inventory.devices.contains_key(name);
         if self.before.iter().any(is_gone) {
-            inventory.removed = self.index;
+            inventory.removed = self.at.index;
         }
         if !self.replaced.is_empty() {
             for used in inventory.devices.values().filter_map(DeviceRecord::profile) {
@@ -344,7 +449,7 @@ impl Transaction<'_> {
         for unused in &self.replaced {
             self.obsolete.extend(
                 inventory
-                    .remove_profile(self.index, unused, self.files)
+                    .remove_profile(self.at.index, unused, self.files)
                     .unwrap_or_default(),
             );
         }

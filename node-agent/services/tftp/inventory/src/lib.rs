@@ -9,7 +9,7 @@
 //! - An assignment from before a restore waits for an administrator, because the lost log may have used it.
 //!
 //! `machine.rs` has the rules for a boot, `edit.rs` those for an administrator's changes, and `declared.rs` those for
-//! Kubernetes resources.
+//! Kubernetes resources. `order.rs` keeps an old sheet or manifest from installing.
 
 mod change;
 mod declared;
@@ -17,6 +17,7 @@ mod device;
 mod edit;
 mod former;
 mod machine;
+mod order;
 mod placeholder;
 mod profile;
 mod record;
@@ -24,7 +25,7 @@ mod safeguards;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,7 @@ pub use change::{Action, Change, Confirmation, Edit, Edited, Meaning, Migrated, 
 pub use declared::{Declaration, Declarations, Declared, DeclaredDevice};
 pub use device::{Device, Identity, InvalidDevice, Mac};
 pub use machine::{Choice, Conflict, Hold};
+pub use order::{Deadline, Terms};
 pub use profile::{
     Attachment, InvalidProfileName, Loader, PROFILE_SCRIPT, Profile, ProfileName, Start, is_name_character,
 };
@@ -93,6 +95,9 @@ pub struct Inventory {
     /// The device with each [canonical](Device::canonical) identifier.
     #[serde(skip)]
     holders: BTreeMap<Device, DeviceName>,
+    /// The orders that have yet to expire, by their deadlines.
+    #[serde(skip)]
+    deadlines: BTreeSet<(u64, DeviceName)>,
     /// The sum of [`DeviceRecord::bytes`].
     #[serde(skip)]
     bytes: usize,
@@ -174,16 +179,25 @@ impl Inventory {
     /// See [`Refusal`].
     pub fn apply(&mut self, at: At, change: Change, files: &dyn StoredFiles) -> Result<Applied, Refusal> {
         let mut applied = Applied::default();
+        self.expire(at);
         match change {
             Change::Edit {
                 edits,
                 request,
                 is_dry_run,
             } => {
-                applied = self.edit(at.index, edits, (request, is_dry_run), files)?;
-                self.forget_released(&applied.edited);
+                let edits = edits.into_iter().map(|edit| (edit, Terms::default()));
+                return self.edit_by_hand(at, edits.collect(), (request, is_dry_run), files);
             }
+            Change::EditOnTerms {
+                edits,
+                request,
+                is_dry_run,
+            } => return self.edit_by_hand(at, edits, (request, is_dry_run), files),
             Change::Declare(declared) => return self.declare(at, declared, files),
+            Change::DeclareOnTerms(device, terms) => return self.declare_device(at, device, terms, files),
+            Change::MarkInstaller(name) => self.mark_installer(name),
+            Change::Expire => {}
             Change::PutProfile(name, profile) => {
                 applied.obsolete = self.put_profile(at.index, name, profile, files)?
             }
@@ -226,7 +240,7 @@ impl Inventory {
     ) -> Result<Vec<String>, Refusal> {
         let paths = |profile: &Profile| {
             let stored = profile.stored_files();
-            std::collections::BTreeSet::from_iter(stored.map(|file| format!("{}{file}", name.directory())))
+            BTreeSet::from_iter(stored.map(|file| format!("{}{file}", name.directory())))
         };
         let needed = paths(&profile);
         if let Some(missing) = needed.iter().find(|path| files.version(path).is_none()) {
@@ -274,6 +288,9 @@ impl Inventory {
         match script.meaning.clone() {
             Meaning::Assignment(..) if self.bytes >= BYTES_MAX => return false,
             Meaning::Assignment(device, target) => {
+                if let Some(profile) = target.once() {
+                    self.mark_installer(profile.clone());
+                }
                 let name = self.holder(&device).map(|(name, _)| name.clone());
                 let name = name.unwrap_or_else(|| DeviceName::Identifier(device.clone()));
                 let mut record = self.take(&name).unwrap_or_default();
@@ -336,6 +353,9 @@ impl Inventory {
                 self.holders.remove(&device);
             }
         }
+        if let Some(unix_ms) = record.expires_at() {
+            self.deadlines.remove(&(unix_ms, name.clone()));
+        }
         self.bytes -= record.bytes();
         Some(record)
     }
@@ -345,6 +365,8 @@ impl Inventory {
         for device in record.identifiers.keys() {
             self.holders.insert(device.canonical(), name.clone());
         }
+        self.deadlines
+            .extend(record.expires_at().map(|unix_ms| (unix_ms, name.clone())));
         self.bytes += record.bytes();
         self.devices.insert(name, record);
     }

@@ -15,7 +15,7 @@ use crate::{
 pub enum Choice {
     /// Nothing is assigned.
     Unknown,
-    /// Its local disk: by assignment, or after its one-time boot.
+    /// Its local disk: by assignment, or because its one-time boot has started or expired.
     Local,
     /// The files that a Raspberry Pi requests by itself.
     RaspberryPi,
@@ -227,12 +227,25 @@ impl Inventory {
             Target::Local => Choice::Local,
             Target::RaspberryPi => Choice::RaspberryPi,
             Target::Always(profile) => Choice::Always(profile.clone()),
-            Target::Once(_) if assignment.started.is_some() => Choice::Local,
-            Target::Once(_) if assignment.generation <= self.restored_at => Choice::Held(Hold::Restored),
-            Target::Once(_) if assignment.needs_resume => Choice::Held(Hold::Installed),
-            Target::Once(_) if assignment.generation < last_start => Choice::Held(Hold::SameMachine),
-            Target::Once(profile) if !self.can_confirm(profile) => Choice::Held(Hold::CannotConfirm),
-            Target::Once(profile) => Choice::Once(profile.clone(), assignment.generation),
+            Target::Once(_) if assignment.started.is_some() || record.has_expired() => Choice::Local,
+            Target::Once(profile) => {
+                let doubt = self.doubt(record, last_start);
+                doubt.map_or_else(
+                    || Choice::Once(profile.clone(), assignment.generation),
+                    Choice::Held,
+                )
+            }
+        }
+    }
+
+    /// Why a pending one-time boot needs an administrator, whatever its deadline is.
+    pub(crate) fn doubt(&self, record: &DeviceRecord, last_start: u64) -> Option<Hold> {
+        let assignment = record.assignment.as_ref().filter(|own| own.is_pending())?;
+        match assignment.target.once()? {
+            _ if assignment.generation <= self.restored_at => Some(Hold::Restored),
+            _ if assignment.needs_resume => Some(Hold::Installed),
+            _ if assignment.generation < last_start => Some(Hold::SameMachine),
+            profile => (!self.can_confirm(profile)).then_some(Hold::CannotConfirm),
         }
     }
 

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::profile::{NAME_BYTES_MAX, is_name};
-use crate::{Device, ProfileName};
+use crate::{Deadline, Device, ProfileName};
 
 /// A device's name. A device that no administrator has named goes by one of its identifiers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,6 +43,9 @@ pub struct DeviceRecord {
     pub last_start: u64,
     /// The log index of its last change.
     pub changed: u64,
+    /// A snapshot stores it with the [`Safeguards`](crate::Safeguards).
+    #[serde(skip)]
+    pub(crate) deadline: Option<Deadline>,
 }
 
 /// How the group came to know an identifier.
@@ -117,10 +120,12 @@ impl DeviceRecord {
         self.assignment.as_ref()?.target.profile()
     }
 
-    /// Whether this profile is assigned, and not used up.
+    /// Whether this profile is assigned, and neither used up nor expired.
     #[must_use]
     pub fn will_boot(&self, profile: &ProfileName) -> bool {
-        self.profile() == Some(profile) && self.assignment.as_ref().is_some_and(|own| own.started.is_none())
+        !self.has_expired()
+            && self.profile() == Some(profile)
+            && self.assignment.as_ref().is_some_and(|own| own.started.is_none())
     }
 
     /// An estimate of the bytes that the record takes in a snapshot.
@@ -169,7 +174,8 @@ impl DeviceRecord {
         let addressees = [&*self, &other].map(|record| (record.addressees(), record.assignment.clone()));
         let is_superseded = supersedes(other.assignment.as_ref(), self.assignment.as_ref());
         if is_superseded {
-            (self.assignment, self.uses_shim) = (other.assignment, other.uses_shim);
+            (self.assignment, self.uses_shim, self.deadline) =
+                (other.assignment, other.uses_shim, other.deadline);
         }
         // Two boards may share a UUID, so neither gets a profile that was assigned only to the other.
         if let Some(winner) = &mut self.assignment {
@@ -197,6 +203,14 @@ impl Target {
         match self {
             Self::Local | Self::RaspberryPi => None,
             Self::Always(profile) | Self::Once(profile) => Some(profile),
+        }
+    }
+
+    /// The profile, if the target is a one-time boot.
+    pub(crate) const fn once(&self) -> Option<&ProfileName> {
+        match self {
+            Self::Once(profile) => Some(profile),
+            Self::Local | Self::RaspberryPi | Self::Always(_) => None,
         }
     }
 }

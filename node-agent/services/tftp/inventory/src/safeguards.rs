@@ -1,19 +1,26 @@
 //! What the inventory holds since [`Change::Adopt`](crate::Change::Adopt). Older edge caches need none of it. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Device, DeviceName, Inventory, Origin, Refusal};
+use crate::{Deadline, Device, DeviceName, Inventory, Origin, ProfileName, Refusal, Target};
 
 /// Maximum number of ignored identifiers. Applying the log depends on it.
 const IGNORED_MAX: usize = 4096;
+/// Maximum number of names of profiles that install. Applying the log depends on it.
+const INSTALLERS_MAX: usize = 100_000;
 
 /// The state that the present rules need besides the records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Safeguards {
     /// The UUIDs and serial numbers that an administrator knows to be shared, in canonical form.
     ignored: BTreeSet<Device>,
+    /// The profiles that were marked as installing, or assigned once. A name stays when its profile is removed, because
+    /// a manifest may bring that back.
+    installers: BTreeSet<ProfileName>,
+    /// Filled only in a snapshot. The records have their deadlines otherwise.
+    deadlines: BTreeMap<DeviceName, Deadline>,
 }
 
 impl Inventory {
@@ -26,19 +33,61 @@ impl Inventory {
     /// What a snapshot stores after the rest, if [`Inventory::has_safeguards`].
     #[must_use]
     pub fn safeguards(&self) -> Option<Safeguards> {
-        self.safeguards.clone()
+        let deadlines = self
+            .devices
+            .iter()
+            .filter_map(|(name, record)| Some((name.clone(), record.deadline?)));
+        Some(Safeguards {
+            deadlines: deadlines.collect(),
+            ..self.safeguards.clone()?
+        })
     }
 
     /// Adds the safeguards of a snapshot.
     #[must_use]
-    pub fn with_safeguards(mut self, safeguards: Safeguards) -> Self {
+    pub fn with_safeguards(mut self, mut safeguards: Safeguards) -> Self {
+        for (name, deadline) in std::mem::take(&mut safeguards.deadlines) {
+            if let Some(mut record) = self.take(&name) {
+                record.deadline = Some(deadline);
+                self.insert(name, record);
+            }
+        }
         self.safeguards = Some(safeguards);
         self
     }
 
+    /// Whether the group knows that this profile installs a system.
+    #[must_use]
+    pub fn installs(&self, profile: &ProfileName) -> bool {
+        self.safeguards
+            .as_ref()
+            .is_some_and(|own| own.installers.contains(profile))
+    }
+
     pub(crate) fn adopt(&mut self, index: u64) -> &mut Safeguards {
         self.changed = index;
-        self.safeguards.get_or_insert_default()
+        self.safeguards.get_or_insert_with(|| {
+            let targets = self.devices.values().flat_map(|record| {
+                record
+                    .assignment
+                    .iter()
+                    .map(|own| &own.target)
+                    .chain(&record.imported)
+            });
+            Safeguards {
+                installers: targets.filter_map(Target::once).cloned().collect(),
+                ..Safeguards::default()
+            }
+        })
+    }
+
+    pub(crate) fn mark_installer(&mut self, profile: ProfileName) {
+        if let Some(Safeguards { installers, .. }) = &mut self.safeguards
+            && installers.insert(profile)
+            && installers.len() > INSTALLERS_MAX
+        {
+            installers.pop_first();
+        }
     }
 
     pub(crate) fn is_ignored(&self, device: &Device) -> bool {

@@ -1,5 +1,6 @@
 mod declared;
 mod model;
+mod orders;
 
 use expect_test::expect;
 
@@ -29,6 +30,7 @@ struct Group {
     inventory: Inventory,
     files: BTreeMap<String, u64>,
     index: u64,
+    unix_ms: u64,
 }
 
 fn mac(port: u8) -> Mac {
@@ -88,7 +90,7 @@ impl Group {
         self.index += 1;
         let at = At {
             index: self.index,
-            unix_ms: 1,
+            unix_ms: self.unix_ms + 1,
         };
         let applied = self.inventory.apply(at, change, &self.files)?;
         self.files.retain(|path, _| !applied.obsolete.contains(path));

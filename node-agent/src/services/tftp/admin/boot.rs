@@ -13,7 +13,8 @@ use admin_server::files::FileError;
 use bytes::Bytes;
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
-    DeviceEdits, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary, Selection,
+    EditsOnTerms, Marked, OnTerms, PAGE_DEVICES_MAX, ProfileProgress, ProfileStored, ProfileSummary,
+    Selection,
 };
 use tftp::boot::inventory::{Change, Declared, DeviceName, Edited, Profile, Refusal, Start};
 use tftp::boot::{Boot, DEVICES, Device, Identity, Mac, PROFILES, ProfileName};
@@ -46,6 +47,14 @@ impl Adapter {
             BootError::Refused(_) | BootError::NotUpgraded => FileError::Inapplicable(error.to_string()),
             BootError::NotRelayed(why) => FileError::Unavailable(why),
         })
+    }
+
+    /// Call it before the profile is committed, so that no device gets that without the mark.
+    async fn mark(&self, name: &ProfileName, installs: bool) -> Result<(), FileError> {
+        match installs {
+            true => self.change(Change::MarkInstaller(name.clone())).await.map(drop),
+            false => Ok(()),
+        }
     }
 
     async fn stages(&self) -> Result<Stages, FileError> {
@@ -201,17 +210,18 @@ impl BootInventory for Adapter {
         })
     }
 
-    fn edit(&self, request: DeviceEdits) -> Done<'_, Vec<DeviceEdited>> {
+    fn edit(&self, request: EditsOnTerms) -> Done<'_, Vec<DeviceEdited>> {
         Box::pin(async move {
-            let change = Change::Edit {
-                edits: request
-                    .edits
-                    .into_iter()
-                    .map(input::edit)
-                    .collect::<Result<_, _>>()?,
-                request: request.request_id.unwrap_or_else(rand::random),
-                is_dry_run: request.dry_run,
-            };
+            let edits = request.edits.into_iter().map(|edit| {
+                let terms = input::terms(&edit, edit.device.once)?;
+                Ok((input::edit(edit.device)?, terms))
+            });
+            let edits = edits.collect::<Result<_, FileError>>()?;
+            let change = Change::edits(
+                edits,
+                request.request_id.unwrap_or_else(rand::random),
+                request.dry_run,
+            );
             let mut results = Vec::new();
             for edited in self.change(change).await? {
                 let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
@@ -280,16 +290,19 @@ impl BootInventory for Adapter {
         }))
     }
 
-    fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootProfile>> {
+    fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<Marked<BootProfile>>> {
         Box::pin(async move {
             let name: ProfileName = input::parsed(&name)?;
             let script = checked(&name.script_path())?;
-            self.read(accepts_stale, |state| match state.lookup(&script) {
-                Some(_) => Some(BootProfile {
-                    script: Some(tftp::boot::inventory::PROFILE_SCRIPT.to_owned()),
-                    ..BootProfile::default()
-                }),
-                None => state.inventory().profile(&name).map(output::profile),
+            self.read(accepts_stale, |state| {
+                let profile = match state.lookup(&script) {
+                    Some(_) => BootProfile {
+                        script: Some(tftp::boot::inventory::PROFILE_SCRIPT.to_owned()),
+                        ..BootProfile::default()
+                    },
+                    None => output::profile(state.inventory().profile(&name)?),
+                };
+                Some(Marked::new(profile, state.inventory().installs(&name)))
             })
             .await
         })
@@ -299,12 +312,13 @@ impl BootInventory for Adapter {
         tftp::boot::script::is_template(cmdline)
     }
 
-    fn put_profile(&self, name: String, profile: BootProfile) -> Done<'_, ProfileStored> {
+    fn put_profile(&self, name: String, marked: Marked<BootProfile>) -> Done<'_, ProfileStored> {
         Box::pin(async move {
             self.check_own()?;
-            let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(profile)?);
+            let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(marked.profile)?);
             self.check_templates(&name, &profile).await?;
             let problems = self.try_profile(&name, &profile).await?;
+            self.mark(&name, marked.installs).await?;
             self.change(Change::PutProfile(name, profile)).await?;
             Ok(ProfileStored { problems })
         })
@@ -318,17 +332,20 @@ impl BootInventory for Adapter {
         })
     }
 
-    fn declare_device(&self, name: String, device: Option<DeclaredDevice>) -> Done<'_, ()> {
+    fn declare_device(&self, name: String, device: Option<OnTerms<DeclaredDevice>>) -> Done<'_, ()> {
         Box::pin(async move {
-            let declared = match device {
-                Some(device) => Declared::Device(input::declared_device(name, device)?),
-                None => Declared::ReleaseDevice(input::parsed(&name)?),
+            let change = match device {
+                Some(declared) => {
+                    let terms = input::terms(&declared, declared.device.installation.is_some())?;
+                    Change::declare(input::declared_device(name, declared.device)?, terms)
+                }
+                None => Change::Declare(Declared::ReleaseDevice(input::parsed(&name)?)),
             };
-            self.change(Change::Declare(declared)).await.map(drop)
+            self.change(change).await.map(drop)
         })
     }
 
-    fn declare_profile(&self, name: String, profile: DeclaredProfile) -> Done<'_, ProfileProgress> {
+    fn declare_profile(&self, name: String, profile: Marked<DeclaredProfile>) -> Done<'_, ProfileProgress> {
         Box::pin(async move { self.fetch_profile(input::parsed(&name)?, profile).await })
     }
 

@@ -61,6 +61,7 @@ impl<G: Group> FilesOf<G> {
             () = self.keep_converting() => {}
             () = self.keep_collecting() => {}
             () = self.keep_trash() => {}
+            () = self.keep_expiring_orders() => {}
             () = self.keep_scrubbing() => {}
             never = self.persist_uploads() => match never {},
         }

@@ -19,6 +19,8 @@ use crate::state::{Actor, Command, Outcome, TftpState};
 /// How long a change waits for the members' log formats, which a new leader learns within a few heartbeats.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the clock is compared with the next deadline. A ticket is refused on time whatever this is.
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a booting machine tells the group. Members exchange it, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +126,26 @@ impl<G: Group> FilesOf<G> {
         match outcome.map_err(BootError::Propose)? {
             Outcome::Boot(edited) => edited.map_err(BootError::Refused),
             _ => Err(BootError::Propose(ProposeError::OutcomeUnknown)),
+        }
+    }
+
+    /// While this member leads, records that deadlines have passed, so that members and edge caches offer no such boot.
+    pub(super) async fn keep_expiring_orders(&self) {
+        let next = |state: &TftpState| state.inventory().next_deadline_ms();
+        loop {
+            self.await_local(|state| next(state).is_some()).await;
+            if self
+                .local(next)
+                .is_some_and(|deadline| deadline <= self.wall_ms())
+                && self.check_leads().is_ok()
+                && let Err(error) = self.change_boot(Change::Expire).await
+            {
+                tracing::debug!(
+                    error = base::error_chain(&error),
+                    "could not expire one-time boots; retrying"
+                );
+            }
+            sleep(DEADLINE_CHECK_INTERVAL).await;
         }
     }
 

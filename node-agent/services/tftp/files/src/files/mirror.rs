@@ -125,7 +125,7 @@ impl<G: Group> FilesOf<G> {
                     .filter(|(_, own)| Some(own.changed) > since)
                 {
                     // Without its record, the device would get the default profile.
-                    let mut record = record.clone();
+                    let mut record = record.for_cache();
                     if record.profile().is_some_and(|profile| withheld.contains(profile)) {
                         record.variables.clear();
                     }

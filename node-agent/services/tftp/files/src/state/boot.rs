@@ -1,7 +1,7 @@
 //! Connects the inventory of devices and profiles to the files, so that one log entry changes both. Pure.
 
 use replication::LogTime;
-use tftp_inventory::{At, Change, Choice, DEVICES, Identity, Inventory, StoredFiles};
+use tftp_inventory::{At, Change, Choice, Identity, Inventory, StoredFiles};
 
 use super::{Outcome, TftpState};
 use crate::path::FilePath;
@@ -36,12 +36,10 @@ impl TftpState {
         Outcome::Boot(applied.map(|applied| applied.edited))
     }
 
-    /// Makes pending one-time boots wait, also those that are still scripts. A state without any keeps its format.
+    /// Makes pending one-time boots wait, and later orders without a deadline. The backup may be older than any of them.
     pub(super) fn note_restore(&mut self, index: u64) {
-        if self.has_inventory() || self.files_with(DEVICES).next().is_some() {
-            self.inventory.note_restore(index);
-            self.is_extended = true;
-        }
+        self.inventory.note_restore(index);
+        self.is_extended = true;
     }
 }
 

@@ -59,14 +59,18 @@ pub(super) fn describe(command: &Command) -> EntrySummary {
 
 const fn describe_boot(change: &Change) -> &'static str {
     match change {
-        Change::Edit { is_dry_run: true, .. } => "change of boot devices tried",
-        Change::Edit { .. } => "boot devices changed",
+        Change::Edit { is_dry_run: true, .. } | Change::EditOnTerms { is_dry_run: true, .. } => {
+            "change of boot devices tried"
+        }
+        Change::Edit { .. } | Change::EditOnTerms { .. } => "boot devices changed",
         Change::PutProfile(..) => "boot profile stored",
         Change::RemoveProfile(_) => "boot profile removed",
         Change::Observe(_) => "identifiers of a machine recorded",
         Change::Confirm(_) => "one-time boot reported",
         Change::Migrate(_) => "boot scripts migrated",
-        Change::Declare(_) => "boot device or profile of a resource changed",
+        Change::MarkInstaller(_) => "boot profile marked as installing",
+        Change::Expire => "one-time boots expired",
+        Change::Declare(_) | Change::DeclareOnTerms(..) => "boot device or profile of a resource changed",
         Change::Adopt => "safeguards of network boot put in force",
         Change::Ignore(_) => "shared identifier ignored",
         Change::Mirror { .. } => "boot devices and profiles copied",

@@ -1,6 +1,6 @@
 use super::*;
 
-fn resource(name: &str, installation: u32) -> DeclaredDevice {
+pub(super) fn resource(name: &str, installation: u32) -> DeclaredDevice {
     DeclaredDevice {
         name: name.parse().unwrap(),
         digest: "d".to_owned(),
@@ -30,7 +30,7 @@ impl Group {
         self
     }
 
-    fn restored(&self) -> Self {
+    pub(super) fn restored(&self) -> Self {
         let mut restored = self.clone();
         restored.index += 1000;
         restored.inventory.note_restore(restored.index);
@@ -159,6 +159,29 @@ fn installation_that_a_lost_log_may_have_started_waits() {
         Group::new().declares(of_another_group).choice(&server()),
         Choice::Held(Hold::Installed)
     );
+}
+
+#[test]
+fn undated_installation_waits_at_first_sight_of_a_later_number_and_long_after_a_restore() {
+    let dated = Terms {
+        deadline_ms: Some(u64::MAX),
+        ..Terms::default()
+    };
+    let mut restored = Group::new().restored();
+    restored.declares(DeclaredDevice {
+        macs: vec![mac(9)],
+        ..resource("other", 1)
+    });
+    restored.unix_ms += 24 * 3_600_000;
+    for (group, installation) in [(Group::new(), 3), (restored, 1)] {
+        for (terms, installs) in [(Terms::default(), false), (dated, true)] {
+            let mut group = group.clone();
+            group
+                .apply(Change::declare(resource("web", installation), terms))
+                .unwrap();
+            assert_eq!(group.installs(&server()), installs, "{installation} {terms:?}");
+        }
+    }
 }
 
 #[test]

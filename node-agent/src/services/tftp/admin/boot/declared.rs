@@ -10,7 +10,9 @@ use admin_server::files::FileError;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use operator_api::admin::boot::{AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, ProfileProgress};
+use operator_api::admin::boot::{
+    AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, Marked, ProfileProgress,
+};
 use tftp::boot::content::{Content, HEAD_BYTES};
 use tftp::boot::inventory::{Change, Declared, Profile, is_name_character};
 use tftp::boot::{Platform, ProfileName};
@@ -74,9 +76,10 @@ impl Adapter {
     pub(super) async fn fetch_profile(
         &self,
         name: ProfileName,
-        declared: DeclaredProfile,
+        marked: Marked<DeclaredProfile>,
     ) -> Result<ProfileProgress, FileError> {
         self.check_own()?;
+        let (declared, installs) = (marked.profile, marked.installs);
         let digest = input::digest(declared.digest.clone())?;
         let (profile, files) = plan(declared)?;
         let is_stored = |state: &TftpState| {
@@ -112,7 +115,7 @@ impl Adapter {
             let mut owner = JoinSet::new();
             let task = owner.spawn(async move {
                 let outcome = adapter
-                    .store_profile(&own, (profile, version.clone()), files)
+                    .store_profile(&own, (profile, version.clone(), installs), files)
                     .await;
                 if let Some(fetch) = adapter
                     .fetches
@@ -139,9 +142,10 @@ impl Adapter {
     async fn store_profile(
         &self,
         name: &ProfileName,
-        (profile, digest): (Profile, String),
+        (profile, digest, installs): (Profile, String, bool),
         files: Vec<Wanted>,
     ) -> anyhow::Result<()> {
+        self.mark(name, installs).await?;
         self.store_loaders().await?;
         for wanted in files {
             let path = format!("{}{}", name.directory(), wanted.stored);

@@ -4,10 +4,12 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use admin_server::files::FileError;
-use operator_api::admin::boot::{self as api, BootProfile, DIGEST_BYTES_MAX, DeviceAction, DeviceEdit};
+use operator_api::admin::boot::{
+    self as api, BootProfile, DIGEST_BYTES_MAX, DeviceAction, DeviceEdit, OnTerms,
+};
 use tftp::boot::inventory::{
     Action, Attachment, DeclaredDevice, DeviceName, Edit, Loader, PROFILE_SCRIPT, Profile, Start, Target,
-    is_name_character,
+    Terms, is_name_character,
 };
 use tftp::boot::script::{self, Cmdline, ONCE_SCRIPT};
 use tftp::boot::{Device, Mac, variables};
@@ -76,6 +78,17 @@ pub(super) fn edit(edit: DeviceEdit) -> Result<Edit, FileError> {
         variables: edit.variables,
         device,
     })
+}
+
+pub(super) fn terms<T>(stated: &OnTerms<T>, is_once: bool) -> Result<Terms, FileError> {
+    match (is_once, stated.install_before_unix_ms, stated.every_boot) {
+        (false, Some(_), _) => Err(invalid("a deadline is for an installation, so it needs `once`")),
+        (true, _, true) => Err(invalid("`everyBoot` contradicts `once`")),
+        (_, deadline_ms, is_every_boot) => Ok(Terms {
+            deadline_ms,
+            is_every_boot,
+        }),
+    }
 }
 
 pub(super) fn digest(digest: String) -> Result<String, FileError> {

@@ -86,19 +86,29 @@ impl Stages {
             Device::Mac(mac) => self.by_mac.get(mac),
             _ => None,
         });
+        let mut stage = stages
+            .chain(self.conflicts.get(name))
+            .max_by_key(|stage| stage.unix_ms)
+            .cloned();
+        let mut assigned = record
+            .assignment
+            .as_ref()
+            .map(|own| assignment(own, inventory.hold(record)));
+        if let Some(order) = assigned.as_mut().filter(|_| record.has_expired()) {
+            stage = Some(BootStage {
+                stage: "expired".to_owned(),
+                reason: format!("the deadline of {} (once) has passed", order.profile),
+                unix_ms: stage.map_or(0, |stage| stage.unix_ms),
+            });
+            (order.profile, order.once) = (Target::Local.to_string(), false);
+        }
         BootDevice {
             name: name.to_string(),
             identifiers: with(Origin::Declared),
             learned: with(Origin::Learned),
             variables: Some(record.variables.clone()),
-            assignment: record
-                .assignment
-                .as_ref()
-                .map(|own| assignment(own, inventory.hold(record))),
-            stage: stages
-                .chain(self.conflicts.get(name))
-                .max_by_key(|stage| stage.unix_ms)
-                .cloned(),
+            assignment: assigned,
+            stage,
             declaration: inventory.declarations().device(name).map(|known| Declaration {
                 digest: known.digest.clone(),
                 installation: known.installation,
@@ -111,12 +121,15 @@ impl Stages {
     pub(super) fn overview(&self, inventory: &Inventory, limit: usize) -> Vec<BootDevice> {
         let pending = |is_held: bool| {
             let devices = inventory.devices_after(None).filter(move |(_, own)| {
-                own.assignment.as_ref().is_some_and(Assignment::is_pending)
+                !own.has_expired()
+                    && own.assignment.as_ref().is_some_and(Assignment::is_pending)
                     && inventory.hold(own).is_some() == is_held
             });
             devices.take(limit).map(|entry| self.device(inventory, entry))
         };
-        let failed = self.latest(inventory, limit, |stage| !stage.reason.is_empty());
+        let failed = self.latest(inventory, limit, |stage| {
+            matches!(stage.stage.as_str(), "failed" | "conflict")
+        });
         let all = failed.into_iter().chain(pending(true)).chain(pending(false));
         let mut seen = BTreeSet::new();
         all.chain(self.recent(inventory, limit))

@@ -1,0 +1,130 @@
+//! The rules for what sheets and resources order. Such a file outlives any group's memory, so it may be old. Pure.
+//!
+//! - An order with a deadline never starts after it. The log records that, so no reader needs a clock.
+//! - An order without one waits for an administrator if the group knows that it lacks history.
+//! - No file assigns a profile that installs permanently, unless it says so.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{At, DeviceName, DeviceRecord, Inventory, ProfileName, Refusal, Target};
+
+/// What a sheet or resource says about an assignment besides its target.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// The wall time from which a one-time boot no longer starts, in milliseconds since the Unix epoch.
+    pub deadline_ms: Option<u64>,
+    /// Whether a permanent assignment is meant even if its profile installs.
+    pub is_every_boot: bool,
+}
+
+/// The deadline that was last stated for a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadline {
+    unix_ms: u64,
+    /// The assignment that it limits. A later one, such as a command's, is not bound by it.
+    generation: u64,
+    has_passed: bool,
+}
+
+impl DeviceRecord {
+    /// Whether its one-time boot has not started before its deadline.
+    #[must_use]
+    pub fn has_expired(&self) -> bool {
+        self.binding_deadline()
+            .is_some_and(|deadline| deadline.has_passed)
+    }
+
+    /// The deadline of its pending one-time boot, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn deadline_ms(&self) -> Option<u64> {
+        self.binding_deadline().map(|deadline| deadline.unix_ms)
+    }
+
+    /// The record as an edge cache stores it. That knows no deadlines, so an expired order waits there.
+    #[must_use]
+    pub fn for_cache(&self) -> Self {
+        let mut copy = Self {
+            deadline: None,
+            ..self.clone()
+        };
+        if let Some(assignment) = &mut copy.assignment {
+            assignment.needs_resume |= self.has_expired();
+        }
+        copy
+    }
+
+    /// The time at which [`Inventory::expire`] must change this record.
+    pub(crate) fn expires_at(&self) -> Option<u64> {
+        self.deadline_ms().filter(|_| !self.has_expired())
+    }
+
+    /// Limits the assignment, if this entry has made it or the deadline is a new one. An unchanged file thus leaves a
+    /// command's later order alone, and no file removes a deadline.
+    pub(crate) fn date(&mut self, at: At, unix_ms: u64) {
+        let Some(assignment) = &mut self.assignment else {
+            return;
+        };
+        let (generation, has_passed) = (assignment.generation, unix_ms <= at.unix_ms);
+        // An order that arrives too late may have run in another group, so a later deadline alone must not start it.
+        assignment.needs_resume |= generation == at.index && has_passed;
+        if generation == at.index || self.deadline.is_none_or(|stated| stated.unix_ms != unix_ms) {
+            self.deadline = Some(Deadline {
+                unix_ms,
+                generation,
+                has_passed,
+            });
+        }
+    }
+
+    fn binding_deadline(&self) -> Option<Deadline> {
+        let assignment = self.assignment.as_ref().filter(|own| own.is_pending())?;
+        self.deadline
+            .filter(|deadline| deadline.generation == assignment.generation)
+    }
+}
+
+impl Inventory {
+    /// The wall time at which the next order expires. The leader then commits [`Change::Expire`](crate::Change::Expire).
+    #[must_use]
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        self.deadlines.first().map(|(unix_ms, _)| *unix_ms)
+    }
+
+    /// Ends the orders whose deadlines have passed. Every entry does so first, so no late ticket is confirmed.
+    pub(crate) fn expire(&mut self, at: At) {
+        let due = self
+            .deadlines
+            .iter()
+            .take_while(|(unix_ms, _)| *unix_ms <= at.unix_ms);
+        for name in Vec::from_iter(due.map(|(_, name)| name.clone())) {
+            self.update(at.index, &name, |record| {
+                record
+                    .deadline
+                    .iter_mut()
+                    .for_each(|deadline| deadline.has_passed = true);
+            });
+        }
+    }
+
+    /// Checks a new assignment that a sheet or resource makes. The same sheet assigns the profiles in `ordered` once.
+    pub(crate) fn check_permanent(
+        &self,
+        (name, target, terms): (&DeviceName, &Target, Terms),
+        ordered: &BTreeSet<&ProfileName>,
+    ) -> Result<(), Refusal> {
+        let installs = |profile| self.installs(profile) || self.has_safeguards() && ordered.contains(profile);
+        match target {
+            Target::Always(profile) if installs(profile) && !terms.is_every_boot => {
+                Err(Refusal::Installs(name.clone(), profile.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether an order that is new to this group may have run already, and nothing in it limits the damage.
+    pub(crate) const fn is_blind(&self, terms: Terms, lacks_history: bool) -> bool {
+        self.has_safeguards() && terms.deadline_ms.is_none() && lacks_history
+    }
+}
