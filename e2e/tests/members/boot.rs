@@ -80,7 +80,7 @@ fn a_script_profile_boots_a_machine_that_is_named_by_its_serial_number() -> anyh
 }
 
 #[test]
-fn profiles_are_stored_from_urls_replaced_and_removed() -> anyhow::Result<()> {
+fn profiles_are_stored_from_urls_replaced_removed_and_undeleted() -> anyhow::Result<()> {
     isolate(|| {
         let site = BootSite::with_group(&json!({"kind": "tftp", "http": {"listen": "0.0.0.0:80"}}))?;
         let check = |line: &str, code, part: &str| site.servers.cli_says(line, code, part);
@@ -108,6 +108,8 @@ fn profiles_are_stored_from_urls_replaced_and_removed() -> anyhow::Result<()> {
         check(&format!("profiles unassign {MAC}"), 0, "")?;
         check("profiles rm p", 0, "")?;
         ensure!(!check("files ls", 0, "loaders/")?.contains("profiles/"));
+        check("files undelete --prefix quorate-boot/profiles/p/", 0, "")?;
+        check("profiles show p", 0, "-second")?;
         let page = curl("http://10.0.0.2:9401/").text()?;
         ensure!(
             page.contains("Names most often missed") && page.contains("absent"),

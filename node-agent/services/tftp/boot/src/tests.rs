@@ -150,6 +150,17 @@ fn stored_profile_script_is_served_but_cannot_skip_the_confirmation() {
 }
 
 #[test]
+fn snapshot_keeps_the_profiles_that_install_and_an_empty_backup_proves_the_restore() {
+    let mut group = Group::default();
+    group.restore();
+    assert!(group.state.inventory().restored_at() > 0);
+    group.change(Change::Adopt);
+    group.change(Change::MarkInstaller(debian()));
+    group.restore();
+    assert!(group.state.inventory().installs(&debian()));
+}
+
+#[test]
 fn restore_holds_a_pending_boot_also_if_the_backup_has_it_as_a_script() {
     let mut group = Group::with_profile();
     group.assign(MAC, Target::Once(debian()));

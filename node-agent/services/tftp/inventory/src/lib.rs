@@ -238,11 +238,7 @@ impl Inventory {
         profile: Profile,
         files: &dyn StoredFiles,
     ) -> Result<Vec<String>, Refusal> {
-        let paths = |profile: &Profile| {
-            let stored = profile.stored_files();
-            BTreeSet::from_iter(stored.map(|file| format!("{}{file}", name.directory())))
-        };
-        let needed = paths(&profile);
+        let needed = profile.paths(&name);
         if let Some(missing) = needed.iter().find(|path| files.version(path).is_none()) {
             return Err(Refusal::NoFile(missing.clone()));
         }
@@ -252,9 +248,13 @@ impl Inventory {
         if self.profiles.len() >= PROFILES_MAX && !self.profiles.contains_key(&name) {
             return Err(Refusal::Full);
         }
-        let mut former = self.profile(&name).map(paths).unwrap_or_default();
+        let mut former = self
+            .profile(&name)
+            .map(|former| former.paths(&name))
+            .unwrap_or_default();
         former.insert(name.script_path());
         let obsolete = former.difference(&needed).cloned().collect();
+        self.trash_profile(&name);
         self.declarations.profiles.remove(&name);
         self.profiles.insert(name, (profile, index));
         self.changed = index;
@@ -277,6 +277,7 @@ impl Inventory {
         if let Some(sourced) = obsolete.iter().find(|path| files.is_sourced(path)) {
             return Err(Refusal::Sourced(sourced.clone()));
         }
+        self.trash_profile(name);
         self.profiles.remove(name);
         self.declarations.profiles.remove(name);
         (self.changed, self.removed) = (index, index);

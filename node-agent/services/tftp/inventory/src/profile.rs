@@ -1,6 +1,6 @@
 //! A boot profile: what a machine starts, and the files that belong to it. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -101,6 +101,13 @@ impl Profile {
         };
         let attached = self.files.values().filter(|file| file.is_template);
         attached.map(|file| &file.stored).chain(cmdline)
+    }
+
+    /// The paths of [`Profile::stored_files`], if the profile has this name.
+    pub(crate) fn paths(&self, name: &ProfileName) -> BTreeSet<String> {
+        self.stored_files()
+            .map(|file| format!("{}{file}", name.directory()))
+            .collect()
     }
 
     /// The stored files that the profile needs.

@@ -1,15 +1,19 @@
 //! What the inventory holds since [`Change::Adopt`](crate::Change::Adopt). Older edge caches need none of it. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Deadline, Device, DeviceName, Inventory, Origin, ProfileName, Refusal, Target};
+use crate::{
+    Deadline, Device, DeviceName, Inventory, Origin, Profile, ProfileName, Refusal, StoredFiles, Target,
+};
 
 /// Maximum number of ignored identifiers. Applying the log depends on it.
 const IGNORED_MAX: usize = 4096;
 /// Maximum number of names of profiles that install. Applying the log depends on it.
 const INSTALLERS_MAX: usize = 100_000;
+/// Maximum number of versions of profiles in the trash. The oldest give way. Applying the log depends on it.
+const TRASHED_MAX: usize = 64;
 
 /// The state that the present rules need besides the records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +23,8 @@ pub struct Safeguards {
     /// The profiles that were marked as installing, or assigned once. A name stays when its profile is removed, because
     /// a manifest may bring that back.
     installers: BTreeSet<ProfileName>,
+    /// The profiles that commands have removed or replaced, oldest first. Their files are in the trash.
+    trashed: VecDeque<(ProfileName, Profile)>,
     /// Filled only in a snapshot. The records have their deadlines otherwise.
     deadlines: BTreeMap<DeviceName, Deadline>,
 }
@@ -62,6 +68,50 @@ impl Inventory {
         self.safeguards
             .as_ref()
             .is_some_and(|own| own.installers.contains(profile))
+    }
+
+    /// Brings back the profiles to which these undeleted files belong, if they have all their files again. Returns the
+    /// files that the caller must remove in the same step.
+    pub fn undelete(
+        &mut self,
+        index: u64,
+        undeleted: &BTreeSet<String>,
+        files: &dyn StoredFiles,
+    ) -> Vec<String> {
+        let trashed = self.safeguards.iter().flat_map(|own| &own.trashed);
+        let returning = trashed.filter(|(name, profile)| {
+            let (own, present) = (profile.paths(name), self.profile(name).map(|own| own.paths(name)));
+            // A file that the present version needs too has come back for that.
+            let is_wanted = own
+                .difference(&present.unwrap_or_default())
+                .any(|path| undeleted.contains(path));
+            is_wanted
+                && own.iter().all(|path| files.version(path).is_some())
+                && self.declarations.profile(name).is_none()
+        });
+        // Of several versions, the latest stays.
+        let mut latest = BTreeMap::new();
+        latest.extend(returning.cloned());
+        let put = latest
+            .into_iter()
+            .filter_map(|(name, profile)| self.put_profile(index, name, profile, files).ok());
+        put.flatten().collect()
+    }
+
+    /// Keeps the present version of a profile, unless a resource owns it and so can bring it back.
+    pub(crate) fn trash_profile(&mut self, name: &ProfileName) {
+        let profile = self
+            .profile(name)
+            .filter(|_| self.declarations.profile(name).is_none())
+            .cloned();
+        if let Some((Safeguards { trashed, .. }, profile)) = self.safeguards.as_mut().zip(profile) {
+            let version = (name.clone(), profile);
+            trashed.retain(|other| *other != version);
+            if trashed.len() == TRASHED_MAX {
+                trashed.pop_front();
+            }
+            trashed.push_back(version);
+        }
     }
 
     pub(crate) fn adopt(&mut self, index: u64) -> &mut Safeguards {

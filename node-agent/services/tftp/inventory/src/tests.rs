@@ -415,6 +415,29 @@ fn unnamed_profile_goes_with_its_files_when_another_takes_its_last_device() {
 }
 
 #[test]
+fn replaced_profile_returns_with_a_file_that_only_it_needs() {
+    let (mut group, name) = (Group::new(), "debian".parse::<ProfileName>().unwrap());
+    let first = group.inventory.profile(&name).unwrap().clone();
+    let [old, new] = ["menu", "new"].map(|file| format!("{}{file}", name.directory()));
+    group.files.insert(new.clone(), 9);
+    let second = Profile {
+        start: Start::Script("new".to_owned()),
+        ..first.clone()
+    };
+    group
+        .apply(Change::PutProfile(name.clone(), second.clone()))
+        .unwrap();
+    group.files.insert(old.clone(), 9);
+    for (undeleted, expected) in [(&new, &second), (&old, &first)] {
+        let obsolete = group
+            .inventory
+            .undelete(9, &[undeleted.clone()].into(), &group.files);
+        assert_eq!(group.inventory.profile(&name), Some(expected));
+        assert_eq!(obsolete.contains(&new), *expected == first);
+    }
+}
+
+#[test]
 fn migration_arms_no_script_that_a_more_specific_one_had_hidden() {
     let mut group = Group::new();
     group.migrate(&mac(1).to_string(), Target::Local);

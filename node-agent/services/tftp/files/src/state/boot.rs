@@ -1,5 +1,7 @@
 //! Connects the inventory of devices and profiles to the files, so that one log entry changes both. Pure.
 
+use std::collections::BTreeSet;
+
 use replication::LogTime;
 use tftp_inventory::{At, Change, Choice, Identity, Inventory, StoredFiles};
 
@@ -29,11 +31,22 @@ impl TftpState {
         let (index, unix_ms) = (at.index, self.wall_ms(at.unix_ms));
         let applied = inventory.apply(At { index, unix_ms }, change, self);
         (self.inventory, self.is_extended) = (inventory, true);
-        let obsolete = applied.iter().flat_map(|applied| &applied.obsolete);
-        for path in obsolete.filter_map(|path| FilePath::try_new(path).ok()) {
+        self.remove_obsolete(at, applied.iter().flat_map(|applied| &applied.obsolete));
+        Outcome::Boot(applied.map(|applied| applied.edited))
+    }
+
+    /// Brings back the profiles to which these undeleted files belong.
+    pub(super) fn undelete_profiles(&mut self, at: LogTime, undeleted: &BTreeSet<String>) {
+        let mut inventory = std::mem::take(&mut self.inventory);
+        let obsolete = inventory.undelete(at.index, undeleted, self);
+        self.inventory = inventory;
+        self.remove_obsolete(at, obsolete.iter());
+    }
+
+    fn remove_obsolete<'a>(&mut self, at: LogTime, paths: impl Iterator<Item = &'a String>) {
+        for path in paths.filter_map(|path| FilePath::try_new(path).ok()) {
             self.remove(at, &path);
         }
-        Outcome::Boot(applied.map(|applied| applied.edited))
     }
 
     /// Makes pending one-time boots wait, and later orders without a deadline. The backup may be older than any of them.

@@ -192,6 +192,10 @@ impl TftpState {
         let files = found.iter().map(NewFile::from).collect();
         let outcome = self.put(at, files, files_max, content_bytes_max);
         if matches!(outcome, Outcome::Put { .. }) {
+            self.undelete_profiles(
+                at,
+                &found.iter().map(|old| old.path.as_str().to_owned()).collect(),
+            );
             for Trashed { path, source, .. } in found {
                 if let Some(source) = source {
                     self.return_to_source(at, path, source);

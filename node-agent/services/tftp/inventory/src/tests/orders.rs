@@ -374,3 +374,46 @@ fn no_disk_is_installed_without_a_valid_order_for_its_machine() {
 fn model_finds_a_disk_that_the_former_rules_erase() {
     assert!(run(true).unwrap_err().contains("without a valid order"));
 }
+
+/// Logs and snapshots of `Feature::BootSafeguards` hold these bytes.
+#[test]
+fn safeguards_keep_their_bytes() {
+    let mut group = Group::former();
+    let every_boot = Terms {
+        is_every_boot: true,
+        ..Terms::default()
+    };
+    let declared = DeclaredDevice {
+        macs: vec![mac(2)],
+        target: always(),
+        ..resource("b", 0)
+    };
+    let changes = [
+        Change::Adopt,
+        Change::Ignore("serial:A".parse().unwrap()),
+        Change::edits(
+            vec![(row("a", &[1], Action::Import(once())), before(1))],
+            7,
+            false,
+        ),
+        Change::declare(declared, every_boot),
+        Change::MarkInstaller("p".parse().unwrap()),
+        Change::Expire,
+    ];
+    let mut text = String::new();
+    for change in changes {
+        text += &(hex::encode(postcard::to_stdvec(&change).unwrap()) + "\n");
+        group.apply(change).unwrap();
+    }
+    group.put_profile("debian", true);
+    text += &hex::encode(postcard::to_stdvec(&group.inventory.safeguards().unwrap()).unwrap());
+    expect![[r#"
+        08
+        09020141
+        0a0100016100010152540000000100000002030664656269616e0180dddb01000700
+        0b000162016401525400000002000001046469736b03736461020664656269616e00000001
+        0c0170
+        0d
+        01020141020664656269616e0170010664656269616e0001046d656e7500000100016180dddb010400"#]]
+    .assert_eq(&text);
+}
