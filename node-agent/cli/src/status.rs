@@ -624,8 +624,7 @@ mod tests {
         own.members
             .iter_mut()
             .for_each(|member| member.unreachable = None);
-        members[0].detail.as_mut().unwrap().verdict =
-            Some(operator_api::verdict::Verdict::judge(&own, &[], 0));
+        members[0].detail.as_mut().unwrap().verdict = Some(Verdict::judge(&own, &[], 0));
         let said = shown(&members);
         assert!(
             said.contains("which is a quorum") && !said.contains("recover"),
