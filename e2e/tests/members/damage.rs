@@ -114,7 +114,10 @@ impl StoppedGroup {
 
     /// The files of a data directory that are not empty.
     fn files(&self, number: usize) -> anyhow::Result<Vec<String>> {
-        files_below(&self.member(number).join("data"))
+        let mut files = files_below(&self.member(number).join("data"))?;
+        // Only a member that was slow a moment ago has it. `raft/promise.rs` tests its damage.
+        files.retain(|file| file != "promise.json");
+        Ok(files)
     }
 
     /// Starts the group with `file` damaged on so many members.
