@@ -135,29 +135,30 @@ pub(crate) fn run(preset: Preset) -> anyhow::Result<()> {
                 seed,
             )
         }
-        // Each group needs new namespaces.
         Preset::Kv {
             groups,
             faults,
             clients,
             seed,
-        } => {
-            let first = seed.get();
-            return (0..groups).try_for_each(|group| {
-                let line = format!(
-                    "kv --groups 1 --faults {faults} --clients {clients} --seed {}",
-                    first.wrapping_add(group)
-                );
-                let status = std::process::Command::new(std::env::current_exe()?)
-                    .args(line.split(' '))
-                    .status()?;
-                ensure!(status.success(), "`campaign {line}` failed");
-                Ok(())
-            });
-        }
+        } => return run_kv_groups(groups, faults, clients, seed.get()),
     };
     run_isolated(&Vec::from_iter(std::env::args_os().skip(1)), || {
         println!("{:?}", campaign.on_machines(|line| println!("{line}"))?);
+        Ok(())
+    })
+}
+
+/// Runs each group in a process of its own, because it needs new namespaces.
+fn run_kv_groups(groups: u64, faults: NonZeroUsize, clients: u64, first: u64) -> anyhow::Result<()> {
+    (0..groups).try_for_each(|group| {
+        let line = format!(
+            "kv --groups 1 --faults {faults} --clients {clients} --seed {}",
+            first.wrapping_add(group)
+        );
+        let status = std::process::Command::new(std::env::current_exe()?)
+            .args(line.split(' '))
+            .status()?;
+        ensure!(status.success(), "`campaign {line}` failed");
         Ok(())
     })
 }
