@@ -61,7 +61,7 @@ impl Rack<'_> {
     /// Fails unless a restore to this moment has only its first write.
     pub(super) fn check_moment(&self, Moment { time, before, after }: &Moment) -> anyhow::Result<()> {
         self.await_archived()?;
-        let restored = self.archive.restore(self.campaign.service, time);
+        let restored = self.archive.restore_items(self.campaign.service, time);
         let restored = restored.context(Oracle::Moment.failed(format!("{time} cannot be restored")))?;
         // A local group inherits no tokens file, but etcd's users are data.
         let mut client = restored.client()?;
