@@ -65,7 +65,10 @@ fn differences<'a>(
     own: &'a MemberReport,
     others: &'a [MemberReport],
 ) -> BTreeMap<&'a str, Vec<BTreeSet<&'a str>>> {
-    let reports = others.iter().chain([own]).filter(|_| own.options.is_some());
+    let reports = others
+        .iter()
+        .chain([own])
+        .filter(|report| is_comparable(own, report));
     let compared =
         Vec::from_iter(reports.filter_map(|report| Some((report.name.as_str(), report.options.as_ref()?))));
     let options: BTreeSet<_> = compared.iter().flat_map(|(_, options)| options.keys()).collect();
@@ -81,10 +84,40 @@ fn differences<'a>(
     grouped.collect()
 }
 
+/// Whether both reports have digests with the same key. A joining member lacks the group's key at first. The service is
+/// the same on all members, so its digest tells.
+fn is_comparable(own: &MemberReport, other: &MemberReport) -> bool {
+    let both = own.options.as_ref().zip(other.options.as_ref());
+    both.is_some_and(|(own, other)| own.get("service.kind") == other.get("service.kind"))
+}
+
 /// Whether every member is reachable, and none has other file sources than this one.
 pub(super) fn are_sources_agreed(own: &MemberReport, others: &[MemberReport]) -> bool {
-    let is_known = |report: &MemberReport| report.options.is_some() || report.is_witness;
+    let is_known = |report: &MemberReport| is_comparable(own, report) || report.is_witness;
     own.members.iter().all(|member| member.unreachable.is_none())
         && (others.iter().chain([own]).all(is_known) || others.is_empty())
         && !differences(own, others).contains_key("service.sources")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_with_another_key_are_neither_a_difference_nor_an_agreement() {
+        let report = |kind: &str, sources: &str| MemberReport {
+            options: Some(
+                [("service.kind", kind), ("service.sources", sources)]
+                    .map(|(option, digest)| (option.into(), digest.into()))
+                    .into(),
+            ),
+            ..MemberReport::default()
+        };
+        let (own, edited, joining) = (report("a", "b"), [report("a", "c")], [report("x", "y")]);
+        assert_eq!(
+            Vec::from_iter(differences(&own, &edited).into_keys()),
+            ["service.sources"]
+        );
+        assert!(differences(&own, &joining).is_empty() && !are_sources_agreed(&own, &joining));
+    }
 }
