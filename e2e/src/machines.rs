@@ -388,6 +388,13 @@ impl Machines {
         ip(&format!("link set port{number} {state}"))
     }
 
+    /// Limits what a machine sends to this rate of tc(8), such as `800kbit`.
+    pub fn limit_rate(&self, number: usize, rate: &str) -> anyhow::Result<()> {
+        crate::admin::expect_slow_members();
+        let line = format!("-n m{number} qdisc add dev eth0 root tbf rate {rate} burst 16k latency 100ms");
+        run("tc", &Vec::from_iter(line.split(' ')))
+    }
+
     /// Connects every machine to a second network, 10.9.0.0/24, by the interface `eth1`. Clients are in both networks.
     pub fn add_client_network(&self) -> anyhow::Result<()> {
         ip("link add clients type bridge")?;

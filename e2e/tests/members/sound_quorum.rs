@@ -92,6 +92,25 @@ fn leader_whose_large_packets_are_lost_hands_over_and_is_named() -> anyhow::Resu
 }
 
 #[test]
+fn leader_on_a_thin_link_commits_a_large_value_in_its_own_term() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let leader = machines.await_leader()?;
+        let before = machines.status(leader)?.term;
+        // Both followers' copies take 16 s together.
+        machines.limit_rate(leader, "800kbit")?;
+        let (client, value) = (machines.client_of(leader)?, "x".repeat(800_000));
+        // The request times out, but its entry stays in the log.
+        client.write("large", &value).ok();
+        eventually("the entry is committed", DEADLINE, || {
+            ensure!(machines.cli("kv ls")?.contains("large"));
+            Ok(())
+        })?;
+        ensure!(machines.status(leader)?.term == before);
+        Ok(())
+    })
+}
+
+#[test]
 fn only_possible_leader_serves_behind_a_blocked_peer_port_and_is_not_called_down() -> anyhow::Result<()> {
     Setup::kv().witness().virtual_ip().on_machines(|machines| {
         let leader = machines.await_leader()?;

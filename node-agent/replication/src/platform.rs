@@ -10,6 +10,10 @@ mod real;
 pub(crate) mod simulated;
 
 #[cfg(not(simulation))]
-pub(crate) use real::{AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime};
+pub(crate) use real::{
+    AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime, watch_acknowledgements,
+};
 #[cfg(simulation)]
-pub(crate) use simulated::{AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime};
+pub(crate) use simulated::{
+    AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime, watch_acknowledgements,
+};

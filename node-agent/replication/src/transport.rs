@@ -6,4 +6,5 @@ pub(crate) mod exchange;
 pub(crate) mod incoming;
 pub(crate) mod peers;
 pub(crate) mod proto;
+pub(crate) mod throughput;
 pub(crate) mod tls;

@@ -26,7 +26,7 @@ const SERVING_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const PREEMPT_DELAY: Duration = Duration::from_secs(10);
 /// How long a leader may be unable to open a port. The former leader may still hold it, if both run on one machine.
 const DOWN_GRACE: Duration = Duration::from_secs(1);
-/// How long a leader may commit nothing while entries wait. Followers whose disks are the cause report that sooner.
+/// How long a leader may neither commit nor send while entries wait. Followers whose disks are the cause report that sooner.
 const STUCK_MAX: Duration = Duration::from_secs(6);
 /// How long a member counts as unable to lead after it has failed as the leader. Each further failure doubles the time.
 const HOLD_DOWN_MIN: Duration = Duration::from_secs(30);
@@ -68,7 +68,9 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             CHECK_INTERVAL
         };
         let (committed, could_commit) = commit_state(&running, &ranked);
-        if commits.sample(interval, committed, could_commit) >= member.stretch(STUCK_MAX) {
+        let drained = ranked.iter().map(|(id, _)| running.peers.log_drains(*id).count());
+        let progress = committed + drained.sum::<u64>();
+        if commits.sample(interval, progress, could_commit) >= member.stretch(STUCK_MAX) {
             own = own.min(Rank::Unable);
             down = Some(
                 "its log entries did not reach the other members: check its network and its MTU".to_owned(),

@@ -82,6 +82,17 @@ pub(crate) fn uptime() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
+/// Makes the kernel close a connection whose bytes stay unacknowledged for `limit`, and buffer few unsent ones, so that
+/// writes follow the link's pace.
+pub(crate) fn watch_acknowledgements(stream: &TcpStream, limit: Duration) -> io::Result<()> {
+    let socket = socket2::SockRef::from(stream);
+    socket.set_tcp_user_timeout(Some(limit))?;
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
+}
+
+/// A link of 100 kbit/s takes under 3 s for this many bytes.
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
+
 /// Raft runs on one thread, because its tasks mostly wait for each other. With more threads, each step wakes another
 /// thread, and those wake-ups take a sixth of a commit's CPU time and latency. Slow work runs on other threads
 /// ([`blocking`]).

@@ -163,8 +163,15 @@ pub fn with_seed<T>(seed: u64, run: impl FnOnce() -> T) -> T {
 
 /// Adapts the connections to peers to the simulated network.
 pub(crate) fn adapted(endpoint: Endpoint) -> Endpoint {
-    // The simulated network does not retransmit lost packets, so connections break more often.
-    endpoint.http2_keep_alive_interval(Duration::from_secs(1))
+    // The simulated network does not retransmit lost packets, so connections break more often. Only pings notice that.
+    endpoint
+        .http2_keep_alive_interval(Duration::from_secs(1))
+        .keep_alive_timeout(Duration::from_secs(2))
+}
+
+/// The simulated network has no acknowledgements.
+pub(crate) const fn watch_acknowledgements(_: &TcpStream, _: Duration) -> io::Result<()> {
+    Ok(())
 }
 
 /// Counts the vote and pre-vote requests and responses in this process.

@@ -359,7 +359,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         }
         Box::pin(async move {
             let mut client = self.client(self.lane)?;
-            let in_flight = Arc::new(InFlight::default());
+            let in_flight = Arc::new(InFlight::new(self.network.peers.log_drains(self.target)));
             let (sent, kept, count) = (
                 in_flight.clone(),
                 self.network.first_kept.clone(),

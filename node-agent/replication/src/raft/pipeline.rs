@@ -9,11 +9,12 @@ use futures::{Stream, StreamExt as _};
 use tonic::Status;
 
 use crate::transport::proto::{self, Appended};
+use crate::transport::throughput::Drains;
 
 /// The stream is reopened when an append gets no response for this long. It is generous, because a follower responds
 /// only after its fsync. Heartbeats have their own connection and timeout.
 pub(super) const APPEND_STALL: Duration = Duration::from_secs(5);
-/// The lowest assumed throughput of a link, in bytes per second. It extends the timeout for large entries.
+/// The lowest assumed throughput of a follower, in bytes per second. It extends the timeout for large entries.
 const APPEND_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
 /// The index of the first entry that log compaction wants to keep.
@@ -37,6 +38,7 @@ pub(super) struct InFlight {
     sizes: Mutex<VecDeque<usize>>,
     has_sent: AtomicBool,
     is_behind: AtomicBool,
+    drains: Drains,
 }
 
 /// Why no response was received.
@@ -50,6 +52,14 @@ pub(super) enum NoResponse {
 }
 
 impl InFlight {
+    /// No request times out while `drains` grows.
+    pub(super) fn new(drains: Drains) -> Self {
+        Self {
+            drains,
+            ..Self::default()
+        }
+    }
+
     /// Records a request that is about to be sent. Returns false if the requests must end instead.
     ///
     /// The first request is always sent, because only a response ends openraft's backoff. Otherwise a follower would
@@ -70,7 +80,7 @@ impl InFlight {
         replies: &mut (impl Stream<Item = Result<proto::AppendReply, Status>> + Unpin),
     ) -> Result<Appended, NoResponse> {
         loop {
-            let allowed = self.timeout();
+            let (allowed, drained) = (self.timeout(), self.drains.count());
             match tokio::time::timeout(allowed.unwrap_or(APPEND_STALL), replies.next()).await {
                 Ok(Some(reply)) => {
                     self.sizes().pop_front();
@@ -78,8 +88,8 @@ impl InFlight {
                 }
                 Ok(None) if self.is_behind.load(Ordering::Relaxed) => return Err(NoResponse::Behind),
                 Ok(None) => return Err(NoResponse::Closed),
-                // Keep waiting if no request was in flight, or if more were sent since the timeout started.
-                Err(_) if allowed.is_none() || self.timeout() > allowed => {}
+                // Keep waiting if no request was in flight, or if more was sent since the timeout started.
+                Err(_) if allowed.is_none() || self.timeout() > allowed || self.drains.count() > drained => {}
                 Err(_) => return Err(NoResponse::Stalled),
             }
         }

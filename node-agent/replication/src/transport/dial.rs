@@ -10,7 +10,9 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::contract::group::NodeId;
+use crate::platform::watch_acknowledgements;
 use crate::transport::address_book::AddressBook;
+use crate::transport::throughput::{Drains, Metered};
 use crate::transport::tls::Certificates;
 
 /// The largest message between peers: one read of the log plus one large entry fits.
@@ -48,12 +50,12 @@ pub(crate) enum Lane {
 impl Lane {
     pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Heartbeat, Self::Bulk, Self::Snapshot];
 
-    /// The timeout of a keep-alive ping on this connection. On a slow link the ping queues behind the snapshot chunks
-    /// that were sent before it.
+    /// The timeout of a keep-alive ping on this connection. On a thin link the ping queues behind the entries or the
+    /// snapshot chunks that were sent before it.
     const fn keep_alive_timeout(self) -> Duration {
         match self {
-            Self::Snapshot => SNAPSHOT_STALL,
-            Self::Log | Self::Heartbeat | Self::Bulk => ROUND_TRIP_MAX,
+            Self::Log | Self::Snapshot => SNAPSHOT_STALL,
+            Self::Heartbeat | Self::Bulk => ROUND_TRIP_MAX,
         }
     }
 }
@@ -68,7 +70,7 @@ pub(crate) fn connection_window(stream_window: u32) -> u32 {
 
 /// Creates a channel to a member whose node id is unknown. It connects on the first RPC.
 pub(crate) fn dial(address: &str, tls: Option<Certificates>) -> Result<Channel, tonic::transport::Error> {
-    channel(address, Lane::Bulk, UNKNOWN_NODE, Arc::default(), tls)
+    channel(address, (Lane::Bulk, None), UNKNOWN_NODE, Arc::default(), tls)
 }
 
 /// Creates a channel from an edge cache to a member, over a WAN link that may be slow, lossy or down. It connects on
@@ -86,16 +88,17 @@ pub(crate) fn dial_wan(
         .keep_alive_timeout(WAN_KEEP_ALIVE);
     Ok(lazily(
         &endpoint,
-        WAN_CONNECT_TIMEOUT,
+        (WAN_CONNECT_TIMEOUT, None),
         UNKNOWN_NODE,
         Arc::default(),
         tls,
     ))
 }
 
+/// Creates a channel to a member. With `drains`, TCP's acknowledgements decide whether its connection is alive.
 pub(crate) fn channel(
     address: &str,
-    lane: Lane,
+    (lane, drains): (Lane, Option<Drains>),
     to: NodeId,
     address_book: Arc<AddressBook>,
     tls: Option<Certificates>,
@@ -109,31 +112,42 @@ pub(crate) fn channel(
         .keep_alive_timeout(lane.keep_alive_timeout());
     #[cfg(simulation)]
     let endpoint = crate::platform::simulated::adapted(endpoint);
-    Ok(lazily(&endpoint, ROUND_TRIP_MAX, to, address_book, tls))
+    Ok(lazily(&endpoint, (ROUND_TRIP_MAX, drains), to, address_book, tls))
 }
 
 /// Creates a channel that connects on the first RPC.
 fn lazily(
     endpoint: &Endpoint,
-    tcp_timeout: Duration,
+    (tcp_timeout, drains): (Duration, Option<Drains>),
     to: NodeId,
     address_book: Arc<AddressBook>,
     tls: Option<Certificates>,
 ) -> Channel {
     let connector = tower::service_fn(move |uri: Uri| {
-        let (address_book, tls) = (address_book.clone(), tls.clone());
+        let (address_book, tls, drains) = (address_book.clone(), tls.clone(), drains.clone());
         async move {
-            let stream = tokio::time::timeout(tcp_timeout, address_book.connect(to, &uri)).await??;
+            let connect = || async {
+                let stream = tokio::time::timeout(tcp_timeout, address_book.connect(to, &uri)).await??;
+                if drains.is_some() {
+                    // Without the options, which sandboxes may lack, pings find a dead connection later.
+                    watch_acknowledgements(&stream, tcp_timeout).ok();
+                }
+                io::Result::Ok(stream)
+            };
+            let stream = connect().await?;
             let stream = match tls {
                 None => Either::Left(stream),
                 Some(tls) => match tls.connect(stream).await {
                     Ok(stream) => Either::Right(stream),
                     // TLS is optional and the peer may have no certificate yet: fall back to plaintext.
-                    Err(_) if tls.are_optional => Either::Left(address_book.connect(to, &uri).await?),
+                    Err(_) if tls.are_optional => Either::Left(connect().await?),
                     Err(refused) => return Err(refused),
                 },
             };
-            io::Result::Ok(TokioIo::new(stream))
+            io::Result::Ok(TokioIo::new(Metered::new(
+                stream,
+                drains.clone().unwrap_or_default(),
+            )))
         }
     });
     endpoint.connect_with_connector_lazy(connector)

@@ -29,6 +29,7 @@ use crate::transport::dial::{Lane, MESSAGE_BYTES_MAX, channel};
 use crate::transport::exchange::{Exchange, exchange};
 use crate::transport::proto::peer_client::PeerClient;
 use crate::transport::proto::{self, Message};
+use crate::transport::throughput::Drains;
 use crate::transport::tls::Certificates;
 
 /// The metadata keys of every RPC: the group's UUID, the sender's node id, and the receiver's node id.
@@ -89,6 +90,8 @@ pub(crate) struct Peers {
     /// The peers whose last call failed.
     failures: Mutex<BTreeMap<NodeId, PeerFailure>>,
     address_book: Arc<AddressBook>,
+    /// Those of each peer's connection for log entries.
+    log_drains: parking_lot::Mutex<BTreeMap<NodeId, Drains>>,
     /// Raft's runtime, on which its connections run.
     runtime: Handle,
     tasks: TaskTracker,
@@ -122,6 +125,7 @@ impl Peers {
             links: Mutex::default(),
             failures: Mutex::default(),
             address_book: Arc::default(),
+            log_drains: parking_lot::Mutex::default(),
             runtime,
             tasks,
             stop,
@@ -131,6 +135,11 @@ impl Peers {
     /// Records a peer's current IP address.
     pub(crate) fn heard(&self, peer: NodeId, source: AddressSource, address: IpAddr) {
         self.address_book.heard(peer, source, address);
+    }
+
+    /// Grows while the link to this peer carries a backlog of log entries.
+    pub(crate) fn log_drains(&self, peer: NodeId) -> Drains {
+        self.log_drains.lock().entry(peer).or_default().clone()
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerFailure>> {
@@ -170,7 +179,14 @@ impl Peers {
     fn channel(&self, address: &str, lane: Lane, to: NodeId) -> Result<Channel, tonic::transport::Error> {
         // A channel runs where it was created. On the thread of its first caller, a busy service could delay heartbeats.
         let _entered = (lane != Lane::Bulk).then(|| self.runtime.enter());
-        channel(address, lane, to, self.address_book.clone(), self.tls.clone())
+        let drains = (lane == Lane::Log).then(|| self.log_drains(to));
+        channel(
+            address,
+            (lane, drains),
+            to,
+            self.address_book.clone(),
+            self.tls.clone(),
+        )
     }
 
     /// Starts a task that sends service messages on this connection. Returns its queue and the token that cancels it.
@@ -405,6 +421,7 @@ impl Peers {
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
         self.address_book.retain(&keep);
         self.failures().retain(|id, _| keep(*id));
+        self.log_drains.lock().retain(|id, _| keep(*id));
         self.links
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
