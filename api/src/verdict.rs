@@ -6,6 +6,7 @@
 
 mod continuous;
 mod judge;
+mod origin;
 mod placement;
 mod report;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{MemberStatus, Role};
 use crate::membership::recovery::{Quorum, quorum};
 pub use continuous::ContinuousStatus;
+pub use origin::GroupOrigin;
 pub use placement::Placement;
 pub use report::{BackupRecord, MemberReport, SeenMember};
 

@@ -11,6 +11,7 @@ mod data_dir;
 mod read_only;
 mod reload;
 mod restart;
+mod restore;
 mod stale_connections;
 mod systemd;
 
@@ -146,7 +147,7 @@ impl Member {
         let has_addresses = addresses::check(config)?;
         await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
-        explain_restore(config);
+        restore::explain(config);
         let sockets = ListenFd::from_env();
         let setup = args.setup(config, machine.as_ref(), &sockets)?;
         let listener = admin_server::server::bind(config.admin.listen).await?;
@@ -171,7 +172,8 @@ impl Member {
         let started = started
             .await
             .with_context(|| format!("starting the {kind} service"))?;
-        let archived = archived(&args, config, &started.node, machine.is_some())?;
+        let (archived, origin) =
+            restore::prepare(&args.at_bootstrap, &setup, &started.node, machine.is_some())?;
         let reloads = reload::follow(hangups, args, machine.as_ref(), &started);
         let mut background = BackgroundTasks::start(Start {
             setup: &setup,
@@ -180,6 +182,7 @@ impl Member {
             route,
             read_only,
             are_sources_agreed,
+            origin,
             registry: metrics.registry(),
         })
         .await?;
@@ -351,39 +354,6 @@ fn admin_of(
         tokens: Box::new(move || keys.tokens()),
         phase,
     }
-}
-
-/// Logs what the restore options will not do.
-fn explain_restore(config: &MemberConfig) {
-    match (&config.restore_from, &config.restore_archived) {
-        (None, _) => {}
-        // These options are meant to stay.
-        (_, Some(from)) if from.optional && config.restore_to.is_none() => {}
-        _ if replication::has_trace_of_group(&config.data_dir) => tracing::warn!(
-            "the restore options are ignored, because this member has data: a restore needs empty disks on all members"
-        ),
-        (_, None) => tracing::warn!("{}", backup::CREDENTIALS_OF_FILE),
-        _ => {}
-    }
-}
-
-/// Makes the node fetch a backup from an archive when it bootstraps the group, if the configuration names one.
-fn archived(
-    args: &Args,
-    config: &MemberConfig,
-    node: &Node,
-    has_seeds: bool,
-) -> anyhow::Result<Option<Arc<Archived>>> {
-    let Some((selection, file)) = args
-        .at_bootstrap
-        .selection(config)?
-        .zip(config.restore_from.clone())
-    else {
-        return Ok(None);
-    };
-    let archived = Arc::new(Archived::new(selection, file, has_seeds));
-    node.fetch_backup_with(archived.clone());
-    Ok(Some(archived))
 }
 
 /// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.

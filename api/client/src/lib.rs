@@ -244,6 +244,13 @@ impl AdminClient {
             .await
     }
 
+    /// `GET /v1/backup/origin`: what the group began from; `None` outside a group. Older members respond with 404.
+    pub async fn origin(&self) -> Result<Option<operator_api::verdict::GroupOrigin>, ClientError> {
+        let request = self.request(Method::GET, &["v1", "backup", "origin"])?;
+        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
+            .await
+    }
+
     /// `GET /v1/files`: lists the files. The flag is true if the request had no valid token, so that access rules may
     /// have hidden some files.
     pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {

@@ -99,6 +99,9 @@ pub struct ResourceStatus {
     /// The recoverable period and the lag of continuous backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuous_backup: Option<RecoverablePeriod>,
+    /// What the group began from: empty, or which backup and moment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<crate::verdict::GroupOrigin>,
 }
 
 impl From<GroupStatus> for ResourceStatus {

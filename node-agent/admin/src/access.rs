@@ -59,6 +59,7 @@ const ROUTES: &[(&str, Access, Access)] = &[
     ("/v1/adc/", Token(&[Read, Bot]), Never),
     ("/v1/backup", Token(&[Backup]), GROUP),
     ("/v1/backup/continuous", Public, Never),
+    ("/v1/backup/origin", Public, Never),
     ("/v1/backup/record", Never, Token(&[Backup])),
     ("/v1/membership/", Never, GROUP),
     ("/v1/recovery", GROUP, GROUP),

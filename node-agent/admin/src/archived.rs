@@ -24,6 +24,8 @@ pub struct Archived {
     /// directory on a mounted volume.
     must_exist: bool,
     download: Mutex<Download>,
+    /// Names what was downloaded.
+    fetched: tokio::sync::watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
@@ -46,6 +48,7 @@ impl Archived {
             file,
             must_exist,
             download: Mutex::default(),
+            fetched: tokio::sync::watch::Sender::default(),
         }
     }
 
@@ -54,6 +57,11 @@ impl Archived {
     pub fn up_to(mut self, to: Option<RecoveryTarget>) -> Self {
         self.selection.to = to;
         self
+    }
+
+    /// The backup and the moment that were downloaded, in words.
+    pub fn describe(&self) -> Option<String> {
+        self.fetched.borrow().clone()
     }
 
     /// Succeeds once the download is complete. After an error, the caller retries.
@@ -104,6 +112,7 @@ impl Archived {
                     "downloaded the backup from which the group will be restored"
                 );
                 download.is_complete = true;
+                self.fetched.send_replace(Some(name));
                 Ok(Fetched::Backup)
             }
             Ok(None) => {

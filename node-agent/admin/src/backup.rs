@@ -21,7 +21,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::body::{ByteStream, timed};
 use operator_api::admin::RecordBackup;
-use operator_api::verdict::ContinuousStatus;
+use operator_api::verdict::{ContinuousStatus, GroupOrigin};
 
 use super::membership::Body as JsonBody;
 use super::{Admin, Authorized, ErrorResponse, Shared};
@@ -32,6 +32,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/backup", get(backup).put(receive))
         .route("/v1/backup/record", axum::routing::post(record))
         .route("/v1/backup/continuous", get(continuous))
+        .route("/v1/backup/origin", get(origin))
         // The size is limited while the body is written ([`STATE_BYTES_MAX`]).
         .layer(axum::extract::DefaultBodyLimit::disable())
 }
@@ -43,6 +44,10 @@ async fn continuous(State(admin): Shared) -> axum::Json<Option<ContinuousStatus>
             .as_ref()
             .and_then(|monitor| monitor.backups().continuous().borrow().clone()),
     )
+}
+
+async fn origin(State(admin): Shared) -> axum::Json<Option<GroupOrigin>> {
+    axum::Json(admin.monitor.as_ref().and_then(health::Monitor::origin))
 }
 
 async fn record(

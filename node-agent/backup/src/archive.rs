@@ -51,27 +51,39 @@ pub struct BackupSelection {
     backup: Option<String>,
     /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`, or `2h` ago.
     #[arg(long, alias = "restore-before", value_name = "TIME", requires = "archive")]
-    #[arg(value_parser = |text: &str| parse::time(text, Some(Timestamp::now())))]
-    before: Option<Timestamp>,
+    #[arg(value_parser = |text: &str| parse::time(text, Some(Timestamp::now())).map(|time| (time, text.to_owned())))]
+    before: Option<Typed<Timestamp>>,
     /// With continuous backup, restore this moment: a time, `2h` ago, `index:N`, a store's `revision:N`, or `latest`.
     ///
     /// --backup then only selects the timeline, if several groups wrote to the archive at that time.
     #[arg(long, value_name = "MOMENT", requires = "archive", conflicts_with = "before")]
-    to: Option<RecoveryTarget>,
+    #[arg(value_parser = |text: &str| text.parse::<RecoveryTarget>().map(|to| (to, text.to_owned())))]
+    to: Option<Typed<RecoveryTarget>>,
 }
+
+/// A value with its text. `2h` has another value at each start.
+type Typed<T> = (T, String);
 
 impl BackupSelection {
     /// What these options select; `None` without `--archive`.
     pub fn selection(&self) -> Option<Selection> {
         Some(Selection {
-            to: self.to,
+            to: self.target(),
             ..self.config(false)?.into()
         })
     }
 
     /// The moment of `--to`.
-    pub const fn target(&self) -> Option<RecoveryTarget> {
-        self.to
+    pub fn target(&self) -> Option<RecoveryTarget> {
+        self.to.as_ref().map(|(to, _)| *to)
+    }
+
+    /// `--before` and `--to` as they were typed.
+    pub(super) fn typed(&self) -> [Option<&str>; 2] {
+        [
+            self.before.as_ref().map(|(_, text)| text.as_str()),
+            self.to.as_ref().map(|(_, text)| text.as_str()),
+        ]
     }
 
     /// The selected backup; `None` without `--archive`. With `optional`, the archive may have none.
@@ -79,7 +91,7 @@ impl BackupSelection {
         Some(ArchivedBackup {
             archive: self.place.config()?,
             name: self.backup.clone(),
-            before: self.before.map(|before| before.to_string()),
+            before: self.before.as_ref().map(|(before, _)| before.to_string()),
             optional,
         })
     }

@@ -48,6 +48,24 @@ impl BootstrapArgs {
         }))
     }
 
+    /// The backup or moment that these options or else `config` select, as the administrator wrote it; `None` for the latest.
+    pub fn selector(&self, config: &MemberConfig) -> Option<String> {
+        let (from, [before, to]) = (config.restore_archived.as_ref()?, self.archived.typed());
+        let to = to.or(config.restore_to.as_deref()).filter(|to| *to != "latest");
+        let parts = [from.name.as_deref(), before.or(from.before.as_deref()), to];
+        parts
+            .iter()
+            .any(Option::is_some)
+            .then(|| parts.map(Option::unwrap_or_default).join(" "))
+    }
+
+    /// Whether the options rule out that the group begins empty. Even an optional restore expects data in another group's archive.
+    pub fn expects_backup(&self, config: &MemberConfig) -> bool {
+        let is_optional = config.restore_archived.as_ref().is_some_and(|from| from.optional);
+        config.restore_from.is_some()
+            && (!is_optional || self.own_archive.is_some() || self.selector(config).is_some())
+    }
+
     /// Overrides the configuration's fields for a restore with these options, if any is given.
     pub fn apply_to(&self, config: &mut MemberConfig) {
         config.restore_without_config |= self.restore_without_config;

@@ -23,7 +23,6 @@ use super::contents::{Content, ContentDigest, verify_digest, verify_file};
 use super::continuous::access::{carry_over, differences};
 use super::continuous::recovery::Recovery;
 use super::continuous::replay::Replayed;
-use super::continuous::timeline::RecoveryTarget;
 use super::selection::Selection;
 use super::services::{leave_out, replayed_contents};
 use super::{disk, note};
@@ -62,8 +61,7 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
         history,
         scratch: file,
     };
-    let names_moment = selection.to.is_some_and(|to| to != RecoveryTarget::Latest);
-    if selection.from.optional && !names_moment && history.entries().is_empty() {
+    if selection.from.optional && selection.is_latest() && history.entries().is_empty() {
         return recovery.expect_no_lost_timeline().await.map(|()| None);
     }
     if purpose == Purpose::Trial && selection.is_latest() {

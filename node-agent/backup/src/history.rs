@@ -82,7 +82,7 @@ impl BackupOrigin {
     /// Whether the group was restored from a backup. The log index of such a group starts at the Unix time in
     /// microseconds.
     pub(super) const fn is_restored(&self) -> bool {
-        self.index >= RESTORED_INDEX_MIN
+        self.index >= replication::RESTORED_INDEX_MIN
     }
 }
 
@@ -336,11 +336,6 @@ fn older_than<'a>(
 
 /// A pause between backups is believed up to this many usual ones, which covers a weekend without daily backups.
 const USUAL_PAUSES_MAX: i32 = 4;
-
-/// Log indexes from this value on identify a restored group, whose log starts at the Unix time in microseconds. The
-/// value is September 2001. A group that was bootstrapped empty would need 30 years at a million entries a second to
-/// reach it.
-const RESTORED_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,6 @@
 //! `quorate-agent status`: prints the status of each member of the selected groups.
 
-mod continuous;
+mod backups;
 pub(crate) mod selection;
 mod verdicts;
 
@@ -13,7 +13,7 @@ use admin_client::AdminClient;
 use base::printable;
 use futures::future::join_all;
 use operator_api::admin::{ListedCache, Phi, Role};
-use operator_api::verdict::{ContinuousStatus, GroupHealth, Verdict};
+use operator_api::verdict::{GroupHealth, Verdict};
 use operator_api::{MemberStatus, ServiceKind};
 use serde::Serialize;
 
@@ -42,8 +42,8 @@ struct Listing<'a> {
     /// The verdict of each service's group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     verdicts: BTreeMap<ServiceKind, Verdict>,
-    #[serde(rename = "continuousBackup", skip_serializing_if = "BTreeMap::is_empty")]
-    continuous: BTreeMap<ServiceKind, ContinuousStatus>,
+    #[serde(flatten)]
+    backups: backups::Backups,
 }
 
 /// A member's status without the details, except for its build.
@@ -73,7 +73,7 @@ impl<'a> Listing<'a> {
         Self {
             members: members.collect(),
             verdicts: BTreeMap::new(),
-            continuous: BTreeMap::new(),
+            backups: backups::Backups::default(),
         }
     }
 }
@@ -96,15 +96,15 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         members.iter().any(|member| member.pid.is_some()),
         verdicts::of_groups(&members),
     );
-    let continuous = continuous::of_groups(&members, args.target.admin()).await;
-    notes += &continuous::render(&continuous);
+    let backups = backups::of_groups(&members, args.target.admin()).await;
+    notes += &backups::render(&backups);
     let healths = verdicts.values().map(|verdict| verdict.health);
     let worst = healths.chain(cache_alarm(&members)).max();
     let members = [members, caches].concat();
     let text = if args.json {
         let listing = Listing {
             verdicts,
-            continuous,
+            backups,
             ..Listing::new(&members)
         };
         format!("{}\n", serde_json::to_string(&listing)?)

@@ -6,6 +6,7 @@ mod client_port;
 mod differences;
 pub mod discovery;
 mod metrics;
+mod origin;
 mod own;
 mod own_ports;
 mod peer_port;
@@ -19,7 +20,7 @@ use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
 use member_config::{Digests, LiveConfig};
 use operator_api::config::Deployment;
-use operator_api::verdict::{ContinuousStatus, Finding, MemberReport, Verdict};
+use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Verdict};
 use replication::{Node, NodeId, ReportError, Slowness};
 use tokio::sync::watch;
 
@@ -27,6 +28,7 @@ use crate::discovery::Discovery;
 pub use backups::Backups;
 pub use caches::{Caches, check_in};
 pub use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
+pub use origin::{Origin, RestoreRequest};
 
 /// How often a member publishes its report, and fetches the others'.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,6 +54,8 @@ pub struct Observed {
     pub read_only: watch::Receiver<bool>,
     /// When the group was last backed up.
     pub backups: Backups,
+    /// What the group began from.
+    pub origin: Origin,
 }
 
 /// The health monitor of one member. Clones share it.
@@ -79,6 +83,9 @@ struct Report {
     #[serde(default)]
     caches: Vec<caches::CheckIn>,
     continuous: Option<ContinuousStatus>,
+    origin: Option<origin::Record>,
+    #[serde(default)]
+    ignores_restore: bool,
 }
 
 /// What this member knows of another.
@@ -139,6 +146,7 @@ impl Monitor {
             self.caches()
                 .findings()
                 .into_iter()
+                .chain(origin::ignored(&self.ignoring_restore(own)))
                 .chain(
                     continuous
                         .iter()
@@ -149,6 +157,35 @@ impl Monitor {
         verdict
     }
 
+    /// What the group began from; `None` outside a group.
+    pub fn origin(&self) -> Option<GroupOrigin> {
+        self.0.observed.origin.of(&self.0.observed.node.status())
+    }
+
+    /// The members whose restore options had no effect.
+    fn ignoring_restore(&self, own: &MemberReport) -> Vec<String> {
+        let mut names = self.of_peers(|report| report.ignores_restore.then(|| report.member.name.clone()));
+        let observed = &self.0.observed;
+        names.extend(
+            observed
+                .origin
+                .is_request_ignored(&observed.node.status())
+                .then(|| own.name.clone()),
+        );
+        names.sort();
+        names
+    }
+
+    /// A part of the last report of each member that this one reaches.
+    fn of_peers<T>(&self, part: impl Fn(&Report) -> Option<T>) -> Vec<T> {
+        let peers = lock(&self.0.peers);
+        let parts = peers.values().filter_map(|peer| match peer {
+            Peer::Reported(report, _) => part(report),
+            Peer::Older | Peer::Unreachable(_) => None,
+        });
+        parts.collect()
+    }
+
     /// The edge caches that the verdict covers.
     pub fn caches(&self) -> &Caches {
         &self.0.caches
@@ -156,12 +193,7 @@ impl Monitor {
 
     /// The last reports of the members that this one reaches.
     pub fn reports(&self) -> Vec<MemberReport> {
-        let peers = lock(&self.0.peers);
-        let reports = peers.values().filter_map(|peer| match peer {
-            Peer::Reported(report, _) => Some(report.member.clone()),
-            Peer::Older | Peer::Unreachable(_) => None,
-        });
-        reports.collect()
+        self.of_peers(|report| Some(report.member.clone()))
     }
 
     /// Whether this member and those that `agree` are most of the members. Witnesses do not count. `agree` gets a
@@ -246,6 +278,11 @@ impl Monitor {
             self.backups()
                 .adopt(others.iter().filter_map(|report| report.backup))
                 .await;
+            let status = observed.node.status();
+            observed
+                .origin
+                .adopt(&status, self.of_peers(|report| report.origin.clone()))
+                .await;
             compared.update(&own, &others, &observed.node.health());
             peer_port.update(&own, &others, &observed.node);
             let is_same_everywhere = observed.config.is_of_group()
@@ -260,6 +297,8 @@ impl Monitor {
                 stale: observed.config.stale_options(),
                 caches: self.caches().direct(),
                 continuous: self.backups().continuous().borrow().clone(),
+                origin: observed.origin.record(&status),
+                ignores_restore: observed.origin.is_request_ignored(&status),
             };
             observed
                 .node

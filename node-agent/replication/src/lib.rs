@@ -47,7 +47,7 @@ pub use contract::group::{
     Succession,
 };
 pub use contract::health::Health;
-pub use contract::lineage::{replaces, same_lineage, successor_id};
+pub use contract::lineage::{RESTORED_INDEX_MIN, is_recovered, replaces, same_lineage, successor_id};
 pub use contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 pub use contract::observer::{Observation, Observer};
 pub use contract::options::{PeerTls, Seeds, Timing};
@@ -69,8 +69,8 @@ pub use node::service::Service;
 pub use node::volatile::VolatileTable;
 pub use raft::leadership::Lease;
 pub use storage::backup::{
-    Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, ReadBackup,
-    RestoreFrom, TakenBackup,
+    Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, NoteRestore,
+    ReadBackup, RestoreFrom, TakenBackup,
 };
 pub use storage::data_dir::has_trace_of_group;
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};

@@ -148,6 +148,7 @@ pub(crate) struct Hooks {
     /// The first log index that continuous backup still needs; 0 if it is off.
     pub(crate) first_unarchived: AtomicU64,
     pub(crate) restore_config: OnceLock<RestoreConfig>,
+    pub(crate) note_restore: OnceLock<crate::storage::backup::NoteRestore>,
     pub(crate) check_in: OnceLock<HearCheckIn>,
     pub(crate) export_config: OnceLock<ExportConfig>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.

@@ -169,6 +169,11 @@ impl Node {
         self.member.hooks.backup_source.get_or_init(|| source);
     }
 
+    /// Sets who records a restore. Call it before the group is bootstrapped. Only the first call has an effect.
+    pub fn note_restore_with(&self, note: crate::NoteRestore) {
+        self.member.hooks.note_restore.get_or_init(|| note);
+    }
+
     /// Admits a member with an empty disk as a learner. Only the leader can call this. To make the new node id unique,
     /// the leader commits a blank log entry and uses its index.
     ///

@@ -38,6 +38,7 @@ pub(super) struct Start<'a> {
     pub(super) read_only: watch::Sender<bool>,
     /// Tells the service whether all members have the same file sources.
     pub(super) are_sources_agreed: watch::Sender<bool>,
+    pub(super) origin: health::Origin,
     pub(super) registry: &'a Registry,
 }
 
@@ -92,6 +93,7 @@ impl BackgroundTasks {
                 is_witness: part == Part::Witness,
                 read_only: start.read_only.subscribe(),
                 backups: Backups::open(&config.data_dir),
+                origin: start.origin,
             })
         });
         let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();

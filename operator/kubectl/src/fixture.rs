@@ -14,6 +14,7 @@ pub(crate) fn group() -> Group {
         kind: "TftpCluster".to_owned(),
         namespace: "lab".to_owned(),
         continuous_backup: None,
+        origin: None,
         name: "boot".to_owned(),
         generation: Some(2),
         is_paused: false,

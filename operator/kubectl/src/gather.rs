@@ -100,6 +100,7 @@ pub(crate) async fn group(client: &Client, kind: &'static Kind, resource: Dynami
         serves_everywhere: resource.data["spec"]["frontends"] == "EveryMember",
         spec: None,
         continuous_backup: serde_json::from_value(resource.data["status"]["continuousBackup"].clone()).ok(),
+        origin: serde_json::from_value(resource.data["status"]["origin"].clone()).ok(),
         status: serde_json::from_value(resource.data["status"].clone()).unwrap_or_default(),
         pods: BTreeMap::new(),
         answers: BTreeMap::new(),

@@ -24,6 +24,7 @@ pub(crate) fn tree(group: &Group) -> String {
         route(group).map(|line| ("route", line)),
         (!group.hibernates()).then(|| ("leader", leader(group))),
         upgrade(group).map(|line| ("upgrade", line)),
+        group.origin.as_ref().map(|origin| ("origin", origin.to_string())),
         backups(group).map(|line| ("backups", line)),
         recoverable(group).map(|line| ("pitr", line)),
         trial(group).map(|line| ("trial", line)),

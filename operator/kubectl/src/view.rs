@@ -31,6 +31,9 @@ pub(crate) struct Group {
     /// The field of that name in the status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub continuous_backup: Option<RecoverablePeriod>,
+    /// What the group began from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<operator_api::verdict::GroupOrigin>,
     /// The members' pods, by name.
     pub pods: BTreeMap<String, Pod>,
     /// Each member's status, or why it is unreachable, by name.

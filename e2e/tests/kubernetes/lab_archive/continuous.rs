@@ -84,6 +84,13 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
     assert_eq!(client.key(&format!("earlier.{name}.svc"), "time", None)?, "first");
     let events = new.kubectl(&["get", "events"])?;
     assert!(events.contains("RestoredEarlierMoment"), "{events}");
+    let origin = &new.get("kvcluster", "earlier")?["status"]["origin"];
+    assert!(
+        origin["backup"]
+            .as_str()
+            .is_some_and(|backup| backup.contains("PITR-base")),
+        "{origin}"
+    );
     expect_changes_in_pod(&new, &outside)
 }
 

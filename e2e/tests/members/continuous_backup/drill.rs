@@ -26,6 +26,32 @@ fn group_from_a_file_leaves_the_archive_alone_also_after_a_restart() -> anyhow::
 }
 
 #[test]
+fn members_say_what_their_group_began_from_and_report_ignored_restore_options() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        let archive = machines.scratch().join("archive").display().to_string();
+        machines.await_cli("status", 0, "the kv group began empty")?;
+        machines.cli(&format!("backup --archive {archive} --backup nightly"))?;
+        let flags = ["--archive", &archive, "--backup", "nightly"];
+        machines.start_with(2, &flags)?;
+        machines.await_cli(
+            "status --check",
+            4,
+            "did not begin as the restore options of 10.0.0.2",
+        )?;
+        machines.kill_all(1..=3);
+        (1..=3).try_for_each(|number| fs::remove_dir_all(machines.data(number)))?;
+        (1..=3).try_for_each(|number| machines.start_with(number, &flags))?;
+        machines.await_cli("status --check", 0, "Z_nightly")?;
+        eventually("the others copy the record", DEADLINE, || {
+            (2..=3)
+                .try_for_each(|number| Ok(fs::metadata(machines.data(number).join("origin.json")).map(drop)?))
+        })?;
+        machines.kill(1);
+        machines.at(2).await_cli("status", 0, "Z_nightly").map(drop)
+    })
+}
+
+#[test]
 fn original_reports_a_drill_in_its_archive_until_it_is_backed_up() -> anyhow::Result<()> {
     let (archive, original) = archived(ServiceKind::Kv)?;
     archive.attach(&archive.restore(ServiceKind::Kv, "latest")?)?;

@@ -35,11 +35,22 @@ pub(crate) fn in_lineage_of(predecessor: Uuid, id: Uuid) -> Uuid {
 /// Offset of the 6 bytes that the UUID of a restored or recovered group shares with the UUID of the original group.
 const LINEAGE_AT: usize = 10;
 
+/// Log indexes and node IDs from this value on identify a restored or recovered group, whose log starts at the Unix time in
+/// microseconds. The value is September 2001. A group that was bootstrapped empty would need 30 years at a million entries
+/// a second to reach it.
+pub const RESTORED_INDEX_MIN: u64 = 1_000_000_000_000_000;
+
+/// Whether disaster recovery has made this group.
+#[must_use]
+pub fn is_recovered(group: Uuid) -> bool {
+    group.get_version() == Some(Version::SortRand)
+}
+
 /// Whether disaster recovery has replaced the group of `member` by `group`, directly or over several recoveries.
 #[must_use]
 pub fn replaces(group: Uuid, member: Identity) -> bool {
     let start_ms = group.as_u64_pair().0 >> 16;
-    group.get_version() == Some(Version::SortRand)
+    is_recovered(group)
         && group != member.group_id
         && same_lineage(group, member.group_id)
         && member.node_id < start_ms * 1000

@@ -34,8 +34,17 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
         None => (group_id, FIRST_NODE_ID, None),
         Some(from) => {
             let now = member.platform.unix_ms();
-            let (backup, state) =
+            let (mut backup, state) =
                 read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
+            let group_id = in_lineage_of(backup.header.group_id, group_id);
+            if let Some(note) = member.hooks.note_restore.get().cloned() {
+                let header = backup.header.clone();
+                let noted = blocking(move || note(group_id, &header)).await.flatten();
+                noted.map_err(|error| {
+                    MembershipError::Invalid(format!("cannot record the restore: {error}"))
+                })?;
+            }
+            backup.header.index = backup.header.next_index(now);
             let (header, state) = (
                 &backup.header,
                 (restored_config(member, backup.state.config.clone()).await?, state),
@@ -50,7 +59,6 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
             let mut snapshot = StateView::of_new_group(header.index, backup.clock_ms(), state, voters)
                 .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
             snapshot.facts.wall_offset_ms = backup.state.wall_offset_ms;
-            let group_id = in_lineage_of(header.group_id, group_id);
             (group_id, header.first_node_id(), Some(snapshot))
         }
     };
@@ -100,14 +108,12 @@ async fn read(
 ) -> Result<(Backup, Frozen), MembershipError> {
     let checked = move || {
         let unusable = |why: &dyn Display| format!("the backup cannot be used: {why}");
-        let Backup { mut header, state } =
-            (from.read)(&from.file, now_ms).map_err(|error| error.to_string())?;
+        let Backup { header, state } = (from.read)(&from.file, now_ms).map_err(|error| error.to_string())?;
         header
             .check_service(&from.service)
             .map_err(|error| error.to_string())?;
-        header.index = header.next_index(now_ms);
         let backup = Backup { header, state };
-        let state = machine.renumber(&backup.state, backup.header.index);
+        let state = machine.renumber(&backup.state, backup.header.next_index(now_ms));
         let state = state.map_err(|error| unusable(&error))?;
         let Some(backup_hook) = backup_hook else {
             return Ok((backup, state));

@@ -319,6 +319,10 @@ pub struct RestoreFrom {
 /// Unix epoch. An implementation calls [`Backup::read`], and may also convert foreign formats such as etcd snapshots.
 pub type ReadBackup = fn(&Path, u64) -> Result<Backup, BackupError>;
 
+/// Gets the UUID of a group that is about to be restored, and the header of its backup. It may block. An error stops the
+/// restore.
+pub type NoteRestore = Arc<dyn Fn(Uuid, &BackupHeader) -> io::Result<()> + Send + Sync>;
+
 /// Fetches the file of [`RestoreFrom`], for the one member that bootstraps the group.
 pub trait BackupSource: Send + Sync {
     /// Fetches the file unless it exists already. Returns within seconds; a longer download continues in the

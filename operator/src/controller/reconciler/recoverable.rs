@@ -1,12 +1,22 @@
-//! The recoverable period in a resource's status.
+//! The group's origin and its recoverable period in a resource's status.
 
 use k8s_openapi::jiff::Timestamp;
 use operator_api::resources::RecoverablePeriod;
+use operator_api::verdict::GroupOrigin;
 
 use super::GroupReconciler;
 use crate::kinds::Group;
 
 impl<K: Group> GroupReconciler<'_, K> {
+    /// The origin that the leader reports, or else the former one.
+    pub(super) async fn origin(&self) -> Option<GroupOrigin> {
+        let reported = async {
+            let client = self.context.shared.members.client(&self.leader()?, None);
+            client.origin().await.ok()?
+        };
+        reported.await.or_else(|| self.former.as_ref()?.origin.clone())
+    }
+
     /// The period that the leader reports. Without a leader the former one stays, because a restore is most likely then.
     pub(super) async fn recoverable_period(&self) -> Option<RecoverablePeriod> {
         self.group.agent.continuous_backup.as_ref()?;

@@ -31,7 +31,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         let (shared, group, observed) = (&self.context.shared, self.group, self.observed);
         let mut next = self.former.clone().unwrap_or_default();
         next.reconciled_config_version = self.await_rollout(memory, &secret.token, outcome.is_ok()).await;
-        next.continuous_backup = self.recoverable_period().await;
+        (next.continuous_backup, next.origin) = tokio::join!(self.recoverable_period(), self.origin());
         // A member may have refused the token because it was rotated, so the Secret is read again after any error.
         memory.secret = outcome
             .is_ok()
@@ -154,8 +154,18 @@ pub(super) async fn write<K: Group>(
     memory: &mut ResourceState,
     status: ResourceStatus,
 ) -> Result<(), Apply> {
-    let before = former(watched, memory).map(|former| former.group);
-    for event in events::of_status(before.as_ref(), &status.group) {
+    let (before, origin) = former(watched, memory)
+        .map(|former| (former.group, former.origin))
+        .unzip();
+    let began = status
+        .origin
+        .as_ref()
+        .filter(|new| origin.flatten().as_ref() != Some(new));
+    let began = began.map(|origin| events::normal("GroupOrigin", &format!("the group {origin}")));
+    for event in began
+        .into_iter()
+        .chain(events::of_status(before.as_ref(), &status.group))
+    {
         publish(context, watched, &event).await;
     }
     let written = memory.status.as_ref();
