@@ -193,10 +193,13 @@ fn idle_group_uploads_nothing_for_its_write_probe() -> anyhow::Result<()> {
     let files = || Command::new("find").arg(archive.files()).arg("-ls").output();
     let status = await_archived(&group)?;
     eventually("the head is written", DEADLINE, || {
-        let head = fs::read_dir(archive.files().join("timelines"))?
-            .next()
-            .context("no head")??;
-        ensure!(fs::read_to_string(head.path())? == status.archived_index.to_string());
+        let heads = fs::read_dir(archive.files().join("heads"))?.collect::<Result<Vec<_>, _>>()?;
+        let is_last = |head: &fs::DirEntry| {
+            head.path()
+                .to_string_lossy()
+                .ends_with(&format!("-{}", status.archived_index))
+        };
+        ensure!(matches!(&heads[..], [head] if is_last(head)), "{heads:?}");
         Ok(())
     })?;
     let before = files()?;

@@ -6,8 +6,9 @@
 //! content/<64 hex digits>                      the bytes of a TFTP group's files, each content once, by its SHA-256
 //! content-<8 hex digits>/<64 hex digits>       the same, encrypted with the key that has this fingerprint
 //! log/<timeline UUID>/*.log                    the group's log, with continuous backup (`continuous.rs`)
-//! timelines/<timeline UUID>                    how far that log has reached
-//! timelines/succession.json                    the order of the timelines (`succession.rs`)
+//! heads/<timeline UUID>-<log index>            how far that log has reached (`continuous/heads.rs`)
+//! timelines/<timeline UUID>                    marks a timeline that has a log
+//! timelines/succession*.json                   the order of the timelines (`succession.rs`)
 //! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
 //! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```

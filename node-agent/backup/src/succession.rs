@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::names::BackupName;
 
-/// The content of `timelines/succession.json`. An archive with a single timeline needs none. Unknown fields are ignored.
+/// The content of `timelines/succession*.json`. An archive with a single timeline needs none. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Succession {

@@ -1,11 +1,13 @@
-//! The folder `timelines`: the head of each timeline, and the order of the timelines.
+//! The head of each timeline, and the order of the timelines. No file is ever overwritten, which some buckets forbid.
 //!
 //! A head is a log index that the archive has had. Without it, a timeline that has lost its last files would look complete.
-//! A leader may write a lower index than the last, which is still true.
+//! It is in the name of an empty file, in a folder that sorts before `log`. A tool such as rsync thus lists no head whose
+//! segment it misses, however busy the group is.
 
 use std::collections::BTreeSet;
 
 use anyhow::Context;
+use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::archive::Archive;
@@ -15,38 +17,78 @@ use crate::note;
 use crate::succession::Succession;
 
 impl Archive {
-    /// Call it after the file with this index is written.
+    /// Marks a timeline as having a log, and advances its head. Call it after the file with this index is written.
     pub(super) async fn put_head(&self, timeline: Uuid, index: u64) -> anyhow::Result<()> {
-        self.storage
-            .write(&path(timeline), from_bytes(index.to_string().into()))
-            .await
+        if !self.storage.list(FOLDER).await?.contains(&timeline.to_string()) {
+            // Versions up to cdc92fe8 keep the head in this file.
+            let text = from_bytes(index.to_string().into());
+            self.storage.write(&path(timeline), text).await?;
+        }
+        self.advance_head(timeline, index).await
+    }
+
+    /// Like [`Self::put_head`], for a timeline that is marked already.
+    pub(super) async fn advance_head(&self, timeline: Uuid, index: u64) -> anyhow::Result<()> {
+        let former = self.heads(timeline).await?;
+        if former.last() < Some(&index) {
+            self.storage
+                .write(&head_path(timeline, index), from_bytes(Bytes::new()))
+                .await?;
+            // Credentials may lack the right to delete, and a former head stays true.
+            self.remove_heads(timeline, former).await.ok();
+        }
+        Ok(())
     }
 
     pub(super) async fn remove_head(&self, timeline: Uuid) -> anyhow::Result<()> {
+        self.remove_heads(timeline, self.heads(timeline).await?).await?;
         self.storage.remove(&path(timeline)).await
     }
 
-    /// The head of a timeline that has one; 0 if it is damaged. Call it before listing the segments, so that a running
-    /// leader is not ahead of that list.
-    pub(super) async fn head(&self, timeline: Uuid) -> anyhow::Result<u64> {
-        Ok(self.read_json(&path(timeline)).await?.unwrap_or_default())
+    async fn remove_heads(&self, timeline: Uuid, heads: BTreeSet<u64>) -> anyhow::Result<()> {
+        for index in heads {
+            self.storage.remove(&head_path(timeline, index)).await?;
+        }
+        Ok(())
     }
 
-    /// The timelines that have a head, and the order of all.
+    async fn heads(&self, timeline: Uuid) -> anyhow::Result<BTreeSet<u64>> {
+        Ok(numbers(
+            &self.storage.list(HEADS).await?,
+            &format!("{timeline}-"),
+            "",
+        ))
+    }
+
+    /// The head of a timeline that has a log. Call it before listing the segments, so that a running leader is not ahead
+    /// of that list.
+    pub(super) async fn head(&self, timeline: Uuid) -> anyhow::Result<u64> {
+        let first = self.read_json(&path(timeline)).await?.unwrap_or_default();
+        Ok(self.heads(timeline).await?.into_iter().fold(first, u64::max))
+    }
+
+    /// The timelines that have a log, and the order of all.
     pub(crate) async fn timelines(&self) -> anyhow::Result<(BTreeSet<Uuid>, Succession)> {
         let files = self.storage.list(FOLDER).await?;
-        let succession = match files.iter().any(|file| file == SUCCESSION) {
-            true => self.read_json(&format!("{FOLDER}/{SUCCESSION}")).await?,
-            false => None,
+        let succession = match successions(&files).last() {
+            Some(number) => self.read_json(&succession_path(*number)).await?,
+            None => None,
         };
-        let with_head = files.iter().flat_map(|file| file.parse());
-        Ok((with_head.collect(), succession.unwrap_or_default()))
+        let with_log = files.iter().flat_map(|file| file.parse());
+        Ok((with_log.collect(), succession.unwrap_or_default()))
     }
 
     pub(crate) async fn put_succession(&self, lock: &Lock, succession: &Succession) -> anyhow::Result<()> {
+        let mut former = successions(&self.storage.list(FOLDER).await?);
+        // The newest stays, because a reader may just have listed it.
+        let next = former.pop_last().map_or(0, |newest| newest + 1);
         lock.confirm().await?;
         let text = from_bytes(serde_json::to_vec(succession)?.into());
-        self.storage.write(&format!("{FOLDER}/{SUCCESSION}"), text).await
+        self.storage.write(&succession_path(next), text).await?;
+        for number in former {
+            self.storage.remove(&succession_path(number)).await.ok();
+        }
+        Ok(())
     }
 
     /// `None` if the file is damaged. That blocks no restore: the log's hash keeps histories apart without these files.
@@ -66,8 +108,34 @@ pub(super) fn path(timeline: Uuid) -> String {
     format!("{FOLDER}/{timeline}")
 }
 
+fn head_path(timeline: Uuid, index: u64) -> String {
+    format!("{HEADS}/{timeline}-{index}")
+}
+
+fn succession_path(number: u64) -> String {
+    match number {
+        0 => format!("{FOLDER}/{FIRST_SUCCESSION}"),
+        _ => format!("{FOLDER}/succession-{number}.json"),
+    }
+}
+
+fn successions(files: &[String]) -> BTreeSet<u64> {
+    let mut all = numbers(files, "succession-", ".json");
+    all.extend(files.iter().any(|file| file == FIRST_SUCCESSION).then_some(0));
+    all
+}
+
+/// The numbers that stand between `before` and `after` in the names of `files`.
+fn numbers(files: &[String], before: &str, after: &str) -> BTreeSet<u64> {
+    let texts = files
+        .iter()
+        .filter_map(|file| file.strip_prefix(before)?.strip_suffix(after));
+    texts.flat_map(str::parse).collect()
+}
+
 const FOLDER: &str = "timelines";
-const SUCCESSION: &str = "succession.json";
+const HEADS: &str = "heads";
+const FIRST_SUCCESSION: &str = "succession.json";
 
 /// Size limit of a file: enough for the names of 400,000 backups.
 const BYTES_MAX: usize = 16 << 20;

@@ -396,6 +396,23 @@ async fn stored_segment_keeps_its_name_and_bytes() {
 }
 
 #[tokio::test]
+async fn growing_timeline_changes_no_file_that_a_copy_may_have_listed() {
+    let site = Site::of("a b");
+    site.base(0, 0).await;
+    site.segment(1..=1).await;
+    site.archive.put_head(site.group, 1).await.unwrap();
+    let marker = || std::fs::read(site.dir.path().join(super::heads::path(site.group))).unwrap();
+    let before = marker();
+    site.archive.put_head(site.group, 2).await.unwrap();
+    assert_eq!(marker(), before);
+    assert_eq!(
+        site.archive.storage.list("heads").await.unwrap(),
+        [format!("{}-2", site.group)]
+    );
+    has(&site.at(Latest).await, "lacks log entry 2");
+}
+
+#[tokio::test]
 async fn timeline_that_has_lost_its_end_or_its_backups_is_not_taken_for_complete() {
     let site = Site::of("a b");
     site.archive.put_head(site.group, 2).await.unwrap();

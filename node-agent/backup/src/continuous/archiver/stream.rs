@@ -40,9 +40,17 @@ impl Session {
             let is_busy = before
                 .zip(self.position.get())
                 .is_some_and(|(before, now)| before.archived != now.archived);
-            // In a busy group, a head for each segment would double the requests.
-            let is_old = |(_, written): (_, Instant)| written.elapsed() >= HEAD_INTERVAL;
-            if flushed.is_ok() && (!is_busy || self.head.get().is_none_or(is_old)) {
+            let pause = if is_busy {
+                HEAD_INTERVAL
+            } else {
+                HEAD_INTERVAL_IDLE
+            };
+            if flushed.is_ok()
+                && self
+                    .head
+                    .get()
+                    .is_none_or(|(_, written)| written.elapsed() >= pause)
+            {
                 flushed = self.write_head().await;
             }
             self.report_outcome(Loop::Stream, &flushed);
@@ -108,7 +116,7 @@ impl Session {
         let reached = self.position.get().map(|at| (self.timeline(), at.archived));
         if let Some((timeline, index)) = reached.filter(|_| reached != self.head.get().map(|(head, _)| head))
         {
-            self.archive()?.put_head(timeline, index).await?;
+            self.archive()?.advance_head(timeline, index).await?;
             self.head.set(Some(((timeline, index), Instant::now())));
         }
         Ok(())
@@ -215,6 +223,8 @@ const CONTENTS_MAX: usize = 4096;
 
 /// How long missing content is awaited before it counts as a gap. The member that has it may be restarting.
 const CONTENT_AWAITED_FOR: Duration = Duration::from_secs(15);
-/// How often a busy group's head is written. An idle one's is written at once.
+/// How often a busy group's head is written. A head for each segment would double the requests.
 const HEAD_INTERVAL: Duration = Duration::from_secs(60);
+/// The same once the group's writes pause.
+const HEAD_INTERVAL_IDLE: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
