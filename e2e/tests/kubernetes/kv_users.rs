@@ -103,6 +103,23 @@ fn pod_with_a_users_secret_writes_under_its_prefix_until_the_user_is_deleted() -
         await_refusal(&old);
         put(&new, "/shop/a")?;
 
+        // The store's identity outlives its resource.
+        let ca = space.get("secret", "store-server-ca")?["data"].clone();
+        drop(store);
+        space.kubectl(&["delete", "kvcluster", "store", "--cascade=foreground"])?;
+        let _store = KvCluster::apply(
+            space,
+            "store",
+            SAMPLE
+                .split("\n---\n")
+                .find(|part| part.contains("kind: KvCluster"))
+                .unwrap(),
+        )?;
+        assert_eq!(space.get("secret", "store-server-ca")?["data"], ca);
+        eventually("a write with the former Secret", DEADLINE, || {
+            put(&new, "/shop/a")
+        })?;
+
         space.kubectl(&["delete", "kvuser", "shop"])?;
         await_refusal(&new);
         space.await_gone("secret", "shop", DEADLINE)

@@ -77,15 +77,51 @@ pub(super) async fn own_secret(
     group: &Validated,
     name: &str,
 ) -> Result<Option<Secret>, Apply> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), &group.names.namespace);
-    let found = api.get_opt(name).await.map_err(|source| Apply::Api {
-        what: format!("reading the secret {name}"),
-        source,
-    })?;
-    let Some(mut secret) = found else { return Ok(None) };
+    let Some(mut secret) = read_secret(client, group, name).await? else {
+        return Ok(None);
+    };
     secret.metadata.resource_version =
         claim(client, group, &ApiResource::erase::<Secret>(&()), &secret).await?;
     Ok(Some(secret))
+}
+
+/// Like [`own_secret`], for a Secret that lives as long as the group's volumes: it has no owner if they outlive the resource.
+pub(super) async fn kept_secret(
+    client: &Client,
+    group: &Validated,
+    name: &str,
+) -> Result<Option<Secret>, Apply> {
+    if !group.storage.is_kept() {
+        return own_secret(client, group, name).await;
+    }
+    let Some(secret) = read_secret(client, group, name).await? else {
+        return Ok(None);
+    };
+    NotOurs::check(&secret, group)?;
+    if secret.owner_references().is_empty() {
+        return Ok(Some(secret));
+    }
+    let api: Api<Secret> = Api::namespaced(client.clone(), &group.names.namespace);
+    let patch = json!({"metadata": {"resourceVersion": secret.resource_version(), "ownerReferences": null}});
+    let released = api
+        .patch(name, &PatchParams::default(), &Patch::Merge(&patch))
+        .await;
+    released.map(Some).map_err(|source| Apply::Api {
+        what: format!("making the secret {name} outlive the resource"),
+        source,
+    })
+}
+
+pub(super) async fn read_secret(
+    client: &Client,
+    group: &Validated,
+    name: &str,
+) -> Result<Option<Secret>, Apply> {
+    let api: Api<Secret> = Api::namespaced(client.clone(), &group.names.namespace);
+    api.get_opt(name).await.map_err(|source| Apply::Api {
+        what: format!("reading the secret {name}"),
+        source,
+    })
 }
 
 /// Asks the API server whether the resource still exists and is not being deleted.

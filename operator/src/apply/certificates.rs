@@ -7,7 +7,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use super::adoption::own_secret;
+use super::adoption::{kept_secret, own_secret};
 use super::{Apply, create};
 use crate::build::{self, Ca, PREVIOUS_KEY, PeerCertificates};
 use crate::certificates;
@@ -29,12 +29,11 @@ pub(crate) struct StoredCertificates {
 
 /// Reads both Secrets of the peer certificates.
 pub(crate) async fn read(client: &Client, group: &Validated) -> Result<StoredCertificates, Apply> {
-    read_named(
-        client,
-        group,
-        [group.names.ca_secret(), group.names.peer_tls_secret()],
-    )
-    .await
+    let ca = own_secret(client, group, &group.names.ca_secret()).await?;
+    Ok(stored(
+        ca,
+        own_secret(client, group, &group.names.peer_tls_secret()).await?,
+    ))
 }
 
 /// Issues or renews the certificate of a store's client ports, if that is due. Returns the CA bundle for clients.
@@ -44,11 +43,11 @@ pub(crate) async fn renew_server(
     further: &[String],
     now: i64,
 ) -> Result<String, Apply> {
-    let names = [
-        group.names.server_ca_secret(),
-        server_tls_secret(&group.names.resource),
-    ];
-    let kept = read_named(client, group, names).await?;
+    let ca = kept_secret(client, group, &group.names.server_ca_secret()).await?;
+    let kept = stored(
+        ca,
+        own_secret(client, group, &server_tls_secret(&group.names.resource)).await?,
+    );
     let hosts = server::hosts(group, further);
     let next = server::next(
         &group.names.resource,
@@ -68,13 +67,7 @@ pub(crate) async fn renew_server(
 }
 
 /// Reads the Secrets of a CA and of its certificate. A missing entry reads as an empty string.
-async fn read_named(
-    client: &Client,
-    group: &Validated,
-    [ca, members]: [String; 2],
-) -> Result<StoredCertificates, Apply> {
-    let ca = own_secret(client, group, &ca).await?;
-    let members = own_secret(client, group, &members).await?;
+fn stored(ca: Option<Secret>, members: Option<Secret>) -> StoredCertificates {
     let version = |secret: &Option<Secret>| secret.as_ref().and_then(ResourceExt::resource_version);
     let text = |secret: &Secret, key: &str| {
         let value = secret.data.as_ref().and_then(|data| data.get(key));
@@ -82,7 +75,7 @@ async fn read_named(
             String::from_utf8_lossy(value).into_owned()
         })
     };
-    Ok(StoredCertificates {
+    StoredCertificates {
         ca_version: version(&ca),
         members_version: version(&members),
         ca: ca.map(|secret| Ca {
@@ -95,7 +88,7 @@ async fn read_named(
             certificate: text(&secret, "tls.crt"),
             key: text(&secret, "tls.key"),
         }),
-    })
+    }
 }
 
 /// Executes one rotation step. `now` is a Unix time in seconds.

@@ -79,12 +79,9 @@ async fn kept(client: &Client, group: &Validated) -> Result<Option<(String, Stri
 }
 
 async fn read(client: &Client, group: &Validated, name: &str) -> Result<Option<(String, String)>, Apply> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), &group.names.namespace);
-    let found = api.get_opt(name).await.map_err(|source| Apply::Api {
-        what: format!("reading the secret {name}"),
-        source,
-    })?;
-    let Some(found) = found else { return Ok(None) };
+    let Some(found) = super::adoption::read_secret(client, group, name).await? else {
+        return Ok(None);
+    };
     let labels = found.labels();
     // This Secret has no owner reference, so check its labels to see whether it belongs to this hub.
     if !group

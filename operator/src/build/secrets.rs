@@ -80,10 +80,14 @@ pub(crate) fn peer_tls_secret(group: &Validated, certificates: &PeerCertificates
 }
 
 /// The Secrets with the CA and the certificate of a store's client ports. They have the same entries as those of the
-/// peers.
+/// peers. The CA outlives the resource if its volumes do, because clients trust it.
 pub(crate) fn server_secrets(group: &Validated, ca: &Ca, certificate: &PeerCertificates) -> [Secret; 2] {
     let mut secrets = [ca_secret(group, ca), peer_tls_secret(group, certificate)];
     secrets[0].metadata.name = Some(group.names.server_ca_secret());
+    secrets[0]
+        .metadata
+        .owner_references
+        .take_if(|_| group.storage.is_kept());
     secrets[1].metadata.name = Some(server_tls_secret(&group.names.resource));
     secrets
 }

@@ -46,8 +46,9 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
     (group.agent.restore_from.is_some() && !is_optional && !all.is_empty()).then(|| {
         format!(
             "a deleted {} {} left its volumes ({}), which may hold the last copy of data that is newer than the backup. \
-             To continue with them, remove `restoreFrom`, and run `kubectl quorate recover` if they are not a quorum; to \
-             restore the backup, give this resource another name",
+             To continue with them, remove `restoreFrom`, and run `kubectl quorate recover` if they are not a quorum. To \
+             restore under this name, which keeps clients' endpoints, passwords and CA, remove the claims once a backup has \
+             their data. To restore beside them, use another name, and this one in `restoreFrom.archive.name`",
             group.owner.kind,
             group.names.resource,
             claims(&all)
