@@ -44,4 +44,5 @@ pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
 pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
+pub use restore::options_in_backup;
 pub use startup::timing;

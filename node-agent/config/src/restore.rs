@@ -37,6 +37,16 @@ fn completed(mut label: Label, version: &Version) -> Label {
     label
 }
 
+/// The options in a backup's `version` of the configuration, as `config show` prints them; `None` if it has none.
+pub fn options_in_backup(
+    secret: &keys::secret::Secret,
+    version: &[u8],
+) -> Result<Option<serde_json::Value>, Unreadable> {
+    let version: Version =
+        serde_json::from_slice(&secret.decrypt(version)?).map_err(|_| Unreadable::Newer)?;
+    Ok(version.config.map(|config| config.document()))
+}
+
 /// The configuration of a restored group.
 pub(super) struct Restored {
     pub(super) versions: Vec<ConfigVersion>,

@@ -149,7 +149,12 @@ impl KeyType for Length {
 impl Secret {
     /// Checks that this secret decrypts a version of the group's configuration.
     pub fn decrypts(&self, version: &[u8]) -> Result<(), Unreadable> {
-        cipher::open(&[cipher::key_of(&self.token())], version).map(drop)
+        self.decrypt(version).map(drop)
+    }
+
+    /// Decrypts a version of the group's configuration from a backup.
+    pub fn decrypt(&self, version: &[u8]) -> Result<Vec<u8>, Unreadable> {
+        cipher::open(&[cipher::key_of(&self.token())], version)
     }
 
     /// Reads the secret: the text of the file, without white space around it.

@@ -14,7 +14,7 @@ use replication::Backup;
 pub struct Args {
     #[command(flatten)]
     restore: super::RestoreArgs,
-    /// With --check or --trial: also verify that this secret decrypts the group's configuration in the backup.
+    /// With --check or --trial: also decrypt the group's configuration in the backup with this secret, and print its options.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 }
@@ -29,9 +29,16 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             "quorate-agent: the group's configuration in this backup was not verified. A restore on machines needs the secret \
              of the backup's time, or the newest one after a replay: verify it with --secret-file"
         )?),
-        (Some(newest), Some(secret)) => secret
-            .decrypts(&newest.bytes)
-            .map_err(|why| anyhow!("the backup holds the group's configuration, but {why}")),
+        (Some(newest), Some(secret)) => {
+            let options = member_config::options_in_backup(secret, &newest.bytes)
+                .map_err(|why| anyhow!("the backup holds the group's configuration, but {why}"))?;
+            options.map_or(Ok(()), |options| {
+                Ok(writeln!(
+                    output::stderr(),
+                    "the group's options in this backup:\n{options:#}"
+                )?)
+            })
+        }
     };
     super::run_with(args.restore, &verify).await
 }
