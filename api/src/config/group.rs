@@ -199,6 +199,15 @@ impl GroupConfig {
     pub fn document(&self) -> Value {
         unflatten(&self.options)
     }
+
+    /// The items of an option that is a list; none if it is unset.
+    pub fn items<'a>(&'a self, option: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+        self.options
+            .get(option)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+    }
 }
 
 impl fmt::Debug for GroupConfig {

@@ -28,17 +28,11 @@ impl ReadRules {
     /// The rules of `config`, for all files; `None` if they can refuse no client.
     #[must_use]
     pub fn of(config: &GroupConfig) -> Option<Self> {
-        let items = |option| {
-            config
-                .options
-                .get(option)
-                .and_then(Value::as_array)
-                .into_iter()
-                .flatten()
-        };
         let can_refuse = config.options.contains_key(MAP_FILE)
-            || items(NAMES).any(|rule| rule["refuse"] == true || !rule["users"].is_null())
-            || items(UPLOADS).any(|rule| rule["writeOnly"] == true);
+            || config
+                .items(NAMES)
+                .any(|rule| rule["refuse"] == true || !rule["users"].is_null())
+            || config.items(UPLOADS).any(|rule| rule["writeOnly"] == true);
         let mut own = GroupConfig::default();
         own.options.insert("service.kind".to_owned(), "tftp".into());
         for option in Self::OPTIONS {
@@ -49,7 +43,7 @@ impl ReadRules {
         }
         if let Some(uploads) = own.options.get_mut(UPLOADS) {
             let for_readers = |rule: &Value| json!({"prefix": rule["prefix"].as_str().unwrap_or_default(), "writeOnly": rule["writeOnly"] == true});
-            *uploads = items(UPLOADS).map(for_readers).collect();
+            *uploads = config.items(UPLOADS).map(for_readers).collect();
         }
         can_refuse.then(|| Self {
             prefix: String::new(),

@@ -82,7 +82,7 @@ pub fn effects(
     if unsets(next, current, TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
     }
-    for address in gone(items(current, "addresses"), items(next, "addresses")) {
+    for address in gone(current.items("addresses"), next.items("addresses")) {
         effects.push(format!("removes the virtual IP {}", text(address)));
     }
     for rule in gone(access_rules(current), access_rules(next)) {
@@ -102,7 +102,7 @@ pub fn effects(
             text(prefix)
         ));
     }
-    let sources = |config| items(config, SOURCES).map(|source| &source["name"]);
+    let sources = |config| GroupConfig::items(config, SOURCES).map(|source| &source["name"]);
     for name in gone(sources(current), sources(next)).map(text) {
         effects.push(match files_of(&name) {
             Some(1) => format!("removes 1 file of the source {name}"),
@@ -134,18 +134,9 @@ fn grants(config: &GroupConfig, option: &str) -> Vec<Value> {
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .map(Value::from)
             .collect(),
-        CLIENT_HOSTS => items(config, option).cloned().collect(),
+        CLIENT_HOSTS => config.items(option).cloned().collect(),
         _ => Vec::new(),
     }
-}
-
-fn items<'a>(config: &'a GroupConfig, option: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    config
-        .options
-        .get(option)
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
 }
 
 fn gone<'a>(
@@ -157,11 +148,14 @@ fn gone<'a>(
 }
 
 fn access_rules(config: &GroupConfig) -> impl Iterator<Item = &Value> {
-    items(config, NAMES).filter(|rule| rule["refuse"] == true || !rule["users"].is_null())
+    config
+        .items(NAMES)
+        .filter(|rule| rule["refuse"] == true || !rule["users"].is_null())
 }
 
 fn write_only(config: &GroupConfig) -> impl Iterator<Item = &Value> {
-    items(config, UPLOADS)
+    config
+        .items(UPLOADS)
         .filter(|rule| rule["writeOnly"] == true)
         .map(|rule| &rule["prefix"])
 }

@@ -6,8 +6,11 @@
 //! - The latest state is that of the timeline that took over last, whatever the clocks said.
 //! - It fails only if no intact backup and intact segments lead there, or if two timelines are alive.
 //! - The credentials are the latest, or with the flag those of the moment.
+//! - A boot server has the rules of the moment, and beside them those that come with its credentials.
+//! - A restore leaves the archive, which a living group may be writing, as it was.
 //!
-//! The model plays the leader. `e2e/tests/members/continuous_backup` tests the real one.
+//! The model plays the leader. `e2e/tests/members/continuous_backup` tests the real one, and that a restored group takes
+//! no living group's virtual IP or archive.
 #![expect(clippy::disallowed_methods, reason = "the archives lose files on purpose")]
 
 mod services;
@@ -281,9 +284,11 @@ impl World {
     async fn restore(&self, selection: &Selection) -> anyhow::Result<Replay> {
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("backup");
+        let before = files_in(self.site.dir.path());
         let checked = selection.fetch(&file, Purpose::Check).await;
         let restored = selection.fetch(&file, Purpose::Restore).await;
         assert_eq!(checked.is_ok(), restored.is_ok(), "{checked:?}, {restored:?}");
+        assert_eq!(files_in(self.site.dir.path()), before);
         restored.and_then(|_| crate::services::replay_of(&Backup::read(&file)?))
     }
 
@@ -369,12 +374,24 @@ impl World {
         };
         let (found, wanted) = (Facts::of(&restored), &self.truth[&moment].facts);
         assert_eq!(found.data, wanted.data, "{selection:?}");
+        assert!(found.rules.is_superset(&wanted.rules), "{selection:?}");
         if knows_users {
-            let users = &self.truth[&if of_moment { moment } else { latest }].facts.users;
-            assert_eq!(found.users, *users, "{selection:?}");
+            let access = &self.truth[&if of_moment { moment } else { latest }].facts;
+            assert_eq!(found.users, access.users, "{selection:?}");
+            assert!(found.rules.is_superset(&access.rules), "{selection:?}");
         }
         Some((restored, found))
     }
+}
+
+/// Each file below `dir`, with the time of its last change.
+fn files_in(dir: &std::path::Path) -> BTreeMap<PathBuf, std::time::SystemTime> {
+    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let files = entries.flat_map(|path| match path.is_dir() {
+        true => files_in(&path),
+        false => [(path.clone(), fs::metadata(path).unwrap().modified().unwrap())].into(),
+    });
+    files.collect()
 }
 
 /// Returns how many restores succeeded.

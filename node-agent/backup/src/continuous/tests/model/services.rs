@@ -2,6 +2,7 @@
 
 use adc::state::{AdcState, Class, Limits, Order, SealedPassword};
 use kv::state::auth::AuthChange;
+use operator_api::config::read_rules::ReadRules;
 use replication::Frozen;
 use sha2::{Digest, Sha256};
 use tftp::state::{ContentHash, NewFile, TftpState};
@@ -13,6 +14,8 @@ use super::*;
 pub(super) struct Facts {
     pub(super) data: BTreeSet<String>,
     pub(super) users: BTreeSet<String>,
+    /// The patterns of all of a boot server's sets of rules.
+    pub(super) rules: BTreeSet<String>,
 }
 
 pub(super) enum Write {
@@ -34,10 +37,19 @@ impl Facts {
             (ServiceKind::Adc, write) => postcard::to_allocvec(&of_hub(write)),
             (ServiceKind::Tftp, Write::Data(name)) => postcard::to_allocvec(&put(&name)),
             (ServiceKind::Tftp, _) => {
+                // The change replaces all rules by one that refuses other files.
+                let pattern = format!("^data{unix_ms}");
+                let config =
+                    serde_json::json!({"options": {"service.names": [{"pattern": pattern, "refuse": true}]}});
+                let label = keys::Label {
+                    rules: ReadRules::of(&serde_json::from_value(config).unwrap()),
+                    ..keys::Label::default()
+                };
+                self.rules = [pattern].into();
                 return ArchivedChange::Config(ConfigVersion {
                     version: unix_ms,
                     unix_ms,
-                    bytes: serde_json::to_vec(&self.users).unwrap().into(),
+                    bytes: keys::with_label(&serde_json::to_vec(&self.users).unwrap(), &label).into(),
                 });
             }
         };
@@ -67,11 +79,19 @@ impl Facts {
             (
                 files.map(|(path, _)| path.to_string()).collect(),
                 config.map_or_else(BTreeSet::new, |newest| {
-                    serde_json::from_slice(&newest.bytes).unwrap()
+                    serde_json::from_slice(newest.bytes.rsplit(|byte| *byte == 0).next().unwrap()).unwrap()
                 }),
             )
         };
-        Self { data, users }
+        let label = crate::continuous::access::label_of(replay.config()).unwrap_or_default();
+        let pattern = |set: ReadRules| {
+            set.config.options["service.names"][0]["pattern"]
+                .as_str()
+                .unwrap()
+                .to_owned()
+        };
+        let rules = label.all_rules().map(pattern).collect();
+        Self { data, users, rules }
     }
 }
 
