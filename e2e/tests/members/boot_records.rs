@@ -69,6 +69,19 @@ fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
 }
 
 #[test]
+fn exported_devices_come_back_without_their_installations() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let sheet = machines.run(1, &["devices", "export"])?;
+        let file = machines.write_file(1, "exported.csv", &sheet)?;
+        machines.cli("devices rm web1 web2")?;
+        machines.cli_says(&format!("devices import {file}"), 0, "2 new")?;
+        machines.cli_says("devices show web2", 0, "root_password=second")?;
+        ensure!(Ticket::select(&server(1), "52-54-00-00-00-03__")?.is_none());
+        Ok(())
+    })
+}
+
+#[test]
 fn ticket_is_confirmed_again_after_a_failover_and_by_no_other_boot() -> anyhow::Result<()> {
     with_devices(3, |machines| {
         let leader = machines.await_whole()?;

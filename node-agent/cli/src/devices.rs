@@ -2,6 +2,7 @@
 //! records of the devices that boot from the group.
 
 mod commands;
+mod export;
 mod import;
 mod records;
 

@@ -40,6 +40,8 @@ pub(super) enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Print all devices as CSV, which `import` reads. It orders no installation.
+    Export,
     /// Let one-time boots run that wait, as they do after a restore.
     Resume {
         /// The devices. Check first that they are not installed yet.
@@ -119,6 +121,7 @@ impl Command {
             }
             Self::Set(args) => return report(&editor.apply(&[args.into_edit()]).await?),
             Self::Import { sheet, dry_run } => return import::run(&leader, &sheet, dry_run).await,
+            Self::Export => return super::export::run(&leader).await,
             Self::Resume { devices, all } => return resume(&leader, devices, all).await,
             Self::Ignore { identifier } => {
                 let shared = &identifier.to_string();

@@ -83,7 +83,7 @@ impl Column {
     }
 }
 
-fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
+pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
     let has = |wanted| sheet.columns().any(|name| Column::of(name) == wanted);
     ensure!(
         [Column::Name, Column::Macs, Column::Uuid, Column::Serial]
