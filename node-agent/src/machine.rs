@@ -37,6 +37,9 @@ pub(crate) async fn start(
     }
     if let Some(cache) = Cache::of(config)? {
         let line = cache.line(node, "").await?;
+        if let Err(error) = member_config::machine::known_hosts::write_own(&config.data_dir, &cache.own) {
+            tracing::warn!(%error, "cannot record this machine's address, so its next start needs a route to the seeds");
+        }
         tasks.spawn(describe::follow_seeds(cache, line, config.clone()));
         return Ok(tasks);
     }

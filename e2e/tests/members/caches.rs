@@ -66,6 +66,18 @@ fn cache_serves_while_its_wan_link_is_down() -> anyhow::Result<()> {
 }
 
 #[test]
+fn cache_restarts_and_serves_without_a_route_to_its_seeds() -> anyhow::Result<()> {
+    Setup::tftp().members(1).cache().on_machines(|machines| {
+        machines.put(1, "menu", b"text")?;
+        machines.await_served(2, "menu", b"text")?;
+        let line = format!("-n m2 route add unreachable {}", e2e::machines::address(1));
+        ensure!(std::process::Command::new("ip").args(line.split(' ')).status()?.success());
+        machines.start_configured(2)?;
+        machines.await_served(2, "menu", b"text")
+    })
+}
+
+#[test]
 fn cache_keeps_its_files_for_a_member_in_no_group_and_for_an_empty_group() -> anyhow::Result<()> {
     Setup::tftp().members(1).cache().on_idle_machines(|machines| {
         machines.start_configured(1)?;

@@ -41,8 +41,8 @@ impl AdvertiseAddress {
     }
 
     /// Determines this machine's address by finding it among the seeds (`host:port`). A machine that is not a seed uses
-    /// `port` and the local IP address from which it reaches the seeds.
-    pub(super) fn find(seeds: &[String], port: u16, known: &KnownHosts) -> anyhow::Result<Self> {
+    /// `port` and the local IP address from which it reaches the seeds, or without a route its `last` address.
+    pub(super) fn find(seeds: &[String], port: u16, known: &KnownHosts, last: Option<&str>) -> anyhow::Result<Self> {
         let (mut own, mut reached_from) = (Vec::new(), None);
         for seed in seeds {
             // Skip a seed name that does not resolve: assume that it belongs to another machine, which may be powered
@@ -70,14 +70,13 @@ impl AdvertiseAddress {
                     .collect::<Vec<_>>()
                     .join(" and ")
             ),
-            [] => {
-                let host =
-                    reached_from.context("there is no route to any of the seeds: is the network up?")?;
-                Ok(Self {
+            [] => match reached_from {
+                Some(host) => Ok(Self {
                     host: host.to_string(),
                     port,
-                })
-            }
+                }),
+                None => Self::new(last.context("there is no route to any of the seeds: is the network up?")?),
+            },
         }
     }
 
@@ -178,6 +177,7 @@ mod tests {
                 &seeds.iter().map(ToString::to_string).collect::<Vec<_>>(),
                 7,
                 &KnownHosts::new(),
+                None,
             )
         };
         assert_eq!(
