@@ -27,14 +27,15 @@ pub struct NameRule {
     /// Whether to refuse the request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refuse: bool,
-    /// Client CIDRs that the rule applies to, such as `192.0.2.0/24`, at most 16. Default: all clients.
+    /// Client CIDRs that the rule applies to, such as `192.0.2.0/24`, at most 16. `!` before one excludes it. Default: all
+    /// clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
         feature = "resources",
         schemars(length(max = 16), inner(length(min = 1, max = 64)), extend(
             "x-kubernetes-list-type" = "set",
             "x-kubernetes-validations" = [{
-                "rule": "self.all(range, isCIDR(range))",
+                "rule": "self.all(range, isCIDR(range.startsWith('!') ? range.substring(1) : range))",
                 "message": "each of `from` must be an address range like '192.0.2.0/24'",
             }],
         ))

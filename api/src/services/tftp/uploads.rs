@@ -27,7 +27,7 @@ pub struct UploadRule {
         schemars(length(max = 16), inner(length(min = 1, max = 64)), extend(
             "x-kubernetes-list-type" = "set",
             "x-kubernetes-validations" = [{
-                "rule": "self.all(range, isCIDR(range))",
+                "rule": "self.all(range, isCIDR(range.startsWith('!') ? range.substring(1) : range))",
                 "message": "each of `from` must be an address range like '192.0.2.0/24'",
             }],
         ))

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, anyhow};
 use base::{Reloadable, TextInput};
+use ipnet::IpNet;
 use operator_api::config::{NameRule, Template, TftpSettings};
 use tftp::names::map_file::MapFile;
 use tftp::names::{Action, Names, RuleSettings};
@@ -93,14 +94,51 @@ fn tables(template: &Template) -> anyhow::Result<Vec<FilePath>> {
     tables.collect()
 }
 
-/// Parses the client networks of a rule.
-pub(super) fn networks<T>(networks: &[String]) -> anyhow::Result<Vec<T>>
-where
-    T: std::str::FromStr<Err: std::error::Error + Send + Sync + 'static>,
-{
-    let networks = networks.iter().map(|network| {
-        let parsed = network.parse();
-        parsed.with_context(|| format!("`{network}` is not a network in CIDR notation"))
-    });
-    networks.collect()
+/// Parses the client networks of a rule, and takes those with `!` out of the others, or out of all addresses. An empty
+/// result stands for all clients.
+pub(super) fn networks(listed: &[String]) -> anyhow::Result<Vec<IpNet>> {
+    let parse = |text: &str| text.parse::<IpNet>().with_context(|| format!("`{text}` is not a network in CIDR notation"));
+    let (holes, included): (Vec<_>, Vec<_>) = listed.iter().partition(|text| text.starts_with('!'));
+    let mut networks = match (&included[..], &holes[..]) {
+        ([], [_, ..]) => vec![parse("0.0.0.0/0")?, parse("::/0")?],
+        _ => included.into_iter().map(|text| parse(text)).collect::<Result<_, _>>()?,
+    };
+    for hole in holes {
+        let hole = parse(&hole[1..])?;
+        networks = networks.into_iter().flat_map(|network| without(network, hole)).collect();
+    }
+    anyhow::ensure!(listed.is_empty() || !networks.is_empty(), "`from` leaves no client");
+    Ok(networks)
+}
+
+/// The parts of `network` outside `hole`: at most one for each bit of an address.
+fn without(network: IpNet, hole: IpNet) -> Vec<IpNet> {
+    if hole.contains(&network) {
+        return Vec::new();
+    }
+    match network.subnets(network.prefix_len() + 1) {
+        Ok(halves) if network.contains(&hole) => halves.flat_map(|half| without(half, hole)).collect(),
+        _ => vec![network],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn network_with_an_exclamation_mark_is_left_out() {
+        let matched = |listed: &str| {
+            let networks = networks(&Vec::from_iter(listed.split(' ').map(str::to_owned))).ok()?;
+            let clients = ["10.1.0.1", "10.1.0.2", "10.2.0.1", "192.0.2.1", "fd00::1"];
+            Some(clients.map(|client| {
+                let client: std::net::IpAddr = client.parse().unwrap();
+                u8::from(networks.iter().any(|network| network.contains(&client)))
+            }))
+        };
+        assert_eq!(matched("!10.1.0.0/16"), Some([0, 0, 1, 1, 1]));
+        assert_eq!(matched("!10.1.0.1/32 10.0.0.0/8"), Some([0, 1, 1, 0, 0]));
+        assert_eq!(matched("!fd00::/8 !10.0.0.0/8"), Some([0, 0, 0, 1, 0]));
+        assert_eq!(matched("10.1.0.0/16 !10.0.0.0/8"), None);
+    }
 }
