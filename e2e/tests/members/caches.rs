@@ -71,7 +71,12 @@ fn cache_restarts_and_serves_without_a_route_to_its_seeds() -> anyhow::Result<()
         machines.put(1, "menu", b"text")?;
         machines.await_served(2, "menu", b"text")?;
         let line = format!("-n m2 route add unreachable {}", e2e::machines::address(1));
-        ensure!(std::process::Command::new("ip").args(line.split(' ')).status()?.success());
+        ensure!(
+            std::process::Command::new("ip")
+                .args(line.split(' '))
+                .status()?
+                .success()
+        );
         machines.start_configured(2)?;
         machines.await_served(2, "menu", b"text")
     })

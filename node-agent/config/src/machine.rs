@@ -210,7 +210,12 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
     };
     let place = match &options.advertise {
         Some(address) => AdvertiseAddress::new(&advertise::with_port(address, peer_port))?,
-        None => AdvertiseAddress::find(&seeds, peer_port, &known_hosts::read(&data_dir), known_hosts::own(&data_dir).as_deref())?,
+        None => AdvertiseAddress::find(
+            &seeds,
+            peer_port,
+            &known_hosts::read(&data_dir),
+            known_hosts::own(&data_dir).as_deref(),
+        )?,
     };
     ensure!(
         !fields.contains_key("cache"),

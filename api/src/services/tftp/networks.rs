@@ -10,7 +10,10 @@ pub(super) fn validate(networks: &[String]) -> Result<(), String> {
             networks.len()
         ));
     }
-    match networks.iter().find(|network| !is_network(network.strip_prefix('!').unwrap_or(network))) {
+    match networks
+        .iter()
+        .find(|network| !is_network(network.strip_prefix('!').unwrap_or(network)))
+    {
         Some(wrong) => Err(format!(
             "`{}` is not a network like `192.0.2.0/24`",
             wrong.escape_debug()

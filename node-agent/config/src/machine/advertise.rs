@@ -42,7 +42,12 @@ impl AdvertiseAddress {
 
     /// Determines this machine's address by finding it among the seeds (`host:port`). A machine that is not a seed uses
     /// `port` and the local IP address from which it reaches the seeds, or without a route its `last` address.
-    pub(super) fn find(seeds: &[String], port: u16, known: &KnownHosts, last: Option<&str>) -> anyhow::Result<Self> {
+    pub(super) fn find(
+        seeds: &[String],
+        port: u16,
+        known: &KnownHosts,
+        last: Option<&str>,
+    ) -> anyhow::Result<Self> {
         let (mut own, mut reached_from) = (Vec::new(), None);
         for seed in seeds {
             // Skip a seed name that does not resolve: assume that it belongs to another machine, which may be powered

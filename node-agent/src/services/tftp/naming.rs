@@ -97,17 +97,29 @@ fn tables(template: &Template) -> anyhow::Result<Vec<FilePath>> {
 /// Parses the client networks of a rule, and takes those with `!` out of the others, or out of all addresses. An empty
 /// result stands for all clients.
 pub(super) fn networks(listed: &[String]) -> anyhow::Result<Vec<IpNet>> {
-    let parse = |text: &str| text.parse::<IpNet>().with_context(|| format!("`{text}` is not a network in CIDR notation"));
+    let parse = |text: &str| {
+        text.parse::<IpNet>()
+            .with_context(|| format!("`{text}` is not a network in CIDR notation"))
+    };
     let (holes, included): (Vec<_>, Vec<_>) = listed.iter().partition(|text| text.starts_with('!'));
     let mut networks = match (&included[..], &holes[..]) {
         ([], [_, ..]) => vec![parse("0.0.0.0/0")?, parse("::/0")?],
-        _ => included.into_iter().map(|text| parse(text)).collect::<Result<_, _>>()?,
+        _ => included
+            .into_iter()
+            .map(|text| parse(text))
+            .collect::<Result<_, _>>()?,
     };
     for hole in holes {
         let hole = parse(&hole[1..])?;
-        networks = networks.into_iter().flat_map(|network| without(network, hole)).collect();
+        networks = networks
+            .into_iter()
+            .flat_map(|network| without(network, hole))
+            .collect();
     }
-    anyhow::ensure!(listed.is_empty() || !networks.is_empty(), "`from` leaves no client");
+    anyhow::ensure!(
+        listed.is_empty() || !networks.is_empty(),
+        "`from` leaves no client"
+    );
     Ok(networks)
 }
 
