@@ -114,12 +114,8 @@ impl BackgroundTasks {
             tasks =
                 crate::machine::start(machine, &live, (&node, lacks.clone()), &discovery, registry).await?;
         } else if let Some(secret) = live.keys().of_gossip().filter(|_| part != Part::Cache) {
-            let (live, node) = (live.clone(), node.clone());
-            tasks.spawn(
-                discovery
-                    .clone()
-                    .follow_members(live, secret, node, registry.clone()),
-            );
+            let (discovery, live, node) = (discovery.clone(), live.clone(), node.clone());
+            tasks.spawn(discovery.follow_members(live, secret, node, registry.clone()));
         }
         if let Some(monitor) = &monitor {
             node.enable_state_checks(build());

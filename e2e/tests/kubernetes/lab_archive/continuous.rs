@@ -82,16 +82,21 @@ fn store_whose_namespace_is_deleted_during_writes_comes_back_less_at_most_5_s() 
     let earlier = json!({"type": "Archive", "archive": {"name": "store"}, "to": after_first.to_string()});
     KvCluster::apply(&new, "earlier", &store_manifest(&outside, "earlier", 1, &earlier))?;
     assert_eq!(client.key(&format!("earlier.{name}.svc"), "time", None)?, "first");
-    let events = new.kubectl(&["get", "events"])?;
+    expect_restore_is_reported(&new)?;
+    expect_changes_in_pod(&new, &outside)
+}
+
+fn expect_restore_is_reported(space: &Namespace<'_>) -> anyhow::Result<()> {
+    let events = space.kubectl(&["get", "events"])?;
     assert!(events.contains("RestoredEarlierMoment"), "{events}");
-    let origin = &new.get("kvcluster", "earlier")?["status"]["origin"];
+    let origin = &space.get("kvcluster", "earlier")?["status"]["origin"];
     assert!(
         origin["backup"]
             .as_str()
             .is_some_and(|backup| backup.contains("PITR-base")),
         "{origin}"
     );
-    expect_changes_in_pod(&new, &outside)
+    Ok(())
 }
 
 /// A member's pod has no `/tmp`.
