@@ -20,7 +20,7 @@ pub struct Boot {
 pub struct Ticket {
     /// The generation of the assignment.
     pub generation: u64,
-    /// A random number.
+    /// A random number that also names the profile: see `ProfileName::nonce`.
     pub nonce: u64,
 }
 

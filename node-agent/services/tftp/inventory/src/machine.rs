@@ -133,7 +133,18 @@ impl Inventory {
     /// Whether [`Change::Confirm`](crate::Change::Confirm) would succeed.
     #[must_use]
     pub fn accepts(&self, confirmation: &Confirmation, files: &dyn StoredFiles) -> bool {
-        self.confirmed(confirmation, files).is_some()
+        !self.is_for_another_profile(confirmation) && self.confirmed(confirmation, files).is_some()
+    }
+
+    /// Whether the machine has loaded another profile than the assigned one. A group that is rebuilt counts its generations
+    /// from the start, so a former group's ticket may have a valid one. The leader asks this before it writes the entry.
+    #[must_use]
+    pub fn is_for_another_profile(&self, confirmation: &Confirmation) -> bool {
+        let Confirmation::Ticket { identity, nonce, .. } = confirmation else {
+            return false;
+        };
+        let assigned = self.record_of(identity).and_then(|(_, record)| record.profile());
+        assigned.is_some_and(|profile| !profile.fits_nonce(*nonce))
     }
 
     /// The variables for a device's templates: its own over those of `default`. An empty cell of a sheet overrides none.

@@ -67,6 +67,21 @@ fn ticket_is_refused_after_the_deadline_until_a_sheet_moves_that() {
 }
 
 #[test]
+fn ticket_with_the_right_generation_is_refused_for_another_profile() {
+    let (mut group, server) = (Group::new(), machine(1, "", ""));
+    group.import(once(), before(2)).unwrap();
+    let Choice::Once(profile, generation) = group.choice(&server) else {
+        panic!("the machine has no order");
+    };
+    let other: ProfileName = "memtest".parse().unwrap();
+    let refused = [profile.nonce(u64::MAX), other.nonce(u64::MAX), u64::MAX - (1 << 62)].map(|nonce| {
+        let identity = server.clone();
+        group.inventory.is_for_another_profile(&Confirmation::Ticket { identity, generation, nonce })
+    });
+    assert_eq!(refused, [false, true, false]);
+}
+
+#[test]
 fn order_that_arrives_expired_needs_more_than_a_new_deadline_and_cancels_no_command() {
     let (mut group, server) = (Group::new(), machine(1, "", ""));
     assert_eq!(
