@@ -1,6 +1,6 @@
 //! `quorate-agent devices import`: creates and updates a device for each row of a sheet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::Path;
 
@@ -74,7 +74,7 @@ impl Column {
             "serial" | "serialnumber" => Self::Serial,
             "profile" => Self::Profile,
             "once" => Self::Once,
-            "installbefore" => Self::InstallBefore,
+            other if other.starts_with("installbefore") => Self::InstallBefore,
             other => match other.trim_end_matches(|last: char| last.is_ascii_digit()) {
                 "mac" | "macs" | "macaddress" | "macaddresses" => Self::Macs,
                 _ => Self::Variable,
@@ -124,7 +124,21 @@ pub(super) fn edits(sheet: &Sheet) -> anyhow::Result<Vec<OnTerms<DeviceEdit>>> {
         }
         edits.push(edit);
     }
-    Ok(edits)
+    expect_no_permanent_installer(sheet, &edits).map(|()| edits)
+}
+
+/// The group checks this too, but sees only one request's rows at a time.
+fn expect_no_permanent_installer(sheet: &Sheet, edits: &[OnTerms<DeviceEdit>]) -> anyhow::Result<()> {
+    let ordered = edits.iter().filter(|edit| edit.device.once);
+    let installers = BTreeSet::from_iter(ordered.map(|edit| &edit.device.profile));
+    for (row, edit) in sheet.rows.iter().zip(edits) {
+        ensure!(
+            edit.device.once || edit.every_boot || !installers.contains(&edit.device.profile),
+            "line {} would install at every boot, because another row assigns its profile once: write `local` in `profile`, or `always` in `once`",
+            row.line
+        );
+    }
+    Ok(())
 }
 
 /// Also returns the name and the identifiers, which no other row may have.
@@ -288,6 +302,8 @@ mod tests {
             "mac,profile,once\n525400000001,,no\n",
             "mac,profile,once,install_before\n525400000001,debian,no,2027-01-31T18:00:00Z\n",
             "mac,profile,once,Install before\n525400000001,debian,yes,1/2/27\n",
+            "mac,profile,once,Install before (UTC)\n525400000001,debian,yes,1/2/27\n",
+            "mac,profile,once\n525400000001,debian,no\n525400000002,debian,yes\n",
             "mac,x\n5.254E+11,1\n",
             "mac,disk\n525400000001,#N/A\n",
             "mac,x\n525400000001,1\n52-54-00-00-00-01,2\n",
@@ -301,6 +317,8 @@ mod tests {
             line 2: the column `profile` is empty: write `local` for the local disk, or empty `once` too to keep the assignment
             line 2: a deadline is for an installation: write `yes` in `once`, or `local` in `profile`
             line 2: the column `install_before`: `1/2/27` is not a time such as 2026-12-21T09:36:15Z
+            line 2: the column `install_before`: `1/2/27` is not a time such as 2026-12-21T09:36:15Z
+            line 2 would install at every boot, because another row assigns its profile once: write `local` in `profile`, or `always` in `once`
             line 2: the column `mac` has a number with an exponent: format the column as text
             line 2: the column `disk` has a formula's error
             lines 2 and 3 both have 52:54:00:00:00:01

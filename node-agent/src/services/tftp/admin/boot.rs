@@ -216,7 +216,9 @@ impl BootInventory for Adapter {
                 let terms = input::terms(&edit, edit.device.once)?;
                 Ok((input::edit(edit.device)?, terms))
             });
-            let edits = edits.collect::<Result<_, FileError>>()?;
+            let (mut edits, now_ms) = (edits.collect::<Result<Vec<_>, FileError>>()?, self.files.wall_ms());
+            let screened = self.replica.local(|state| state.inventory().screen(&mut edits, now_ms));
+            screened.map_err(|refusal| FileError::Inapplicable(refusal.to_string()))?;
             let change = Change::edits(
                 edits,
                 request.request_id.unwrap_or_else(rand::random),

@@ -26,11 +26,13 @@ fn before(hour: u64) -> Terms {
 
 impl Group {
     fn import(&mut self, target: Target, terms: Terms) -> Result<Vec<Edited>, Refusal> {
-        self.apply(Change::edits(
-            vec![(row("a", &[1], Action::Import(target)), terms)],
-            self.index,
-            false,
-        ))
+        self.import_row(row("a", &[1], Action::Import(target)), terms)
+    }
+
+    fn import_row(&mut self, row: Edit, terms: Terms) -> Result<Vec<Edited>, Refusal> {
+        let mut rows = vec![(row, terms)];
+        self.inventory.screen(&mut rows, self.unix_ms)?;
+        self.apply(Change::edits(rows, self.index, false))
     }
 
     fn at_hour(&mut self, hour: u64) -> &mut Self {
@@ -96,6 +98,25 @@ fn order_that_arrives_expired_needs_more_than_a_new_deadline_and_cancels_no_comm
     assert!(group.import(once(), before(4)).unwrap()[0].is_waiting);
     group.edit(vec![Edit::of(port(1), Action::Resume)]).unwrap();
     assert!(group.clone().installs(&server) && !group.at_hour(4).installs(&server));
+}
+
+#[test]
+fn expired_row_replaces_no_assignment_and_so_revives_no_cancelled_order() {
+    let (mut group, server) = (Group::new(), machine(1, "", ""));
+    group.put_profile("rocky", false);
+    group.at_hour(3).import(once(), before(9)).unwrap();
+    group.assign(port(1), Target::RaspberryPi);
+    group.import(Target::Once("rocky".parse().unwrap()), before(2)).unwrap();
+    group.import(once(), before(9)).unwrap();
+    assert_eq!(group.choice(&server), Choice::RaspberryPi);
+}
+
+#[test]
+fn unchanged_permanent_row_is_refused_once_its_profile_is_known_to_install() {
+    let mut group = Group::new();
+    group.import(always(), Terms::default()).unwrap();
+    group.apply(Change::MarkInstaller("debian".parse().unwrap())).unwrap();
+    assert!(matches!(group.import(always(), Terms::default()), Err(Refusal::Installs(..))));
 }
 
 #[test]
@@ -243,32 +264,19 @@ impl Room {
             deadline_ms: version.deadline_ms.filter(|_| !self.is_former),
             ..Terms::default()
         };
-        let change = if version.machine.is_multiple_of(2) {
-            let row = row(&name, &[version.card], Action::Import(version.target.clone()));
-            Change::edits(
-                vec![(
-                    Edit {
-                        uuid: uuid.map(Some),
-                        ..row
-                    },
-                    terms,
-                )],
-                self.group.index,
-                false,
-            )
+        if version.machine.is_multiple_of(2) {
+            let mut row = row(&name, &[version.card], Action::Import(version.target.clone()));
+            row.uuid = uuid.map(Some);
+            self.group.import_row(row, terms).ok();
         } else {
-            let (macs, target) = (vec![mac(version.card)], version.target.clone());
-            Change::declare(
-                DeclaredDevice {
-                    macs,
-                    uuid,
-                    target,
-                    ..resource(&name, version.installation)
-                },
-                terms,
-            )
-        };
-        self.group.apply(change).ok();
+            let device = DeclaredDevice {
+                macs: vec![mac(version.card)],
+                uuid,
+                target: version.target.clone(),
+                ..resource(&name, version.installation)
+            };
+            self.group.apply(Change::declare(device, terms)).ok();
+        }
     }
 
     fn take(&mut self, step: Step) -> Result<(), String> {
