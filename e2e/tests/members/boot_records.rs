@@ -69,6 +69,18 @@ fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
 }
 
 #[test]
+fn file_that_a_template_includes_is_no_clients_to_read() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        let files = machines.cli("files ls")?;
+        let stored = files.split_whitespace().find(|word| word.ends_with("-root.inc")).context("it is not stored")?;
+        for name in [stored, "quorate-boot/profiles/debian/root.inc", "quorate-boot/profiles/debian/root.inc.j2"] {
+            ensure!(machines.serves(1, name, b"{{ root_password }}").is_err(), "{name} is served");
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn exported_devices_come_back_without_their_installations() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let sheet = machines.run(1, &["devices", "export"])?;

@@ -98,7 +98,7 @@ pub fn attached_names(state: &TftpState, path: &str) -> Vec<String> {
 pub fn is_template_source(state: &TftpState, path: &str) -> bool {
     in_profile(state, path).is_some_and(|(_, profile, file)| {
         match profile.filter(|profile| profile.stored_files().any(|own| own == file)) {
-            Some(profile) => profile.templates().any(|own| own == file),
+            Some(profile) => profile.sources().any(|own| own == file),
             None => file.ends_with(".j2"),
         }
     })

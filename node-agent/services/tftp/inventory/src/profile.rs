@@ -116,6 +116,23 @@ impl Profile {
         attached.map(|file| &file.stored).chain(cmdline)
     }
 
+    /// The stored files that no client may read: the templates, and what they include.
+    pub fn sources(&self) -> impl Iterator<Item = &String> {
+        let included = self.files.iter().filter(|(name, file)| !file.is_template && name.ends_with(SOURCE_EXTENSION));
+        self.templates().chain(included.map(|(_, file)| &file.stored))
+    }
+
+    /// Attaches the plain file `name` as `NAME.j2` instead, which makes it a source. Returns its stored file if it has moved.
+    pub fn make_source(&mut self, name: &str) -> Option<String> {
+        let (file, source) = (self.files.get(name)?.clone(), format!("{name}{SOURCE_EXTENSION}"));
+        if self.sources().any(|own| *own == file.stored) || self.files.contains_key(&source) {
+            return None;
+        }
+        self.files.remove(name);
+        self.files.insert(source, file.clone());
+        Some(file.stored)
+    }
+
     /// The paths of [`Profile::stored_files`], if the profile has this name.
     pub(crate) fn paths(&self, name: &ProfileName) -> BTreeSet<String> {
         self.stored_files()
@@ -175,3 +192,4 @@ pub(crate) fn is_name(name: &str) -> bool {
 
 const NONCE_MARK: u64 = 0b11 << 62;
 const NONCE_RANDOM_BITS: u32 = 42;
+const SOURCE_EXTENSION: &str = ".j2";

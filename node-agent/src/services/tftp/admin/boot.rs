@@ -64,8 +64,8 @@ impl Adapter {
         Ok(self.replica.local(|state| stages.with_conflicts(state)))
     }
 
-    /// Checks a profile's stored templates. Its command line is stored first, if that is one.
-    async fn check_templates(&self, name: &ProfileName, profile: &Profile) -> Result<(), FileError> {
+    /// Checks a profile's stored templates, and protects what they include. Its command line is stored first, if that is one.
+    async fn check_templates(&self, name: &ProfileName, profile: &mut Profile) -> Result<(), FileError> {
         let path_of = |file: &str| checked(&format!("{}{file}", name.directory()));
         let attached = profile.files.iter().filter(|(_, file)| file.is_template);
         let mut templates = Vec::from_iter(attached.map(|(name, file)| (name.as_str(), &file.stored)));
@@ -87,7 +87,7 @@ impl Adapter {
             let fault = naming.template_fault(&self.files, &path_of(file)?).await;
             fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
         }
-        Ok(())
+        naming.protect_includes(&self.files, name, profile).await.map_err(invalid)
     }
 
     /// Refuses a new version of a profile that a device could not boot although it can boot the stored one. Returns the
@@ -317,8 +317,8 @@ impl BootInventory for Adapter {
     fn put_profile(&self, name: String, marked: Marked<BootProfile>) -> Done<'_, ProfileStored> {
         Box::pin(async move {
             self.check_own()?;
-            let (name, profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(marked.profile)?);
-            self.check_templates(&name, &profile).await?;
+            let (name, mut profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(marked.profile)?);
+            self.check_templates(&name, &mut profile).await?;
             let problems = self.try_profile(&name, &profile).await?;
             self.mark(&name, marked.installs).await?;
             self.change(Change::PutProfile(name, profile)).await?;

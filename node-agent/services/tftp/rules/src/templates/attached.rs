@@ -1,5 +1,6 @@
 //! Renders and checks the templates of boot profiles. A fault of one shows in its device's stage, and raises no alarm.
 
+use base::error_chain;
 use bytes::Bytes;
 use tftp_boot::ProfileName;
 use tftp_boot::inventory::Profile;
@@ -7,7 +8,7 @@ use tftp_files::files::Files;
 use tftp_files::path::FilePath;
 
 use super::RenderError;
-use super::inputs::Inputs;
+use super::inputs::{Inputs, include_paths, oversize};
 use super::render::{Job, Role};
 use crate::Naming;
 use crate::names::RuleSettings;
@@ -38,6 +39,26 @@ impl Naming {
             .bytes)
     }
 
+    /// Makes each attached file that a template includes by name a source: it is attached as `NAME.j2` from then on, and no
+    /// client reads it.
+    ///
+    /// # Errors
+    /// When a template cannot be read.
+    pub async fn protect_includes(&self, files: &Files, name: &ProfileName, profile: &mut Profile) -> Result<(), String> {
+        let (directory, mut unread) = (name.directory(), Vec::from_iter(profile.sources().cloned()));
+        while let Some(stored) = unread.pop() {
+            let path_of = |file: &str| FilePath::try_new(&format!("{directory}{file}")).map_err(|error| error.to_string());
+            let attached = profile.files.iter().find(|(_, file)| file.stored == stored);
+            let template = path_of(attached.map_or(&stored, |(name, _)| name))?;
+            let text = source(files, &path_of(&stored)?).await?;
+            for path in included_names(&text).into_iter().flat_map(|included| include_paths(&template, included)) {
+                let own = path.as_str().strip_prefix(&directory).unwrap_or_default();
+                unread.extend(profile.make_source(own));
+            }
+        }
+        Ok(())
+    }
+
     /// What is wrong with the template `path` whatever its variables are; `None` also if it cannot be checked now.
     pub async fn template_fault(&self, files: &Files, path: &FilePath) -> Option<String> {
         let file = files.open(path).await.ok()?;
@@ -48,5 +69,37 @@ impl Naming {
             .await
             .ok()?;
         finding.fault.map(|(_, reason)| reason)
+    }
+}
+
+/// The text of a template; empty if it is too large to be one.
+async fn source(files: &Files, path: &FilePath) -> Result<String, String> {
+    let file = files.open(path).await.map_err(|error| error_chain(&error))?;
+    let (mut bytes, size) = (Vec::new(), file.version.size);
+    while (bytes.len() as u64) < size && oversize(Role::Template, size).is_none() {
+        let piece = file.piece(bytes.len() as u64..size).await;
+        bytes.extend_from_slice(&piece.map_err(|error| error_chain(&error))?);
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The quoted texts in the statements that load other templates.
+fn included_names(source: &str) -> Vec<&str> {
+    let statements = source.split("{%").skip(1).filter_map(|rest| rest.split("%}").next());
+    let loads = statements.filter(|statement| {
+        let statement = statement.trim_start_matches(['-', '+']).trim_start();
+        ["include", "import", "from", "extends"].iter().any(|word| statement.starts_with(word))
+    });
+    loads.flat_map(|statement| statement.split(['"', '\'']).skip(1).step_by(2)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_found_in_every_statement_that_loads_a_template() {
+        let source = r#"{%- include ["a", 'b'] %} "c" {% if x == "d" %}{% from "e" import f %}{%extends 'g'%}"#;
+        assert_eq!(included_names(source), ["a", "b", "e", "g"]);
     }
 }

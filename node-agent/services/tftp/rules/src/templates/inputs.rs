@@ -87,7 +87,7 @@ impl<'a> Inputs<'a> {
     ) -> Result<Option<Arc<OpenFile>>, String> {
         let template = self.attached_name(template).unwrap_or_else(|| template.clone());
         for path in include_paths(&template, name) {
-            let path = self.stored_name(&path).unwrap_or(path);
+            let path = self.stored_name(&path).transpose()?.unwrap_or(path);
             if let Some(file) = self.open(Role::Template, &path).await? {
                 return Ok(Some(file));
             }
@@ -102,15 +102,17 @@ impl<'a> Inputs<'a> {
         FilePath::try_new(&format!("{directory}{name}")).ok()
     }
 
-    /// A template is attached as `NAME`, and its author knows it as `NAME.j2`.
-    fn stored_name(&self, attached: &FilePath) -> Option<FilePath> {
+    /// The stored file of an attached source. Its author may name it with or without `.j2`. Any client reads the other
+    /// attached files, so a template must not depend on them.
+    fn stored_name(&self, attached: &FilePath) -> Option<Result<FilePath, String>> {
         let (directory, profile) = self.profile.map(|(name, profile)| (name.directory(), profile))?;
         let name = attached.as_str().strip_prefix(&directory)?;
-        let file = profile
-            .files
-            .get(name)
-            .or_else(|| profile.files.get(name.strip_suffix(".j2")?))?;
-        FilePath::try_new(&format!("{directory}{}", file.stored)).ok()
+        let spellings = [name, name.trim_end_matches(".j2"), &format!("{name}.j2")];
+        let file = spellings.into_iter().find_map(|name| profile.files.get(name))?;
+        Some(match profile.sources().any(|source| *source == file.stored) {
+            true => Ok(FilePath::try_new(&format!("{directory}{}", file.stored)).ok()?),
+            false => Err(format!("`{name}` is included by a computed name: attach it as {name}.j2")),
+        })
     }
 
     async fn open(&mut self, role: Role, path: &FilePath) -> Result<Option<Arc<OpenFile>>, String> {

@@ -154,7 +154,8 @@ impl Adapter {
                 .await
                 .with_context(|| format!("fetching {own_name}"))?;
         }
-        self.check_templates(name, &profile).await?;
+        let mut profile = profile;
+        self.check_templates(name, &mut profile).await?;
         self.try_profile(name, &profile).await?;
         self.change(Change::Declare(Declared::Profile(name.clone(), profile, digest)))
             .await?;
