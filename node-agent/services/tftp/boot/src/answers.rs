@@ -1,7 +1,7 @@
 //! Decides who gets what a profile's templates render, which may hold secrets. Pure.
 
 use tftp_files::state::TftpState;
-use tftp_inventory::{Choice, Device, Profile, ProfileName, Start, Started};
+use tftp_inventory::{Choice, Device, DeviceRecord, Profile, ProfileName, Start, Started};
 
 use crate::Boot;
 use crate::offer::effective_choice;
@@ -73,10 +73,21 @@ pub fn check(
         record.assignment.as_ref().filter(|_| is_valid)
     });
     match (assignment.ok_or(Withheld::NotBooting)?.started, part) {
-        (Some(Started { unix_ms, .. }), _) if now_ms.abs_diff(unix_ms) > ANSWER_HOURS * 3_600_000 => {
+        (Some(Started { unix_ms, .. }), _) if is_too_late(unix_ms, now_ms) => {
             Err(Withheld::TooLate)
         }
         (Some(_), _) | (None, Part::Start) => Ok(()),
         (None, Part::Answers) => Err(Withheld::NotBooting),
     }
+}
+
+/// Whether a device will boot this profile, or has started it and may still fetch its answers.
+#[must_use]
+pub fn are_needed(record: &DeviceRecord, profile: &ProfileName, now_ms: u64) -> bool {
+    let started = record.assignment.as_ref().and_then(|own| own.started);
+    record.will_boot(profile) || record.profile() == Some(profile) && started.is_some_and(|at| !is_too_late(at.unix_ms, now_ms))
+}
+
+const fn is_too_late(started_ms: u64, now_ms: u64) -> bool {
+    now_ms.abs_diff(started_ms) > ANSWER_HOURS * 3_600_000
 }

@@ -104,8 +104,8 @@ pub fn is_template_source(state: &TftpState, path: &str) -> bool {
     })
 }
 
-/// A name below `profile_url` in the command line with which no file of the profile starts. A prefix is enough, because
-/// cloud-init appends its own names.
+/// A name below `profile_url` in the command line that leads to no file of the profile. A prefix is enough where the machine
+/// completes it: a directory, a variable of the boot loader, or cloud-init, which appends `user-data`.
 #[must_use]
 pub fn missing_file(
     state: &TftpState,
@@ -114,18 +114,17 @@ pub fn missing_file(
     cmdline: &Cmdline,
 ) -> Option<String> {
     let (cmdline, directory) = (cmdline.to_string(), format!("{profile_url}/"));
-    let mut named = cmdline.split(&directory).skip(1).filter_map(|rest| {
-        rest.split(|character| character != '/' && !is_name_character(character))
-            .next()
-    });
-    let is_missing = |file: &&str| {
-        !profile.files.keys().any(|attached| attached.starts_with(file))
-            && state
-                .files_with(&format!("{}{file}", name.directory()))
-                .next()
-                .is_none()
-    };
-    named.find(is_missing).map(str::to_owned)
+    let own = name.directory();
+    let stored = state.files_with(&own).filter_map(|(path, _)| path.as_str().strip_prefix(&own));
+    let names = Vec::from_iter(profile.files.keys().map(String::as_str).chain(stored));
+    cmdline.split(&directory).skip(1).find_map(|rest| {
+        let after = rest.trim_start_matches(|character| character == '/' || is_name_character(character));
+        let file = &rest[..rest.len() - after.len()];
+        let is_open = file.is_empty() || file.ends_with('/') || after.starts_with(['$', '%']);
+        let mut endings = names.iter().filter_map(|name| name.strip_prefix(file));
+        let is_found = endings.any(|ending| is_open || ending.is_empty() || ending.starts_with('/') || ending == "user-data");
+        (!is_found).then(|| file.to_owned())
+    })
 }
 
 /// Splits a path in a profile's directory into the profile's name, its record, and the rest.

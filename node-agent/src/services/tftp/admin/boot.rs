@@ -97,9 +97,10 @@ impl Adapter {
         name: &ProfileName,
         new: &Profile,
     ) -> Result<BTreeMap<String, String>, FileError> {
+        let now_ms = self.files.wall_ms();
         let devices: Vec<_> = self.replica.local(|state| {
             let devices = state.inventory().devices_after(None);
-            let devices = devices.filter(|(_, own)| own.will_boot(name));
+            let devices = devices.filter(|(_, own)| tftp::boot::answers::are_needed(own, name, now_ms));
             devices.map(|(name, _)| name.clone()).collect()
         });
         let (mut problems, deadline) = (BTreeMap::new(), Instant::now() + TRIAL_TIME_MAX);

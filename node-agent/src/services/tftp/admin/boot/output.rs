@@ -127,15 +127,15 @@ impl Stages {
             });
             devices.take(limit).map(|entry| self.device(inventory, entry))
         };
-        let failed = self.latest(inventory, limit, |stage| {
-            matches!(stage.stage.as_str(), "failed" | "conflict")
-        });
+        let failed = self.latest(inventory, limit, is_failure);
         let all = failed.into_iter().chain(pending(true)).chain(pending(false));
         let mut seen = BTreeSet::new();
-        all.chain(self.recent(inventory, limit))
-            .filter(|device| seen.insert(device.name.clone()))
-            .take(limit)
-            .collect()
+        let all = all.chain(self.recent(inventory, limit));
+        let mut all = Vec::from_iter(all.filter(|device| seen.insert(device.name.clone())));
+        // A conflict also marks the device whose machine has not booted.
+        all.sort_by_key(|device| !device.stage.as_ref().is_some_and(is_failure));
+        all.truncate(limit);
+        all
     }
 
     /// The devices with a stage, the latest first. A machine without a record goes by its MAC address.
@@ -168,6 +168,10 @@ impl Stages {
             .take(limit)
             .collect()
     }
+}
+
+fn is_failure(stage: &BootStage) -> bool {
+    matches!(stage.stage.as_str(), "failed" | "conflict")
 }
 
 pub(super) fn assignment(assignment: &Assignment, hold: Option<Hold>) -> BootAssignment {

@@ -99,9 +99,10 @@ fn encoding_name(name: Option<&str>) -> String {
 fn password_hash(state: &mut State<'_, '_>, value: &Value, arguments: &[Value]) -> Result<Value, Error> {
     let [kind, salt, size, rounds] = bind(arguments, ["hashtype", "salt", "salt_size", "rounds"])?;
     let password = text(state, value)?;
-    if password.len() > PASSWORD_BYTES_MAX {
+    // An empty cell of a sheet must not give a machine an account that anyone can use.
+    if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
         return Err(invalid(format!(
-            "a password has at most {PASSWORD_BYTES_MAX} bytes"
+            "a password has 1 to {PASSWORD_BYTES_MAX} bytes"
         )));
     }
     let id = match kind.text()?.unwrap_or("sha512") {

@@ -107,6 +107,7 @@ fn omitted_salt_is_the_same_in_each_rendering_and_differs_between_hashes() {
 fn what_a_filter_cannot_do_as_ansible_does_is_an_error() {
     for (expression, part) in [
         ("'WAHR'|bool", "`bool` needs true"),
+        ("''|password_hash", "a password has 1 to"),
         ("'a'|password_hash('md5')", "must be 'sha512' or 'sha256'"),
         ("'a'|regex_replace('(?<=a)b', '')", "cannot be used"),
         (r"'a'|regex_replace('a', '\\1')", "no group `1`"),
