@@ -12,7 +12,7 @@
 //!   for a duplicate ACK (RFC 1123 §4.2.3.1).
 //! - With a window (RFC 7440 §4), a gap triggers one ACK of the last in-order block, and the client starts its next
 //!   window there.
-//! - A window is acknowledged only once a majority has the data and there is room for more ([`Output::MakeRoom`]). A
+//! - The request and each window are acknowledged only once a majority has them and there is room for more ([`Output::MakeRoom`]). A
 //!   new leader therefore has every acknowledged block and can resume ([`Upload::resume`]).
 //! - The OACK is retransmitted only when the request arrives again. curl mistakes a second OACK for the first one and
 //!   continues with the next part of its file.
@@ -118,15 +118,12 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// Starts a newly negotiated upload. The first output is the OACK, or ACK 0.
+    /// Starts a newly negotiated upload. The OACK or ACK 0 follows [`Upload::room`].
     #[must_use]
     pub fn open(terms: UploadParams, limits: Limits, now: Duration) -> Self {
         let mut upload = Self::new(terms, limits, now);
         upload.is_heard = true;
-        upload.push_ack();
-        if !terms.has_oack {
-            upload.retransmit_at = now + upload.retransmit_after;
-        }
+        upload.ask_for_room();
         upload
     }
 
@@ -220,7 +217,9 @@ impl Upload {
     pub fn room(&mut self, now: Duration) {
         if std::mem::take(&mut self.waits_for_room) && self.phase == Phase::Receiving {
             self.push_ack();
-            self.retransmit_at = now + self.retransmit_after;
+            if self.received > 0 || !self.terms.has_oack {
+                self.retransmit_at = now + self.retransmit_after;
+            }
         }
     }
 
@@ -251,7 +250,9 @@ impl Upload {
         }
         self.heard_at = now;
         self.is_heard = true;
-        self.push_ack();
+        if !self.waits_for_room {
+            self.push_ack();
+        }
         true
     }
 

@@ -37,6 +37,23 @@ fn out(upload: &mut Upload, expected: &[Output]) {
     assert_eq!(outputs, expected);
 }
 
+/// An upload whose request a majority has.
+#[track_caller]
+fn opened(terms: UploadParams, limits: Limits) -> Upload {
+    let mut upload = Upload::open(terms, limits, ms(0));
+    out(&mut upload, &[Output::MakeRoom]);
+    upload.room(ms(0));
+    upload
+}
+
+#[test]
+fn request_gets_no_response_until_a_majority_has_it() {
+    let mut upload = Upload::open(lockstep(), LIMITS, ms(0));
+    assert!(upload.repeated_request(ms(1000)));
+    upload.fire(ms(3000));
+    acked_with_room(&mut upload, 0, 3000);
+}
+
 /// Delivers a block, asserts that it is accepted, and immediately grants room for the next window.
 #[track_caller]
 fn taken(upload: &mut Upload, number: u16, length: usize, now: u64) {
@@ -52,7 +69,7 @@ fn acked_with_room(upload: &mut Upload, number: u16, now: u64) {
 
 #[test]
 fn last_block_is_acknowledged_once_the_file_is_stored() {
-    let mut upload = Upload::open(lockstep(), LIMITS, ms(0));
+    let mut upload = opened(lockstep(), LIMITS);
     out(&mut upload, &[Output::SendAck(0)]);
     taken(&mut upload, 1, 512, 10);
     acked_with_room(&mut upload, 1, 10);
@@ -75,7 +92,7 @@ fn last_block_is_acknowledged_once_the_file_is_stored() {
 
 #[test]
 fn file_of_whole_blocks_ends_with_an_empty_one() {
-    let mut upload = Upload::open(lockstep(), LIMITS, ms(0));
+    let mut upload = opened(lockstep(), LIMITS);
     out(&mut upload, &[Output::SendAck(0)]);
     taken(&mut upload, 1, 512, 10);
     acked_with_room(&mut upload, 1, 10);
@@ -86,7 +103,7 @@ fn file_of_whole_blocks_ends_with_an_empty_one() {
 
 #[test]
 fn old_block_is_acknowledged_again_and_not_taken() {
-    let mut upload = Upload::open(lockstep(), LIMITS, ms(0));
+    let mut upload = opened(lockstep(), LIMITS);
     out(&mut upload, &[Output::SendAck(0)]);
     taken(&mut upload, 1, 512, 10);
     acked_with_room(&mut upload, 1, 10);
@@ -99,7 +116,7 @@ fn old_block_is_acknowledged_again_and_not_taken() {
 
 #[test]
 fn unresponsive_client_gets_the_last_ack_again_and_is_given_up() {
-    let mut upload = Upload::open(lockstep(), LIMITS, ms(0));
+    let mut upload = opened(lockstep(), LIMITS);
     out(&mut upload, &[Output::SendAck(0)]);
     for at in [1000, 3000, 7000] {
         assert_eq!(upload.deadline(), ms(at));
@@ -118,7 +135,7 @@ fn agreed_interval_stays_the_same() {
         timeout: Some(ms(2000)),
         ..lockstep()
     };
-    let mut upload = Upload::open(terms, LIMITS, ms(0));
+    let mut upload = opened(terms, LIMITS);
     out(&mut upload, &[Output::SendAck(0)]);
     for at in [2000, 4000, 6000] {
         assert_eq!(upload.deadline(), ms(at));
@@ -129,7 +146,7 @@ fn agreed_interval_stays_the_same() {
 
 #[test]
 fn oack_is_repeated_to_clients_that_ask_again_only() {
-    let mut upload = Upload::open(windowed(1), LIMITS, ms(0));
+    let mut upload = opened(windowed(1), LIMITS);
     out(&mut upload, &[Output::SendOack]);
     // curl may wait arbitrarily long for the data that it is to send.
     assert_eq!(upload.deadline(), LIMITS.idle_max);
@@ -167,7 +184,7 @@ fn next_leader_says_which_block_comes_next() {
 
 #[test]
 fn window_is_acknowledged_whole_and_a_gap_once() {
-    let mut upload = Upload::open(windowed(4), LIMITS, ms(0));
+    let mut upload = opened(windowed(4), LIMITS);
     out(&mut upload, &[Output::SendOack]);
     for number in 1..=4 {
         taken(&mut upload, number, 512, 10);
@@ -187,7 +204,7 @@ fn window_is_acknowledged_whole_and_a_gap_once() {
 
 #[test]
 fn no_window_is_asked_for_without_room() {
-    let mut upload = Upload::open(windowed(2), LIMITS, ms(0));
+    let mut upload = opened(windowed(2), LIMITS);
     out(&mut upload, &[Output::SendOack]);
     taken(&mut upload, 1, 512, 10);
     taken(&mut upload, 2, 512, 10);
@@ -204,27 +221,27 @@ fn no_window_is_asked_for_without_room() {
 
 #[test]
 fn bad_blocks_and_errors_end_it() {
-    let mut long = Upload::open(lockstep(), LIMITS, ms(0));
+    let mut long = opened(lockstep(), LIMITS);
     assert!(!long.data(1, 513, ms(1)));
     out(&mut long, &[Output::Closed(End::BlockTooLong)]);
     let terms = UploadParams {
         bytes_max: 600,
         ..lockstep()
     };
-    let mut large = Upload::open(terms, LIMITS, ms(0));
+    let mut large = opened(terms, LIMITS);
     out(&mut large, &[Output::SendAck(0)]);
     taken(&mut large, 1, 512, 1);
     acked_with_room(&mut large, 1, 1);
     assert!(!large.data(2, 512, ms(2)));
     out(&mut large, &[Output::Closed(End::TooLarge)]);
-    let mut given_up = Upload::open(lockstep(), LIMITS, ms(0));
+    let mut given_up = opened(lockstep(), LIMITS);
     given_up.peer_error(3);
     out(&mut given_up, &[Output::Closed(End::ClientError { code: 3 })]);
 }
 
 #[test]
 fn repeated_request_is_answered_until_data_came() {
-    let mut upload = Upload::open(windowed(4), LIMITS, ms(0));
+    let mut upload = opened(windowed(4), LIMITS);
     out(&mut upload, &[Output::SendOack]);
     assert!(upload.repeated_request(ms(900)));
     out(&mut upload, &[Output::SendOack]);
@@ -308,7 +325,7 @@ proptest! {
             retransmissions_max: 10,
             ..LIMITS
         };
-        let mut upload = Upload::open(terms, limits, ms(0));
+        let mut upload = opened(terms, limits);
         // Start near the rollover of the block number, instead of sending 65,500 blocks to get there.
         upload.received = start;
         upload.acked = start;
