@@ -72,9 +72,19 @@ fn may_start(ticket: &Ticket, server: &str) -> anyhow::Result<bool> {
 fn file_that_a_template_includes_is_no_clients_to_read() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         let files = machines.cli("files ls")?;
-        let stored = files.split_whitespace().find(|word| word.ends_with("-root.inc")).context("it is not stored")?;
-        for name in [stored, "quorate-boot/profiles/debian/root.inc", "quorate-boot/profiles/debian/root.inc.j2"] {
-            ensure!(machines.serves(1, name, b"{{ root_password }}").is_err(), "{name} is served");
+        let stored = files
+            .split_whitespace()
+            .find(|word| word.ends_with("-root.inc"))
+            .context("it is not stored")?;
+        for name in [
+            stored,
+            "quorate-boot/profiles/debian/root.inc",
+            "quorate-boot/profiles/debian/root.inc.j2",
+        ] {
+            ensure!(
+                machines.serves(1, name, b"{{ root_password }}").is_err(),
+                "{name} is served"
+            );
         }
         Ok(())
     })
@@ -84,12 +94,16 @@ fn file_that_a_template_includes_is_no_clients_to_read() -> anyhow::Result<()> {
 fn profile_that_would_break_a_running_installation_is_refused() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         machines.cli("profiles assign local web1")?;
-        ensure!(may_start(&ticket(&server(1), "52-54-00-00-00-03__")?, &server(1))?);
+        ensure!(may_start(
+            &ticket(&server(1), "52-54-00-00-00-03__")?,
+            &server(1)
+        )?);
         let import = "profiles import /var/lib/quorate/profiles.csv";
         machines.write_file(1, "root.inc", "{{ root_pasword }}")?;
         machines.cli_says(import, 1, "web2 could no longer boot")?;
         machines.write_file(1, "root.inc", "")?;
-        let sheet = "name,kernel,cmdline,attach\ndebian,linux,ks={{ profile_url }}/ks.cf,ks.cfg.j2 root.inc\n";
+        let sheet =
+            "name,kernel,cmdline,attach\ndebian,linux,ks={{ profile_url }}/ks.cf,ks.cfg.j2 root.inc\n";
         machines.write_file(1, "profiles.csv", sheet)?;
         machines.cli_says(import, 1, "names `ks.cf`").map(drop)
     })

@@ -73,9 +73,7 @@ pub fn check(
         record.assignment.as_ref().filter(|_| is_valid)
     });
     match (assignment.ok_or(Withheld::NotBooting)?.started, part) {
-        (Some(Started { unix_ms, .. }), _) if is_too_late(unix_ms, now_ms) => {
-            Err(Withheld::TooLate)
-        }
+        (Some(Started { unix_ms, .. }), _) if is_too_late(unix_ms, now_ms) => Err(Withheld::TooLate),
         (Some(_), _) | (None, Part::Start) => Ok(()),
         (None, Part::Answers) => Err(Withheld::NotBooting),
     }
@@ -85,7 +83,8 @@ pub fn check(
 #[must_use]
 pub fn are_needed(record: &DeviceRecord, profile: &ProfileName, now_ms: u64) -> bool {
     let started = record.assignment.as_ref().and_then(|own| own.started);
-    record.will_boot(profile) || record.profile() == Some(profile) && started.is_some_and(|at| !is_too_late(at.unix_ms, now_ms))
+    record.will_boot(profile)
+        || record.profile() == Some(profile) && started.is_some_and(|at| !is_too_late(at.unix_ms, now_ms))
 }
 
 const fn is_too_late(started_ms: u64, now_ms: u64) -> bool {

@@ -115,14 +115,17 @@ pub fn missing_file(
 ) -> Option<String> {
     let (cmdline, directory) = (cmdline.to_string(), format!("{profile_url}/"));
     let own = name.directory();
-    let stored = state.files_with(&own).filter_map(|(path, _)| path.as_str().strip_prefix(&own));
+    let stored = state
+        .files_with(&own)
+        .filter_map(|(path, _)| path.as_str().strip_prefix(&own));
     let names = Vec::from_iter(profile.files.keys().map(String::as_str).chain(stored));
     cmdline.split(&directory).skip(1).find_map(|rest| {
         let after = rest.trim_start_matches(|character| character == '/' || is_name_character(character));
         let file = &rest[..rest.len() - after.len()];
         let is_open = file.is_empty() || file.ends_with('/') || after.starts_with(['$', '%']);
         let mut endings = names.iter().filter_map(|name| name.strip_prefix(file));
-        let is_found = endings.any(|ending| is_open || ending.is_empty() || ending.starts_with('/') || ending == "user-data");
+        let is_found = endings
+            .any(|ending| is_open || ending.is_empty() || ending.starts_with('/') || ending == "user-data");
         (!is_found).then(|| file.to_owned())
     })
 }

@@ -89,7 +89,9 @@ impl ProfileName {
     #[must_use]
     pub fn nonce(&self, random: u64) -> u64 {
         // FNV-1a. Members and edge caches of different versions must agree on it.
-        let hash = self.0.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
+        let hash = self.0.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
         NONCE_MARK | ((hash & 0xf_ffff) << NONCE_RANDOM_BITS) | (random % (1 << NONCE_RANDOM_BITS))
     }
 
@@ -118,7 +120,10 @@ impl Profile {
 
     /// The stored files that no client may read: the templates, and what they include.
     pub fn sources(&self) -> impl Iterator<Item = &String> {
-        let included = self.files.iter().filter(|(name, file)| !file.is_template && name.ends_with(SOURCE_EXTENSION));
+        let included = self
+            .files
+            .iter()
+            .filter(|(name, file)| !file.is_template && name.ends_with(SOURCE_EXTENSION));
         self.templates().chain(included.map(|(_, file)| &file.stored))
     }
 

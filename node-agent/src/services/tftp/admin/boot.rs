@@ -87,7 +87,10 @@ impl Adapter {
             let fault = naming.template_fault(&self.files, &path_of(file)?).await;
             fault.map_or(Ok(()), |fault| Err(invalid(format!("{what}: {fault}"))))?;
         }
-        naming.protect_includes(&self.files, name, profile).await.map_err(invalid)
+        naming
+            .protect_includes(&self.files, name, profile)
+            .await
+            .map_err(invalid)
     }
 
     /// Refuses a new version of a profile that a device could not boot although it can boot the stored one. Returns the
@@ -217,8 +220,13 @@ impl BootInventory for Adapter {
                 let terms = input::terms(&edit, edit.device.once)?;
                 Ok((input::edit(edit.device)?, terms))
             });
-            let (mut edits, now_ms) = (edits.collect::<Result<Vec<_>, FileError>>()?, self.files.wall_ms());
-            let screened = self.replica.local(|state| state.inventory().screen(&mut edits, now_ms));
+            let (mut edits, now_ms) = (
+                edits.collect::<Result<Vec<_>, FileError>>()?,
+                self.files.wall_ms(),
+            );
+            let screened = self
+                .replica
+                .local(|state| state.inventory().screen(&mut edits, now_ms));
             screened.map_err(|refusal| FileError::Inapplicable(refusal.to_string()))?;
             let change = Change::edits(
                 edits,
@@ -318,7 +326,8 @@ impl BootInventory for Adapter {
     fn put_profile(&self, name: String, marked: Marked<BootProfile>) -> Done<'_, ProfileStored> {
         Box::pin(async move {
             self.check_own()?;
-            let (name, mut profile): (ProfileName, _) = (input::parsed(&name)?, input::profile(marked.profile)?);
+            let (name, mut profile): (ProfileName, _) =
+                (input::parsed(&name)?, input::profile(marked.profile)?);
             self.check_templates(&name, &mut profile).await?;
             let problems = self.try_profile(&name, &profile).await?;
             self.mark(&name, marked.installs).await?;

@@ -179,7 +179,9 @@ impl<G: Group> FilesOf<G> {
                 return Ok(());
             }
             BootReport::Observed(identity) => Change::Observe(identity),
-            BootReport::Loaded(ticket) if self.local(|state| state.inventory().is_for_another_profile(&ticket)) => {
+            BootReport::Loaded(ticket)
+                if self.local(|state| state.inventory().is_for_another_profile(&ticket)) =>
+            {
                 return Err(BootError::Refused(Refusal::Void));
             }
             BootReport::Loaded(confirmation) => Change::Confirm(confirmation),

@@ -76,9 +76,18 @@ fn ticket_with_the_right_generation_is_refused_for_another_profile() {
         panic!("the machine has no order");
     };
     let other: ProfileName = "memtest".parse().unwrap();
-    let refused = [profile.nonce(u64::MAX), other.nonce(u64::MAX), u64::MAX - (1 << 62)].map(|nonce| {
+    let refused = [
+        profile.nonce(u64::MAX),
+        other.nonce(u64::MAX),
+        u64::MAX - (1 << 62),
+    ]
+    .map(|nonce| {
         let identity = server.clone();
-        group.inventory.is_for_another_profile(&Confirmation::Ticket { identity, generation, nonce })
+        group.inventory.is_for_another_profile(&Confirmation::Ticket {
+            identity,
+            generation,
+            nonce,
+        })
     });
     assert_eq!(refused, [false, true, false]);
 }
@@ -106,7 +115,9 @@ fn expired_row_replaces_no_assignment_and_so_revives_no_cancelled_order() {
     group.put_profile("rocky", false);
     group.at_hour(3).import(once(), before(9)).unwrap();
     group.assign(port(1), Target::RaspberryPi);
-    group.import(Target::Once("rocky".parse().unwrap()), before(2)).unwrap();
+    group
+        .import(Target::Once("rocky".parse().unwrap()), before(2))
+        .unwrap();
     group.import(once(), before(9)).unwrap();
     assert_eq!(group.choice(&server), Choice::RaspberryPi);
 }
@@ -115,8 +126,13 @@ fn expired_row_replaces_no_assignment_and_so_revives_no_cancelled_order() {
 fn unchanged_permanent_row_is_refused_once_its_profile_is_known_to_install() {
     let mut group = Group::new();
     group.import(always(), Terms::default()).unwrap();
-    group.apply(Change::MarkInstaller("debian".parse().unwrap())).unwrap();
-    assert!(matches!(group.import(always(), Terms::default()), Err(Refusal::Installs(..))));
+    group
+        .apply(Change::MarkInstaller("debian".parse().unwrap()))
+        .unwrap();
+    assert!(matches!(
+        group.import(always(), Terms::default()),
+        Err(Refusal::Installs(..))
+    ));
 }
 
 #[test]

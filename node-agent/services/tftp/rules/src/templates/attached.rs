@@ -44,14 +44,24 @@ impl Naming {
     ///
     /// # Errors
     /// When a template cannot be read.
-    pub async fn protect_includes(&self, files: &Files, name: &ProfileName, profile: &mut Profile) -> Result<(), String> {
+    pub async fn protect_includes(
+        &self,
+        files: &Files,
+        name: &ProfileName,
+        profile: &mut Profile,
+    ) -> Result<(), String> {
         let (directory, mut unread) = (name.directory(), Vec::from_iter(profile.sources().cloned()));
         while let Some(stored) = unread.pop() {
-            let path_of = |file: &str| FilePath::try_new(&format!("{directory}{file}")).map_err(|error| error.to_string());
+            let path_of = |file: &str| {
+                FilePath::try_new(&format!("{directory}{file}")).map_err(|error| error.to_string())
+            };
             let attached = profile.files.iter().find(|(_, file)| file.stored == stored);
             let template = path_of(attached.map_or(&stored, |(name, _)| name))?;
             let text = source(files, &path_of(&stored)?).await?;
-            for path in included_names(&text).into_iter().flat_map(|included| include_paths(&template, included)) {
+            for path in included_names(&text)
+                .into_iter()
+                .flat_map(|included| include_paths(&template, included))
+            {
                 let own = path.as_str().strip_prefix(&directory).unwrap_or_default();
                 unread.extend(profile.make_source(own));
             }
@@ -85,12 +95,19 @@ async fn source(files: &Files, path: &FilePath) -> Result<String, String> {
 
 /// The quoted texts in the statements that load other templates.
 fn included_names(source: &str) -> Vec<&str> {
-    let statements = source.split("{%").skip(1).filter_map(|rest| rest.split("%}").next());
+    let statements = source
+        .split("{%")
+        .skip(1)
+        .filter_map(|rest| rest.split("%}").next());
     let loads = statements.filter(|statement| {
         let statement = statement.trim_start_matches(['-', '+']).trim_start();
-        ["include", "import", "from", "extends"].iter().any(|word| statement.starts_with(word))
+        ["include", "import", "from", "extends"]
+            .iter()
+            .any(|word| statement.starts_with(word))
     });
-    loads.flat_map(|statement| statement.split(['"', '\'']).skip(1).step_by(2)).collect()
+    loads
+        .flat_map(|statement| statement.split(['"', '\'']).skip(1).step_by(2))
+        .collect()
 }
 
 #[cfg(test)]
@@ -99,7 +116,8 @@ mod tests {
 
     #[test]
     fn names_are_found_in_every_statement_that_loads_a_template() {
-        let source = r#"{%- include ["a", 'b'] %} "c" {% if x == "d" %}{% from "e" import f %}{%extends 'g'%}"#;
+        let source =
+            r#"{%- include ["a", 'b'] %} "c" {% if x == "d" %}{% from "e" import f %}{%extends 'g'%}"#;
         assert_eq!(included_names(source), ["a", "b", "e", "g"]);
     }
 }

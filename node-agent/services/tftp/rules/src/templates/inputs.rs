@@ -111,7 +111,9 @@ impl<'a> Inputs<'a> {
         let file = spellings.into_iter().find_map(|name| profile.files.get(name))?;
         Some(match profile.sources().any(|source| *source == file.stored) {
             true => Ok(FilePath::try_new(&format!("{directory}{}", file.stored)).ok()?),
-            false => Err(format!("`{name}` is included by a computed name: attach it as {name}.j2")),
+            false => Err(format!(
+                "`{name}` is included by a computed name: attach it as {name}.j2"
+            )),
         })
     }
 

@@ -101,9 +101,7 @@ fn password_hash(state: &mut State<'_, '_>, value: &Value, arguments: &[Value]) 
     let password = text(state, value)?;
     // An empty cell of a sheet must not give a machine an account that anyone can use.
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
-        return Err(invalid(format!(
-            "a password has 1 to {PASSWORD_BYTES_MAX} bytes"
-        )));
+        return Err(invalid(format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")));
     }
     let id = match kind.text()?.unwrap_or("sha512") {
         "sha512" | "sha512_crypt" => 6,
