@@ -20,7 +20,7 @@ use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part};
 use super::effects::CLIENT_HOSTS;
-use super::restore::{export, restore};
+use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
 use super::version::Version;
 
@@ -144,9 +144,9 @@ impl LiveConfig {
         node.export_config_with(Arc::new(move |bytes, to| {
             export(&keys, bytes, to).map(Into::into)
         }));
-        let state = live.0.state.clone();
+        let (state, holder) = (live.0.state.clone(), AddressHolder::default());
         node.restore_config_with(Arc::new(move |history| {
-            let restored = restore(history, &setup.keys, &setup.own, setup.restores_config)?;
+            let restored = restore(history, &setup.keys, &setup.own, (setup.restores_config, &holder))?;
             state.send_modify(|state| state.has_checked_files = restored.needs_own_files);
             Ok(restored.versions)
         }));

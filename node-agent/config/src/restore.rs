@@ -1,11 +1,15 @@
 //! How the configuration leaves a group, and what a restored group begins with.
 
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
 use keys::{Keys, Label, Unreadable};
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
 use replication::{ConfigHistory, ConfigVersion, ExportTo};
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::check::first_taken;
@@ -59,7 +63,7 @@ pub(super) fn restore(
     history: &ConfigHistory,
     keys: &Keys,
     own: &MemberConfig,
-    restores_config: bool,
+    (restores_config, holder): (bool, &AddressHolder),
 ) -> Result<Restored, String> {
     let newest = history.newest().cloned().unwrap_or_default();
     let (mut label, mut kept) = (keys::label_of(&newest.bytes).unwrap_or_default(), None);
@@ -85,7 +89,7 @@ pub(super) fn restore(
     let needs_own_files = stored.is_none() && label != Label::default();
     let present = stored.unwrap_or_else(|| read_own_files(own).0);
     expect_closed(&label, &present)?;
-    expect_free_addresses(kept.as_ref(), own)?;
+    expect_free_addresses(kept.as_ref(), own, holder)?;
     if kept.is_none() && history.newest().is_some() {
         warn!(
             "the backup's configuration is not restored: check the new group's tokens and users for revoked ones"
@@ -130,9 +134,30 @@ fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
     })
 }
 
-/// Fails while another host has a virtual IP that the restored group would take. The group may be a drill, and the host the
+/// What the attempts of one restore have seen of another host with one of its virtual IPs.
+#[derive(Default)]
+pub(super) struct AddressHolder(Mutex<Option<(String, Instant, bool)>>);
+
+impl AddressHolder {
+    /// Takes the result of a probe, and returns the address that stops the restore. A holder that has renewed its address
+    /// is alive, and counts from then on: it may only be restarting when a later probe misses it.
+    fn after(&self, taken: Option<&String>, now: Instant) -> Option<String> {
+        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *seen = match (seen.take(), taken) {
+            (alive @ Some((_, _, true)), _) => alive,
+            (Some((address, since, _)), Some(_)) => Some((address, since, now - since > ADDRESS_LINGERS)),
+            (_, taken) => taken.map(|address| (address.clone(), now, false)),
+        };
+        seen.as_ref().map(|(address, ..)| address.clone())
+    }
+}
+
+/// For how long the machine of a killed leader may keep its virtual IPs.
+const ADDRESS_LINGERS: Duration = Duration::from_secs(4);
+
+/// Fails if another host has a virtual IP that the restored group would take. The group may be a drill, and the host the
 /// original's leader.
-fn expect_free_addresses(kept: Option<&Version>, own: &MemberConfig) -> Result<(), String> {
+fn expect_free_addresses(kept: Option<&Version>, own: &MemberConfig, holder: &AddressHolder) -> Result<(), String> {
     let addresses = match kept {
         // An address in the members' files replaces one that came from files.
         Some(version) if own.addresses.is_empty() || !version.writers.leave_to_files("addresses") => {
@@ -145,10 +170,10 @@ fn expect_free_addresses(kept: Option<&Version>, own: &MemberConfig) -> Result<(
     };
     // A machine that cannot probe an address, as in another subnet, cannot take it either.
     let is_taken = |address: &&String| matches!(first_taken([*address], own.interface.as_ref()), Ok(Some(_)));
-    addresses.iter().find(is_taken).map_or(Ok(()), |taken| {
+    holder.after(addresses.iter().find(is_taken), Instant::now()).map_or(Ok(()), |taken| {
         Err(format!(
-            "another host has the virtual IP {taken}, so the original group may be alive: stop it, or restore a copy with \
-             other addresses and --restore-without-config"
+            "another host has the virtual IP {taken}, so the original group may be alive: stop it and restart this member, \
+             or restore a copy with other addresses and --restore-without-config"
         ))
     })
 }
@@ -156,6 +181,16 @@ fn expect_free_addresses(kept: Option<&Version>, own: &MemberConfig) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_holder_that_renews_its_address_stops_the_restore_for_good() {
+        let (start, address) = (Instant::now(), "10.0.0.100".to_owned());
+        for (seen_for, is_stopped) in [(1, false), (9, true)] {
+            let (holder, later) = (AddressHolder::default(), start + Duration::from_secs(seen_for));
+            assert!(holder.after(Some(&address), start).and(holder.after(Some(&address), later)).is_some());
+            assert_eq!(holder.after(None, later).is_some(), is_stopped);
+        }
+    }
 
     #[test]
     fn group_without_the_option_that_closed_its_backup_is_refused() {

@@ -78,6 +78,7 @@ fn restore_waits_while_the_original_has_its_virtual_ip() -> anyhow::Result<()> {
         machines.await_log(2, "another host has the virtual IP")?;
         ensure!(machines.holders("10.0.0.100")? == [1]);
         machines.kill(1);
+        machines.start_with(2, &["--restore", &backup])?;
         eventually("the restored group takes the address", DEADLINE, || {
             ensure!(machines.holders("10.0.0.100")? == [2]);
             Ok(())
