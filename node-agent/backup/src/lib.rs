@@ -137,6 +137,20 @@ pub async fn remove(archive: &Archive, name: &str) -> anyhow::Result<String> {
     Ok(name.to_string())
 }
 
+/// Text that is equal for two configurations of the same archive. A mirror may have the original bucket's name.
+pub fn archive_id(archive: &ArchiveConfig) -> String {
+    match archive.place.contains("://") {
+        true => {
+            let server = archive.endpoint.as_deref().unwrap_or_default();
+            [&archive.place, server].map(|part| part.trim_end_matches('/')).join(" ")
+        }
+        false => {
+            let place = std::path::absolute(&archive.place).unwrap_or_else(|_| archive.place.clone().into());
+            std::path::PathBuf::from_iter(place.components()).display().to_string()
+        }
+    }
+}
+
 /// Describes a backup in one line: its service, group, member and log index.
 pub fn describe(header: &BackupHeader) -> String {
     let BackupHeader {

@@ -22,6 +22,8 @@ pub struct RestoreRequest {
     pub expects_backup: bool,
     /// The backup or the moment that they select, as the administrator wrote it; `None` for the latest state.
     pub selector: Option<String>,
+    /// Identifies the archive that they name; `None` for a file.
+    pub archive: Option<String>,
 }
 
 /// The content of `origin.json`.
@@ -29,6 +31,7 @@ pub struct RestoreRequest {
 pub(super) struct Record {
     group: Uuid,
     selector: Option<String>,
+    archive: Option<String>,
     origin: GroupOrigin,
 }
 
@@ -62,6 +65,7 @@ impl Origin {
         self.store(Record {
             group,
             selector: self.request.selector.clone(),
+            archive: self.request.archive.clone(),
             origin,
         })
     }
@@ -76,6 +80,11 @@ impl Origin {
     pub(super) fn record(&self, status: &NodeStatus) -> Option<Record> {
         let record = self.record.borrow().clone();
         record.filter(|record| Some(record.group) == status.group_id)
+    }
+
+    /// Whether the group was restored from the archive with this ID; `None` if no restore of it is recorded.
+    pub fn is_from(&self, archive: &str, status: &NodeStatus) -> Option<bool> {
+        self.record(status).map(|record| record.archive.as_deref() == Some(archive))
     }
 
     /// Copies another member's record, if this member lacks one.
@@ -140,6 +149,7 @@ mod tests {
             let request = RestoreRequest {
                 expects_backup,
                 selector: selector.map(Into::into),
+                archive: None,
             };
             let status = NodeStatus {
                 group_id: Some(group),
@@ -154,6 +164,7 @@ mod tests {
         let record = Record {
             group,
             selector: Some("2h".to_owned()),
+            archive: None,
             origin: GroupOrigin::new(GroupOrigin::BACKUP),
         };
         Origin::open(dir.path(), RestoreRequest::default())

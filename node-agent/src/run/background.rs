@@ -93,7 +93,7 @@ impl BackgroundTasks {
                 is_witness: part == Part::Witness,
                 read_only: start.read_only.subscribe(),
                 backups: Backups::open(&config.data_dir),
-                origin: start.origin,
+                origin: start.origin.clone(),
             })
         });
         let hooks = start.machine.as_ref().map(Machine::hooks).unwrap_or_default();
@@ -130,7 +130,7 @@ impl BackgroundTasks {
         }
         let continuous = monitor.as_ref().filter(|_| part == Part::Member).map(|monitor| {
             let status = monitor.backups().continuous().clone();
-            ContinuousTask::start(live.clone(), start.started.contents, status)
+            ContinuousTask::start(live.clone(), start.started.contents, status, start.origin)
         });
         tasks.spawn(rotation);
         tasks.spawn(memory::give_back(node.clone()));

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Archiver, ContentSource, LocalMember};
+use backup::{Archiver, ContentSource, LocalMember, archive_id};
 use base::atomic::Fsync;
 use member_config::LiveConfig;
-use operator_api::config::{ArchiveConfig, ContinuousBackup, Deployment, MemberConfig};
+use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
 use operator_api::verdict::ContinuousStatus;
 use replication::{Role, Shutdown};
 use tokio::sync::watch;
@@ -34,6 +34,7 @@ struct Supervisor {
     stop_archiver: Shutdown,
     /// Applied indexes that are not archived yet, each with the time at which it was first seen.
     pending: VecDeque<(u64, Instant)>,
+    origin: health::Origin,
     copy: CopyRecord,
 }
 
@@ -66,8 +67,10 @@ impl ContinuousTask {
         live: LiveConfig,
         files: Option<Arc<dyn ContentSource>>,
         status: watch::Sender<Option<ContinuousStatus>>,
+        origin: health::Origin,
     ) -> Self {
         let supervisor = Supervisor {
+            origin,
             copy: CopyRecord::read(&live.own().data_dir),
             live,
             files,
@@ -141,12 +144,16 @@ impl Supervisor {
         self.measure(seen.applied_index);
     }
 
-    /// Like [`is_restored_elsewhere`], and remembers that for a restart without the restore options.
+    /// Whether the group was restored from elsewhere than its archive. If the group has no record of its origin, this
+    /// member's restore options decide, and it remembers them for a restart without them.
     fn may_be_copy(&mut self, group: Uuid) -> bool {
         let Some(options) = &self.options else {
             return false;
         };
         let (own, place) = (self.live.own(), &options.archive.place);
+        if let Some(is_same) = self.origin.is_from(&archive_id(&options.archive), &self.live.node().status()) {
+            return !is_same && own.deployment() == Deployment::Machine;
+        }
         let current = CopyRecord::Of(group, place.clone());
         if self.copy != current && is_restored_elsewhere(&own, options) {
             let (file, text) = (
@@ -214,19 +221,9 @@ impl Supervisor {
 
 /// A pod's resource names its archive, whereas a machine inherits the option from the backup.
 fn is_restored_elsewhere(own: &MemberConfig, options: &ContinuousBackup) -> bool {
-    let is_same = own.restore_archived.as_ref().is_some_and(|from| {
-        let [source, place] = [&from.archive, &options.archive].map(|archive| Path::new(&archive.place));
-        match options.archive.place.contains("://") {
-            // A mirror may have the original bucket's name.
-            true => source == place && server(&from.archive) == server(&options.archive),
-            false => std::path::absolute(source).is_ok_and(|source| source == place),
-        }
-    });
+    let source = own.restore_archived.as_ref().map(|from| archive_id(&from.archive));
+    let is_same = source == Some(archive_id(&options.archive));
     own.deployment() == Deployment::Machine && own.restore_from.is_some() && !is_same
-}
-
-fn server(bucket: &ArchiveConfig) -> Option<&str> {
-    bucket.endpoint.as_deref().map(|url| url.trim_end_matches('/'))
 }
 
 impl Drop for Supervisor {

@@ -26,6 +26,34 @@ fn group_from_a_file_leaves_the_archive_alone_also_after_a_restart() -> anyhow::
 }
 
 #[test]
+fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Result<()> {
+    Setup::kv().on_idle_machines(|machines| {
+        let (archive, file) = (TestArchive::directory()?, machines.scratch().join("drill").display().to_string());
+        for number in 1..=3 {
+            machines.edit(number, |file| file["continuousBackup"] = archive.continuous_backup())?;
+            machines.start_configured(number)?;
+        }
+        eventually("the first base backup", DEADLINE, || archive.run("restore --check"))?;
+        machines.cli(&format!("backup {file}"))?;
+        machines.kill_all(1..=3);
+        (1..=3).try_for_each(|number| fs::remove_dir_all(machines.data(number)))?;
+        let before = archive.run("backup --list")?;
+        machines.start_with(1, &["--restore", &file])?;
+        machines.start_all(2..=3)?;
+        machines.await_leader()?;
+        eventually("the others vote, and have the record", DEADLINE, || {
+            machines.leader(&[1, 2, 3], 3)?;
+            (2..=3).try_for_each(|number| Ok(fs::metadata(machines.data(number).join("origin.json")).map(drop)?))
+        })?;
+        machines.kill(1);
+        machines.await_leader()?;
+        machines.at(2).await_cli("status", 0, "it may be a copy")?;
+        ensure!(archive.run("backup --list")? == before);
+        Ok(())
+    })
+}
+
+#[test]
 fn members_say_what_their_group_began_from_and_report_ignored_restore_options() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         let archive = machines.scratch().join("archive").display().to_string();

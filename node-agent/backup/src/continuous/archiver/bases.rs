@@ -106,10 +106,8 @@ impl Session {
                 archive.key().is_some() || !is_encrypted,
                 "the archive is encrypted: set continuousBackup.archive.keyFile"
             );
-            let has_written = history.entries().iter().any(|entry| {
-                history.is_base(&entry.name)
-                    && entry.origin.as_ref().is_ok_and(|origin| origin.group_id == group)
-            });
+            let mut origins = history.entries().iter().flat_map(|entry| &entry.origin);
+            let has_written = origins.any(|origin| origin.group_id == group);
             ensure!(
                 !self.of.is_restored_elsewhere || has_written || self.of.options.adopt_archive,
                 "this group was not restored from this archive, so it may be a copy: give it its own archive, or set \
