@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::anyhow;
-use operator_api::config::{MemberConfig, OWN_ARCHIVE_VARIABLE};
+use operator_api::config::{Deployment, MemberConfig, OWN_ARCHIVE_VARIABLE};
 
 use super::archive::BackupSelection;
 use super::selection::{Exceptions, Selection};
@@ -45,6 +45,7 @@ impl BootstrapArgs {
                 skip_files: config.restore_skip_files.clone(),
             },
             own_place: self.own_archive.clone(),
+            own_archive: config.continuous_backup.as_ref().filter(|_| config.deployment() == Deployment::Machine).map(|own| own.archive.clone()),
         }))
     }
 

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use base::atomic::{Fsync, StagedFile};
 use futures::{StreamExt, TryStreamExt, stream};
+use operator_api::config::ArchiveConfig;
 use replication::same_lineage;
 
 use super::archive::{Archive, CONTENT, KeyId};
@@ -23,6 +24,7 @@ use super::contents::{Content, ContentDigest, verify_digest, verify_file};
 use super::continuous::access::{carry_over, differences};
 use super::continuous::recovery::Recovery;
 use super::continuous::replay::Replayed;
+use super::history::History;
 use super::selection::Selection;
 use super::services::{leave_out, replayed_contents};
 use super::{disk, note};
@@ -56,6 +58,9 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
     let selection = &source_of(selection).await?;
     let archive = &Archive::open(&selection.from.archive)?;
     let history = &Catalog::read(archive).await?.history();
+    if let Some(own) = &selection.own_archive {
+        expect_no_successor(history, own).await?;
+    }
     let recovery = Recovery {
         archive,
         history,
@@ -115,6 +120,26 @@ async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
         "the group's own archive {place} is restored, not its former source {source}"
     ));
     Ok(own)
+}
+
+/// Fails if a group that descends from the `source` has continued in the archive `own`. That archive may be what the
+/// disaster has destroyed, so one that cannot be read stops nothing.
+async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::Result<()> {
+    let read = async { anyhow::Ok(Catalog::read(&Archive::open(own)?).await?.history()) };
+    let Ok(Ok(continued)) = tokio::time::timeout(OWN_ARCHIVE_TIMEOUT, read).await else {
+        return Ok(());
+    };
+    let known = Vec::from_iter(source.entries().iter().flat_map(|entry| &entry.origin));
+    for origin in continued.entries().iter().flat_map(|entry| &entry.origin) {
+        anyhow::ensure!(
+            !known.iter().any(|old| same_lineage(old.group_id, origin.group_id))
+                || known.iter().any(|old| old.group_id == origin.group_id || old.index >= origin.index),
+            "a later group of this lineage has continued in {}, the archive of continuousBackup: restore from there, or name \
+             another archive in continuousBackup",
+            own.place
+        );
+    }
+    Ok(())
 }
 
 /// The selected state, with the latest credentials of its lineage.
@@ -235,6 +260,9 @@ async fn fetch_content(
 
 /// Marker file in a [`CONTENT`] folder that [`Selection::fetch`] created, and that [`discard`] may therefore remove.
 const OWN_FOLDER: &str = ".fetched";
+
+/// How long a restore waits for the group's own archive, if that is not its source.
+const OWN_ARCHIVE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Maximum number of files that are downloaded concurrently.
 const CONTENTS_AT_ONCE_MAX: usize = 8;

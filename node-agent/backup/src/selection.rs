@@ -2,7 +2,7 @@
 
 use anyhow::anyhow;
 use jiff::Timestamp;
-use operator_api::config::ArchivedBackup;
+use operator_api::config::{ArchiveConfig, ArchivedBackup};
 
 use super::continuous::timeline::RecoveryTarget;
 
@@ -19,6 +19,9 @@ pub struct Selection {
     /// The place of the group's own archive, if `from` is another one with the same settings. It wins once it has backups
     /// of the source's lineage.
     pub own_place: Option<String>,
+    /// The archive that a machine's file names for continuous backup. It stops the restore if the source's lineage has
+    /// continued there. It cannot win, because the restore may be a drill with the original's file.
+    pub own_archive: Option<ArchiveConfig>,
 }
 
 /// The command-line options that change what a whole group is restored with.

@@ -54,6 +54,23 @@ fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Re
 }
 
 #[test]
+fn second_restore_from_the_former_source_is_refused() -> anyhow::Result<()> {
+    Setup::kv().members(1).on_machines(|machines| {
+        let (own, source) = (TestArchive::directory()?, machines.scratch().join("source").display().to_string());
+        machines.cli(&format!("backup --archive {source}"))?;
+        machines.kill(1);
+        machines.edit(1, |file| file["continuousBackup"] = own.continuous_backup())?;
+        fs::remove_dir_all(machines.data(1))?;
+        machines.start_with(1, &["--archive", &source])?;
+        eventually("the first base backup", DEADLINE, || own.run("restore --check"))?;
+        machines.kill(1);
+        fs::remove_dir_all(machines.data(1))?;
+        machines.start_with(1, &["--archive", &source])?;
+        machines.await_log(1, "a later group of this lineage has continued")
+    })
+}
+
+#[test]
 fn members_say_what_their_group_began_from_and_report_ignored_restore_options() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         let archive = machines.scratch().join("archive").display().to_string();
