@@ -57,6 +57,16 @@ pub fn describe_users(_: ServiceKind, _: &Backup) -> anyhow::Result<Option<Strin
     Ok(None)
 }
 
+/// Whether this is a store that admits only etcd's users and the holders of tokens.
+#[cfg_attr(not(feature = "kv"), expect(unused_variables, reason = "only a store has them"))]
+pub(super) fn users_close_store(replay: &Replay) -> bool {
+    #[cfg(feature = "kv")]
+    if let Some(store) = replay.state::<kv::state::KvState>() {
+        return store.auth().is_enabled;
+    }
+    false
+}
+
 /// Decodes a backup, so that log entries can be applied to it.
 pub(super) fn replay_of(backup: &Backup) -> anyhow::Result<Replay> {
     Ok(match super::service_of(&backup.header)? {

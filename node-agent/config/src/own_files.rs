@@ -186,7 +186,10 @@ impl LiveConfig {
         let mut earlier = history
             .iter()
             .filter_map(|version| self.open(version).ok()?.config);
-        group.options.contains_key(option) && earlier.any(|earlier| revives(option, own, group, &earlier))
+        // A version that the group has forgotten may have had any of them.
+        let has_forgotten = history.first().is_some_and(|oldest| oldest.version > 1);
+        group.options.contains_key(option)
+            && (has_forgotten && revives(option, own, group, own) || earlier.any(|earlier| revives(option, own, group, &earlier)))
     }
 
     fn running_digests(&self, version: &Version) -> Option<Digests> {

@@ -1,7 +1,8 @@
 //! Data goes back in time; credentials do not. No I/O.
 
+use anyhow::ensure;
 use keys::Label;
-use replication::{ConfigHistory, Credentials, Replay};
+use replication::{ConfigHistory, ConfigVersion, Credentials, Replay};
 use uuid::Uuid;
 
 use super::timeline::RecoveryTarget;
@@ -38,24 +39,30 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
         RecoveryTarget::Time(latest.unix_ms)
     )];
     latest.accounts.put_into(restored)?;
-    carry_config(&latest.config, restored);
+    carry_config(&latest.config, restored)?;
     lines.extend(differences(latest, restored)?);
     Ok(lines)
 }
 
-/// Replaces the restored configuration by the `latest` one, whose label gains all that protected the restored data. A member
-/// keeps that in force. A configuration that has since opened the whole service is not taken.
-fn carry_config(latest: &ConfigHistory, restored: &mut Replay) {
+/// Replaces the restored configuration by the latest one under which the service was closed, if it was at the moment. Its
+/// label gains all that protected the restored data, which a member keeps in force.
+fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result<()> {
     // Going back must not need a secret that has been rotated away.
     restored.reencrypt(latest.versions());
-    let [former, own] = [restored.config(), latest].map(|config| label_of(config).unwrap_or_default());
-    let mut versions = latest.versions().to_vec();
-    let Some(newest) = versions
-        .last_mut()
-        .filter(|_| former.required.is_empty() || !own.required.is_empty())
-    else {
-        return;
+    let (mut former, mut versions) = (label_of(restored.config()).unwrap_or_default(), latest.versions().to_vec());
+    if services::users_close_store(restored) {
+        former.required.remove("service.tokensFile");
+    }
+    let is_open = |version: &mut ConfigVersion| keys::label_of(&version.bytes).is_none_or(|label| label.required.is_empty());
+    while !former.required.is_empty() && versions.pop_if(is_open).is_some() {}
+    let Some(newest) = versions.last_mut() else {
+        ensure!(
+            former.required.is_empty(),
+            "the group has been opened since, and no longer has the last configuration that closed it"
+        );
+        return Ok(());
     };
+    let own = keys::label_of(&newest.bytes).unwrap_or_default();
     let mut label = own.clone();
     label.former_rules.extend(
         former
@@ -67,6 +74,7 @@ fn carry_config(latest: &ConfigHistory, restored: &mut Replay) {
         newest.bytes = keys::with_label(&newest.bytes, &label).into();
     }
     restored.set_config(versions);
+    Ok(())
 }
 
 /// What has protected the data of a backup with this configuration.

@@ -99,6 +99,18 @@ async fn read_error_in_a_later_segment_refuses_the_restore() {
 }
 
 #[tokio::test]
+async fn store_that_was_opened_later_gets_the_last_tokens_that_closed_it() {
+    let mut site = Site::of("a b c");
+    let closed = "\x03`service.tokensFile`\0\x01";
+    for (version, (entry, bytes)) in (1..).zip(site.log.iter_mut().zip([closed, closed, "\x01"])) {
+        entry.change = ArchivedChange::Config(ConfigVersion { version, unix_ms: entry.unix_ms, bytes: bytes.into() });
+    }
+    site.base(0, 0).await;
+    site.segment(1..=3).await;
+    assert_eq!(site.restore_first_entry().await.unwrap().state.config().version(), 2);
+}
+
+#[tokio::test]
 async fn moment_before_auth_enable_gets_the_latest_users_and_stays_closed() {
     let auth = |change| Change::Auth(Box::new(change));
     let permission = Permission {
