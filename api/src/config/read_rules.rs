@@ -31,7 +31,7 @@ impl ReadRules {
         let can_refuse = config.options.contains_key(MAP_FILE)
             || config
                 .items(NAMES)
-                .any(|rule| rule["refuse"] == true || !rule["users"].is_null())
+                .any(|rule| rule["refuse"] == true || !rule["users"].is_null() || confines(rule))
             || config.items(UPLOADS).any(|rule| rule["writeOnly"] == true);
         let mut own = GroupConfig::default();
         own.options.insert("service.kind".to_owned(), "tftp".into());
@@ -71,6 +71,12 @@ impl ReadRules {
             is_new
         });
     }
+}
+
+/// Whether a rule rewrites a name to the client's own file, which keeps it from those of other clients.
+fn confines(rule: &Value) -> bool {
+    let mut names = rule["to"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    names.any(|name| name.contains("${address}") || !rule["from"].is_null())
 }
 
 #[cfg(test)]

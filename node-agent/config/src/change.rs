@@ -153,7 +153,6 @@ impl LiveConfig {
             let expected = if_version.filter(|version| *version > 0 || !next.writers.are_all_files());
             let options = |version: &Version| live.or_own_files(version).unwrap_or_default().0;
             let (before, outcome) = (options(&next), prepare(&live, &mut next)?);
-            next.drop_repeated_rules();
             let is_new = stored.as_ref() != Some(&next);
             // A rollback's alarm shows its version's comment, so a later version must not inherit the mark.
             if stored.is_some_and(|stored| stored.rollback == next.rollback)

@@ -3,6 +3,7 @@
 
 use anyhow::ensure;
 use operator_api::ServiceKind;
+use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
 use replication::Feature;
 
@@ -56,13 +57,15 @@ impl LiveConfig {
     }
 
     /// Adds `sets` to the former rules of `next`.
-    pub(super) fn keep_rules(&self, next: &mut Version, sets: Vec<ReadRules>) -> anyhow::Result<()> {
+    pub(super) fn keep_rules(&self, next: &mut Version, mut sets: Vec<ReadRules>) -> anyhow::Result<()> {
         ensure!(
             sets.is_empty() || self.node().supports(Feature::FormerRules),
             "keeping former rules needs all members upgraded"
         );
+        ReadRules::retain_distinct(&mut sets, next.config.as_ref().unwrap_or(&GroupConfig::default()));
         next.former_rules.extend(sets);
-        next.drop_repeated_rules();
+        // A kept set stays also while it equals the present rules, which may change again.
+        ReadRules::retain_distinct(&mut next.former_rules, &GroupConfig::default());
         ensure!(
             next.former_rules.len() <= SETS_MAX,
             "the group has {SETS_MAX} sets of former rules: run `quorate-agent config former-rules --drop` first"

@@ -70,14 +70,6 @@ impl Version {
         self.config.as_ref().is_some_and(restricts_access) || !self.former_rules.is_empty()
     }
 
-    /// Drops the former rules that equal the present ones.
-    pub(super) fn drop_repeated_rules(&mut self) {
-        ReadRules::retain_distinct(
-            &mut self.former_rules,
-            self.config.as_ref().unwrap_or(&GroupConfig::default()),
-        );
-    }
-
     pub(super) fn seal(&self, keys: &DataKeys) -> Vec<u8> {
         keys.seal(serde_json::to_vec(self).expect("a configuration is JSON"))
     }

@@ -201,6 +201,14 @@ impl Names {
         })
     }
 
+    /// Whether a rewrite depends on the client, and so keeps it from the files of other clients.
+    pub(crate) fn confine(&self) -> bool {
+        self.rules.iter().any(|rule| match &rule.action {
+            Action::Try(names) => !rule.from.is_empty() || names.iter().any(|name| name.contains(ADDRESS)),
+            Action::Keep | Action::Refuse => false,
+        })
+    }
+
     /// Whether any rule denies, rewrites or renders, so that a client may not get the file that it requests verbatim.
     pub(crate) fn restrict(&self) -> bool {
         let mut rules = self.rules.iter();

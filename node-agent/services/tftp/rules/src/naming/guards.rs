@@ -24,7 +24,7 @@ impl Naming {
     }
 
     /// Whether these rules let a request have the file `path`. They do if they lead the request to that file themselves,
-    /// or refuse neither the request nor the file's own name.
+    /// or refuse neither the request nor the file's own name. Rules that confine clients refuse a name by rewriting it.
     pub(super) fn allows(
         &self,
         state: &TftpState,
@@ -40,7 +40,11 @@ impl Naming {
             Resolution::File(own, _) | Resolution::Missing(Some(own)) if own == *path => true,
             // A map file sees names as sent, with or without a leading slash.
             _ => [path.to_string(), format!("/{path}")].iter().all(|name| {
-                self.resolve_as(state, NameRequest { name, ..asked }, login, note) != Resolution::Refused
+                match self.resolve_as(state, NameRequest { name, ..asked }, login, note) {
+                    Resolution::Refused => false,
+                    Resolution::File(own, _) | Resolution::Missing(Some(own)) if own == *path => true,
+                    Resolution::File(..) | Resolution::Missing(_) => !self.names.confine(),
+                }
             }),
         }
     }
@@ -64,10 +68,12 @@ mod tests {
     fn file_is_served_only_if_both_sets_of_rules_allow_it() {
         let (refuse, other) = (&rule("^keys/", Action::Refuse), &rule("^open", Action::Refuse));
         let alias = &rule("^mine$", Action::Try(vec!["keys/a".to_owned()]));
+        let confine = &rule("^keys/.*", Action::Try(vec!["keys/${address}".to_owned()]));
         let state = state(&["keys/a", "open"]);
         for (own, guard, prefix, served) in [
             (&[][..], &[refuse][..], "", "open"),
             (&[other], &[refuse], "", ""),
+            (&[alias], &[confine], "", "open"),
             (&[alias], &[refuse], "", "open"),
             (&[alias], &[alias, refuse], "", "open"),
             (&[alias], &[refuse, alias], "", "open mine"),
