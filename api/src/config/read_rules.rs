@@ -75,7 +75,11 @@ impl ReadRules {
 
 /// Whether a rule rewrites a name to the client's own file, which keeps it from those of other clients.
 fn confines(rule: &Value) -> bool {
-    let mut names = rule["to"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut names = rule["to"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
     names.any(|name| name.contains("${address}") || !rule["from"].is_null())
 }
 

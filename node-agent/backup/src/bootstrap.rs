@@ -45,7 +45,11 @@ impl BootstrapArgs {
                 skip_files: config.restore_skip_files.clone(),
             },
             own_place: self.own_archive.clone(),
-            own_archive: config.continuous_backup.as_ref().filter(|_| config.deployment() == Deployment::Machine).map(|own| own.archive.clone()),
+            own_archive: config
+                .continuous_backup
+                .as_ref()
+                .filter(|_| config.deployment() == Deployment::Machine)
+                .map(|own| own.archive.clone()),
         }))
     }
 

@@ -132,8 +132,12 @@ async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::R
     let known = Vec::from_iter(source.entries().iter().flat_map(|entry| &entry.origin));
     for origin in continued.entries().iter().flat_map(|entry| &entry.origin) {
         anyhow::ensure!(
-            !known.iter().any(|old| same_lineage(old.group_id, origin.group_id))
-                || known.iter().any(|old| old.group_id == origin.group_id || old.index >= origin.index),
+            !known
+                .iter()
+                .any(|old| same_lineage(old.group_id, origin.group_id))
+                || known
+                    .iter()
+                    .any(|old| old.group_id == origin.group_id || old.index >= origin.index),
             "a later group of this lineage has continued in {}, the archive of continuousBackup: restore from there, or name \
              another archive in continuousBackup",
             own.place

@@ -142,11 +142,15 @@ pub fn archive_id(archive: &ArchiveConfig) -> String {
     match archive.place.contains("://") {
         true => {
             let server = archive.endpoint.as_deref().unwrap_or_default();
-            [&archive.place, server].map(|part| part.trim_end_matches('/')).join(" ")
+            [&archive.place, server]
+                .map(|part| part.trim_end_matches('/'))
+                .join(" ")
         }
         false => {
             let place = std::path::absolute(&archive.place).unwrap_or_else(|_| archive.place.clone().into());
-            std::path::PathBuf::from_iter(place.components()).display().to_string()
+            std::path::PathBuf::from_iter(place.components())
+                .display()
+                .to_string()
         }
     }
 }

@@ -58,7 +58,10 @@ pub fn describe_users(_: ServiceKind, _: &Backup) -> anyhow::Result<Option<Strin
 }
 
 /// Whether this is a store that admits only etcd's users and the holders of tokens.
-#[cfg_attr(not(feature = "kv"), expect(unused_variables, reason = "only a store has them"))]
+#[cfg_attr(
+    not(feature = "kv"),
+    expect(unused_variables, reason = "only a store has them")
+)]
 pub(super) fn users_close_store(replay: &Replay) -> bool {
     #[cfg(feature = "kv")]
     if let Some(store) = replay.state::<kv::state::KvState>() {

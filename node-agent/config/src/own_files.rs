@@ -189,7 +189,8 @@ impl LiveConfig {
         // A version that the group has forgotten may have had any of them.
         let has_forgotten = history.first().is_some_and(|oldest| oldest.version > 1);
         group.options.contains_key(option)
-            && (has_forgotten && revives(option, own, group, own) || earlier.any(|earlier| revives(option, own, group, &earlier)))
+            && (has_forgotten && revives(option, own, group, own)
+                || earlier.any(|earlier| revives(option, own, group, &earlier)))
     }
 
     fn running_digests(&self, version: &Version) -> Option<Digests> {

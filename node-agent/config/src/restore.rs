@@ -157,7 +157,11 @@ const ADDRESS_LINGERS: Duration = Duration::from_secs(4);
 
 /// Fails if another host has a virtual IP that the restored group would take. The group may be a drill, and the host the
 /// original's leader.
-fn expect_free_addresses(kept: Option<&Version>, own: &MemberConfig, holder: &AddressHolder) -> Result<(), String> {
+fn expect_free_addresses(
+    kept: Option<&Version>,
+    own: &MemberConfig,
+    holder: &AddressHolder,
+) -> Result<(), String> {
     let addresses = match kept {
         // An address in the members' files replaces one that came from files.
         Some(version) if own.addresses.is_empty() || !version.writers.leave_to_files("addresses") => {
@@ -187,7 +191,12 @@ mod tests {
         let (start, address) = (Instant::now(), "10.0.0.100".to_owned());
         for (seen_for, is_stopped) in [(1, false), (9, true)] {
             let (holder, later) = (AddressHolder::default(), start + Duration::from_secs(seen_for));
-            assert!(holder.after(Some(&address), start).and(holder.after(Some(&address), later)).is_some());
+            assert!(
+                holder
+                    .after(Some(&address), start)
+                    .and(holder.after(Some(&address), later))
+                    .is_some()
+            );
             assert_eq!(holder.after(None, later).is_some(), is_stopped);
         }
     }

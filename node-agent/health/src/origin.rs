@@ -84,7 +84,8 @@ impl Origin {
 
     /// Whether the group was restored from the archive with this ID; `None` if no restore of it is recorded.
     pub fn is_from(&self, archive: &str, status: &NodeStatus) -> Option<bool> {
-        self.record(status).map(|record| record.archive.as_deref() == Some(archive))
+        self.record(status)
+            .map(|record| record.archive.as_deref() == Some(archive))
     }
 
     /// Copies another member's record, if this member lacks one.

@@ -151,7 +151,10 @@ impl Supervisor {
             return false;
         };
         let (own, place) = (self.live.own(), &options.archive.place);
-        if let Some(is_same) = self.origin.is_from(&archive_id(&options.archive), &self.live.node().status()) {
+        if let Some(is_same) = self
+            .origin
+            .is_from(&archive_id(&options.archive), &self.live.node().status())
+        {
             return !is_same && own.deployment() == Deployment::Machine;
         }
         let current = CopyRecord::Of(group, place.clone());
@@ -221,7 +224,10 @@ impl Supervisor {
 
 /// A pod's resource names its archive, whereas a machine inherits the option from the backup.
 fn is_restored_elsewhere(own: &MemberConfig, options: &ContinuousBackup) -> bool {
-    let source = own.restore_archived.as_ref().map(|from| archive_id(&from.archive));
+    let source = own
+        .restore_archived
+        .as_ref()
+        .map(|from| archive_id(&from.archive));
     let is_same = source == Some(archive_id(&options.archive));
     own.deployment() == Deployment::Machine && own.restore_from.is_some() && !is_same
 }

@@ -35,7 +35,10 @@ pub(super) fn prepare(
     let request = RestoreRequest {
         expects_backup: args.expects_backup(config),
         selector: args.selector(config),
-        archive: config.restore_archived.as_ref().map(|from| backup::archive_id(&from.archive)),
+        archive: config
+            .restore_archived
+            .as_ref()
+            .map(|from| backup::archive_id(&from.archive)),
     };
     let origin = Origin::open(&config.data_dir, request);
     let source = args.selection(config)?.zip(config.restore_from.clone());

@@ -28,12 +28,19 @@ fn group_from_a_file_leaves_the_archive_alone_also_after_a_restart() -> anyhow::
 #[test]
 fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Result<()> {
     Setup::kv().on_idle_machines(|machines| {
-        let (archive, file) = (TestArchive::directory()?, machines.scratch().join("drill").display().to_string());
+        let (archive, file) = (
+            TestArchive::directory()?,
+            machines.scratch().join("drill").display().to_string(),
+        );
         for number in 1..=3 {
-            machines.edit(number, |file| file["continuousBackup"] = archive.continuous_backup())?;
+            machines.edit(number, |file| {
+                file["continuousBackup"] = archive.continuous_backup()
+            })?;
             machines.start_configured(number)?;
         }
-        eventually("the first base backup", DEADLINE, || archive.run("restore --check"))?;
+        eventually("the first base backup", DEADLINE, || {
+            archive.run("restore --check")
+        })?;
         machines.cli(&format!("backup {file}"))?;
         machines.kill_all(1..=3);
         (1..=3).try_for_each(|number| fs::remove_dir_all(machines.data(number)))?;
@@ -43,7 +50,8 @@ fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Re
         machines.await_leader()?;
         eventually("the others vote, and have the record", DEADLINE, || {
             machines.leader(&[1, 2, 3], 3)?;
-            (2..=3).try_for_each(|number| Ok(fs::metadata(machines.data(number).join("origin.json")).map(drop)?))
+            (2..=3)
+                .try_for_each(|number| Ok(fs::metadata(machines.data(number).join("origin.json")).map(drop)?))
         })?;
         machines.kill(1);
         machines.await_leader()?;
@@ -56,7 +64,10 @@ fn member_without_restore_options_knows_that_its_group_is_a_copy() -> anyhow::Re
 #[test]
 fn second_restore_from_the_former_source_is_refused() -> anyhow::Result<()> {
     Setup::kv().members(1).on_machines(|machines| {
-        let (own, source) = (TestArchive::directory()?, machines.scratch().join("source").display().to_string());
+        let (own, source) = (
+            TestArchive::directory()?,
+            machines.scratch().join("source").display().to_string(),
+        );
         machines.cli(&format!("backup --archive {source}"))?;
         machines.kill(1);
         machines.edit(1, |file| file["continuousBackup"] = own.continuous_backup())?;

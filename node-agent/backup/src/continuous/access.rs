@@ -49,11 +49,16 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
 fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result<()> {
     // Going back must not need a secret that has been rotated away.
     restored.reencrypt(latest.versions());
-    let (mut former, mut versions) = (label_of(restored.config()).unwrap_or_default(), latest.versions().to_vec());
+    let (mut former, mut versions) = (
+        label_of(restored.config()).unwrap_or_default(),
+        latest.versions().to_vec(),
+    );
     if services::users_close_store(restored) {
         former.required.remove("service.tokensFile");
     }
-    let is_open = |version: &mut ConfigVersion| keys::label_of(&version.bytes).is_none_or(|label| label.required.is_empty());
+    let is_open = |version: &mut ConfigVersion| {
+        keys::label_of(&version.bytes).is_none_or(|label| label.required.is_empty())
+    };
     while !former.required.is_empty() && versions.pop_if(is_open).is_some() {}
     let Some(newest) = versions.last_mut() else {
         ensure!(

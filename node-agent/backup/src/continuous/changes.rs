@@ -162,7 +162,9 @@ async fn starts_with_log(recovery: Recovery<'_>, timeline: Uuid) -> anyhow::Resu
     let mut starts = recovery.history.starts(timeline);
     let periods = recovery.archive.periods(&starts).await?;
     if starts.iter().any(|start| !recovery.archive.accepts(start.key)) {
-        note(format_args!("changes from before the archive's first key are not listed: omit the key to see them"));
+        note(format_args!(
+            "changes from before the archive's first key are not listed: omit the key to see them"
+        ));
     }
     starts.retain(|start| {
         let index = RecoveryTarget::Index(start.index);

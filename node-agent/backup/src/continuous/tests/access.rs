@@ -103,11 +103,18 @@ async fn store_that_was_opened_later_gets_the_last_tokens_that_closed_it() {
     let mut site = Site::of("a b c");
     let closed = "\x03`service.tokensFile`\0\x01";
     for (version, (entry, bytes)) in (1..).zip(site.log.iter_mut().zip([closed, closed, "\x01"])) {
-        entry.change = ArchivedChange::Config(ConfigVersion { version, unix_ms: entry.unix_ms, bytes: bytes.into() });
+        entry.change = ArchivedChange::Config(ConfigVersion {
+            version,
+            unix_ms: entry.unix_ms,
+            bytes: bytes.into(),
+        });
     }
     site.base(0, 0).await;
     site.segment(1..=3).await;
-    assert_eq!(site.restore_first_entry().await.unwrap().state.config().version(), 2);
+    assert_eq!(
+        site.restore_first_entry().await.unwrap().state.config().version(),
+        2
+    );
 }
 
 #[tokio::test]
