@@ -767,7 +767,7 @@ spec:
                       minimum: 8
                       type: integer
                     from:
-                      description: 'Client CIDRs that the rule applies to, such as `192.0.2.0/24`, at most 16. Default: all clients.'
+                      description: 'Client CIDRs that the rule applies to, such as `192.0.2.0/24`, at most 16. `!` before one excludes it. Default: all clients.'
                       items:
                         maxLength: 64
                         minLength: 1
@@ -777,7 +777,7 @@ spec:
                       x-kubernetes-list-type: set
                       x-kubernetes-validations:
                       - message: each of `from` must be an address range like '192.0.2.0/24'
-                        rule: self.all(range, isCIDR(range))
+                        rule: 'self.all(range, isCIDR(range.startsWith(''!'') ? range.substring(1) : range))'
                     ignoredOptions:
                       description: 'TFTP options to ignore from these clients, such as `blksize`: for firmware that requests an option and then mishandles it.'
                       items:
@@ -1744,7 +1744,7 @@ spec:
                       x-kubernetes-list-type: set
                       x-kubernetes-validations:
                       - message: each of `from` must be an address range like '192.0.2.0/24'
-                        rule: self.all(range, isCIDR(range))
+                        rule: 'self.all(range, isCIDR(range.startsWith(''!'') ? range.substring(1) : range))'
                     leaderOnly:
                       description: Replicate an upload only once it is complete. This is faster, but a partial upload does not survive a failover.
                       type: boolean
@@ -2041,6 +2041,28 @@ spec:
                 description: Generation of the spec that this status describes; -1 until the operator has seen the resource.
                 format: int64
                 type: integer
+              origin:
+                description: 'What the group began from: empty, or which backup and moment.'
+                properties:
+                  backup:
+                    description: The backup and the selected moment, in words. Unset if a version up to cdc92fe8 restored the group.
+                    maxLength: 1024
+                    type: string
+                  kind:
+                    description: '`Empty`, `Backup`, or `Recovery` from a surviving member. Later versions may add others.'
+                    maxLength: 32
+                    type: string
+                  lastChange:
+                    description: The time of the last restored change, in RFC 3339.
+                    maxLength: 40
+                    type: string
+                  lastIndex:
+                    description: The last restored log index of the former group.
+                    format: int64
+                    type: integer
+                required:
+                - kind
+                type: object
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32

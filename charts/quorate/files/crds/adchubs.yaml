@@ -1918,6 +1918,28 @@ spec:
                 description: Generation of the spec that this status describes; -1 until the operator has seen the resource.
                 format: int64
                 type: integer
+              origin:
+                description: 'What the group began from: empty, or which backup and moment.'
+                properties:
+                  backup:
+                    description: The backup and the selected moment, in words. Unset if a version up to cdc92fe8 restored the group.
+                    maxLength: 1024
+                    type: string
+                  kind:
+                    description: '`Empty`, `Backup`, or `Recovery` from a surviving member. Later versions may add others.'
+                    maxLength: 32
+                    type: string
+                  lastChange:
+                    description: The time of the last restored change, in RFC 3339.
+                    maxLength: 40
+                    type: string
+                  lastIndex:
+                    description: The last restored log index of the former group.
+                    format: int64
+                    type: integer
+                required:
+                - kind
+                type: object
               readyReplicas:
                 description: Number of members that have joined and caught up.
                 format: int32
