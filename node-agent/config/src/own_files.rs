@@ -15,6 +15,8 @@ use crate::version::Version;
 use crate::writers::{SOURCES, Writers};
 
 const HTTP_LISTEN: &str = "service.http.listen";
+/// The number of versions in a group's history.
+const VERSIONS_KEPT: u64 = 20;
 const HEALTH_PART: &str = "own configuration file";
 
 impl LiveConfig {
@@ -187,7 +189,7 @@ impl LiveConfig {
             .iter()
             .filter_map(|version| self.open(version).ok()?.config);
         // A version that the group has forgotten may have had any of them.
-        let has_forgotten = history.first().is_some_and(|oldest| oldest.version > 1);
+        let has_forgotten = history.last().is_some_and(|newest| newest.version > VERSIONS_KEPT);
         group.options.contains_key(option)
             && (has_forgotten && revives(option, own, group, own)
                 || earlier.any(|earlier| revives(option, own, group, &earlier)))
