@@ -99,13 +99,10 @@ fn leader_on_a_thin_link_commits_a_large_value_in_its_own_term() -> anyhow::Resu
         // Both followers' copies take 16 s together.
         machines.limit_rate(leader, "800kbit")?;
         let (client, value) = (machines.client_of(leader)?, "x".repeat(800_000));
-        // The request times out, but its entry stays in the log.
+        // The request times out, but its entry stays in the log, before that of the next write.
         client.write("large", &value).ok();
-        eventually("the entry is committed", DEADLINE, || {
-            ensure!(machines.cli("kv ls")?.contains("large"));
-            Ok(())
-        })?;
-        ensure!(machines.status(leader)?.term == before);
+        machines.write("after", "1")?;
+        ensure!(machines.status(leader)?.term == before && !machines.logs().contains("gave up leadership"));
         Ok(())
     })
 }

@@ -189,7 +189,9 @@ impl LiveConfig {
             .iter()
             .filter_map(|version| self.open(version).ok()?.config);
         // A version that the group has forgotten may have had any of them.
-        let has_forgotten = history.last().is_some_and(|newest| newest.version > VERSIONS_KEPT);
+        let has_forgotten = history
+            .last()
+            .is_some_and(|newest| newest.version > VERSIONS_KEPT);
         group.options.contains_key(option)
             && (has_forgotten && revives(option, own, group, own)
                 || earlier.any(|earlier| revives(option, own, group, &earlier)))

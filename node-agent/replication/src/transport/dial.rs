@@ -22,6 +22,9 @@ pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 /// A member whose machine takes longer to accept a connection, to finish a handshake or to acknowledge a ping is unreachable.
 /// A longer wait would leave connections in TCP's retransmission backoff after a partition has healed.
 pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
+/// How long the bytes of log entries may stay unacknowledged. A thin link drops packets, and this allows for three
+/// retransmissions at a round trip of 700 ms.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(6);
 /// Connect timeout over a WAN link, including the TLS handshake. It allows for two lost packets.
 const WAN_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// An edge cache that waits for a response sends an HTTP/2 ping after this much idle time, and waits as long for its
@@ -130,9 +133,10 @@ fn lazily(
                 let stream = tokio::time::timeout(tcp_timeout, address_book.connect(to, &uri)).await??;
                 if drains.is_some() {
                     // Without the options, which sandboxes may lack, pings find a dead connection later.
-                    watch_acknowledgements(&stream, tcp_timeout).ok();
+                    watch_acknowledgements(&stream, UNACKNOWLEDGED_MAX).ok();
                 }
-                io::Result::Ok(stream)
+                // Below TLS, whose own buffer would hide a full socket.
+                io::Result::Ok(Metered::new(stream, drains.clone().unwrap_or_default()))
             };
             let stream = connect().await?;
             let stream = match tls {
@@ -144,10 +148,7 @@ fn lazily(
                     Err(refused) => return Err(refused),
                 },
             };
-            io::Result::Ok(TokioIo::new(Metered::new(
-                stream,
-                drains.clone().unwrap_or_default(),
-            )))
+            io::Result::Ok(TokioIo::new(stream))
         }
     });
     endpoint.connect_with_connector_lazy(connector)
