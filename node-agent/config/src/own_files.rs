@@ -5,7 +5,7 @@ use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
 use operator_api::config::read_rules::ReadRules;
-use replication::NoRules;
+use replication::{CONFIG_VERSIONS_MAX, NoRules};
 
 use crate::baseline::{self, Digests, OwnFiles};
 use crate::effective::{Part, read_own_files};
@@ -15,8 +15,6 @@ use crate::version::Version;
 use crate::writers::{SOURCES, Writers};
 
 const HTTP_LISTEN: &str = "service.http.listen";
-/// The number of versions in a group's history.
-const VERSIONS_KEPT: u64 = 20;
 const HEALTH_PART: &str = "own configuration file";
 
 impl LiveConfig {
@@ -191,7 +189,7 @@ impl LiveConfig {
         // A version that the group has forgotten may have had any of them.
         let has_forgotten = history
             .last()
-            .is_some_and(|newest| newest.version > VERSIONS_KEPT);
+            .is_some_and(|newest| newest.version > CONFIG_VERSIONS_MAX as u64);
         group.options.contains_key(option)
             && (has_forgotten && revives(option, own, group, own)
                 || earlier.any(|earlier| revives(option, own, group, &earlier)))

@@ -36,8 +36,8 @@ mod transport;
 #[doc(hidden)]
 pub use compat::*;
 pub use contract::config::{
-    CONFIG_BYTES_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo, KeepsConfig,
-    KeyChange, RestoreConfig,
+    CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, ConfigError, ConfigHistory, ConfigVersion, ExportConfig, ExportTo,
+    KeepsConfig, KeyChange, RestoreConfig,
 };
 pub use contract::eligibility::{Candidacy, DEFAULT_PRIORITY};
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};

@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// Sets who records a restore. Call it before the group is bootstrapped. Only the first call has an effect.
-    pub fn note_restore_with(&self, note: crate::NoteRestore) {
+    pub fn note_restore_with(&self, note: crate::storage::backup::NoteRestore) {
         self.member.hooks.note_restore.get_or_init(|| note);
     }
 

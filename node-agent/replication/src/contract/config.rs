@@ -11,7 +11,7 @@ use crate::contract::errors::ProposeError;
 /// Maximum size of one version, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of versions in the history. Older ones are dropped.
-const VERSIONS_MAX: usize = 20;
+pub const CONFIG_VERSIONS_MAX: usize = 20;
 /// Maximum total size of the history, in bytes. Every snapshot and backup holds all of it.
 pub(crate) const HISTORY_BYTES_MAX: usize = 4 * CONFIG_BYTES_MAX;
 
@@ -155,7 +155,7 @@ impl ConfigHistory {
             .versions
             .iter()
             .rev()
-            .take(VERSIONS_MAX - 1)
+            .take(CONFIG_VERSIONS_MAX - 1)
             .take_while(fits)
             .count();
         let older = self.versions[self.versions.len() - kept..].iter().cloned();
