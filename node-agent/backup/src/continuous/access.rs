@@ -47,6 +47,8 @@ pub(crate) fn carry_over(latest: &LatestAccess, restored: &mut Replay) -> anyhow
 /// Replaces the restored configuration by the latest one under which the service was closed, if it was at the moment. Its
 /// label gains all that protected the restored data, which a member keeps in force.
 fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result<()> {
+    // Another timeline may have the same version with other former rules.
+    let own_rules = label_of(restored.config()).unwrap_or_default().former_rules;
     // Going back must not need a secret that has been rotated away.
     restored.reencrypt(latest.versions());
     let (mut former, mut versions) = (
@@ -69,11 +71,11 @@ fn carry_config(latest: &ConfigHistory, restored: &mut Replay) -> anyhow::Result
     };
     let own = keys::label_of(&newest.bytes).unwrap_or_default();
     let mut label = own.clone();
-    label.former_rules.extend(
-        former
-            .all_rules()
-            .filter(|set| own.all_rules().all(|known| known != *set)),
-    );
+    for set in former.all_rules().chain(own_rules) {
+        if label.all_rules().all(|known| known != set) {
+            label.former_rules.push(set);
+        }
+    }
     label.required.extend(former.required);
     if label != own {
         newest.bytes = keys::with_label(&newest.bytes, &label).into();
