@@ -152,8 +152,8 @@ impl AddressHolder {
     }
 }
 
-/// For how long the machine of a killed leader may keep its virtual IPs.
-const ADDRESS_LINGERS: Duration = Duration::from_secs(4);
+/// For how long the machine of a killed leader may keep its virtual IPs: their TTL, which Linux checks once a second.
+const ADDRESS_LINGERS: Duration = Duration::from_secs(2);
 
 /// Fails if another host has a virtual IP that the restored group would take. The group may be a drill, and the host the
 /// original's leader.
