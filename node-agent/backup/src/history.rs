@@ -166,11 +166,13 @@ impl History {
             match origin {
                 Ok(BackupOrigin { group_id, .. }) => bail!(
                     "the archive {place} holds backups of another group ({group_id}; the newest is {name}), and this group \
-                     ({group}) was not restored from one of them: restore one, use another archive, or add --adopt-archive"
+                     ({group}) was not restored from one of them: restore one, use another archive, or add --adopt-archive \
+                     (adoptArchive)"
                 ),
                 Err(Unreadable::OtherKey) => bail!(
                     "the archive {place} holds backups of another group, or of this one with another key (the newest is \
-                     {name}): add that key as a further line of the key file, use another archive, or add --adopt-archive"
+                     {name}): add that key as a further line of the key file, use another archive, or add --adopt-archive \
+                     (adoptArchive)"
                 ),
                 Err(Unreadable::Failed(why)) => {
                     bail!("cannot find out which group wrote the backup {name}: {why}")

@@ -127,8 +127,8 @@ fn expect_closed(label: &Label, present: &GroupConfig) -> Result<(), String> {
     };
     label.required.iter().find(|option| !is_set(option)).map_or(Ok(()), |option| {
         Err(format!(
-            "the new group would lack {}, which protected the backup's data: add that to the resource, or to the members' \
-             files with --restore-without-config",
+            "the new group would lack {}, which protected the backup's data: add its field to the resource, or add it to \
+             the members' files with --restore-without-config",
             base::printable(option)
         ))
     })

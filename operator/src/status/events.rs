@@ -50,7 +50,7 @@ pub(crate) fn of_action(action: &Action, observed: &Observed, moment: Option<&st
                 None => ("FoundingGroup", format!("{member} bootstraps the group")),
                 Some(moment) => {
                     let note = format!(
-                        "{member} restores the group to {moment}; its log names the credentials and rules that come back"
+                        "{member} restores the group to {moment}: remove `to` afterwards, or the next restore goes there too"
                     );
                     return Some(warning("RestoredEarlierMoment", &note));
                 }
