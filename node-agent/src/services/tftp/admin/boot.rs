@@ -106,6 +106,9 @@ impl Adapter {
             let devices = devices.filter(|(_, own)| tftp::boot::answers::are_needed(own, name, now_ms));
             devices.map(|(name, _)| name.clone()).collect()
         });
+        let is_stored = self
+            .replica
+            .local(|state| state.inventory().profile(name).is_some());
         let (mut problems, deadline) = (BTreeMap::new(), Instant::now() + TRIAL_TIME_MAX);
         for device in devices.iter().take_while(|_| Instant::now() < deadline) {
             // A profile without templates is checked without any wait.
@@ -113,7 +116,7 @@ impl Adapter {
             let Some(problem) = self.problem(device, Some(new)).await else {
                 continue;
             };
-            if self.problem(device, None).await.is_none() {
+            if is_stored && self.problem(device, None).await.is_none() {
                 return Err(invalid(format!(
                     "{device} could no longer boot: {problem}; the change is refused, and the stored version stays"
                 )));
