@@ -200,7 +200,10 @@ impl Recovery<'_> {
             if let RecoveryTarget::Time(wanted) = to {
                 let dates = Dates::after(&state.replay, start.timeline, self.archive).await?;
                 // If the clocks were behind, the backup is later than its date.
-                let may_be_later = state.unix_ms.saturating_add_signed(dates.step_ms()) > wanted;
+                // Any machine's clock may name a full backup, whose header dates only its last command.
+                let config = state.replay.config().newest().filter(|_| !start.is_base);
+                let date = state.unix_ms.max(config.map_or(0, |newest| newest.unix_ms));
+                let may_be_later = date.saturating_add_signed(dates.step_ms()) > wanted;
                 if may_be_later
                     && starts
                         .iter()
