@@ -207,9 +207,11 @@ fn store_takes_writes_throughout_and_locks_out_machines_until_they_get_the_new_s
             gets(number, "after")?;
             ensure!((1..=count).all(|key| has(number, &format!("key{key}"))));
         }
-        let (_, status) = machines.at(5).cli_outcome("status")?;
-        ensure!(!status.contains(lacks_secret), "{status}");
-        Ok(())
+        eventually("the cache clears its alarm", DEADLINE, || {
+            let (_, status) = machines.at(5).cli_outcome("status")?;
+            ensure!(!status.contains(lacks_secret), "{status}");
+            Ok(())
+        })
     })
 }
 
