@@ -25,7 +25,7 @@ use crate::raft::detector::StreamGuard;
 use crate::raft::running::Running;
 use crate::raft::votes::{self, Round};
 use crate::storage::snapshot::{IncomingSnapshot, Snapshot, SnapshotFile};
-use crate::storage::types::millis;
+use crate::storage::types::{LogId, TypeConfig, Vote, millis};
 use crate::transport::address_book::AddressSource;
 use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::{self, Appended, peer_server};
@@ -99,6 +99,23 @@ impl PeerServer {
         messages.map(move |message| server.accept(&head).and(message))
     }
 
+    /// Quarantines this member if its leader has another history. Raft would replace the log, and keep the state.
+    fn expect_one_history(
+        &self,
+        running: &Running,
+        leader: Vote,
+        named: impl IntoIterator<Item = LogId>,
+    ) -> Result<(), Status> {
+        running.lost_commit(leader, named).map_or(Ok(()), |lost| {
+            let (node, index) = (leader.leader_id.node_id, lost.index);
+            let evidence = format!("its leader, node {node}, lacks the committed log entry {index}");
+            let reason = self
+                .member
+                .quarantine(running.identity, Cause::Diverged, &evidence);
+            Err(Status::failed_precondition(reason))
+        })
+    }
+
     async fn heartbeat(
         &self,
         running: &Running,
@@ -107,6 +124,7 @@ impl PeerServer {
     ) -> Result<proto::HeartbeatReply, Status> {
         running.detector.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request)?;
+        self.expect_one_history(running, request.vote, log_ids(&request))?;
         let promise = running.hear_leader(request.vote, pace.promise).await;
         running.hear_committed(&request);
         let _reserved = running
@@ -161,6 +179,12 @@ impl PeerServer {
             ..proto::Message::default()
         })
     }
+}
+
+/// The entries of the leader's log that a request names.
+fn log_ids(request: &AppendEntriesRequest<TypeConfig>) -> impl Iterator<Item = LogId> {
+    let entries = request.entries.iter().map(|entry| entry.log_id);
+    entries.chain(request.prev_log_id).chain(request.leader_commit)
 }
 
 /// The error for a full disk. The leader retries until there is space.
@@ -241,15 +265,18 @@ impl peer_server::Peer for PeerServer {
         // Holds one space reservation for each request until its response. Raft bounds their number.
         let (reserve, reserved) = std::sync::mpsc::channel();
         // A request that is invalid or does not fit on the disk ends the stream. The leader then opens a new one.
-        let requests = futures::stream::unfold(requests, move |mut requests| {
+        let requests = futures::stream::unfold((requests, self.clone()), move |(mut requests, server)| {
             let (checked, reserve) = (checked.clone(), reserve.clone());
             async move {
                 let request = AppendEntriesRequest::try_from(requests.next().await?.ok()?).ok()?;
+                server
+                    .expect_one_history(&checked, request.vote, log_ids(&request))
+                    .ok()?;
                 checked.hear_leader(request.vote, Duration::ZERO).await;
                 reserve
                     .send(checked.space.reserve_entries(&request.entries)?)
                     .ok()?;
-                Some((request, requests))
+                Some((request, (requests, server)))
             }
         });
         let replies = running.raft.stream_append(requests);
@@ -322,6 +349,7 @@ impl peer_server::Peer for PeerServer {
             meta: snapshot.meta.clone(),
             snapshot,
         };
+        self.expect_one_history(running, vote.into(), snapshot.meta.last_log_id)?;
         running.hear_leader(vote.into(), Duration::ZERO).await;
         let response = running
             .raft

@@ -115,6 +115,21 @@ impl Running {
             .await
     }
 
+    /// The last applied entry, if the log of a current `leader` cannot have both it and the `named` entries. Raft rules
+    /// that out, unless a voter's disk was rolled back while the entry's other copies were offline.
+    pub(crate) fn lost_commit(&self, leader: Vote, named: impl IntoIterator<Item = LogId>) -> Option<LogId> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_current = leader >= metrics.vote && leader.leader_id.term >= metrics.current_term;
+        // Log IDs compare by their leaders first. Within one log, that is also the order of their indexes.
+        let is_foreign = |own: &LogId| {
+            named
+                .into_iter()
+                .any(|id| id.cmp(own) != id.index.cmp(&own.index))
+        };
+        metrics.last_applied.filter(|_| is_current).filter(is_foreign)
+    }
+
     /// Records the commit index in a heartbeat.
     pub(crate) fn hear_committed(&self, heartbeat: &AppendEntriesRequest<TypeConfig>) {
         let (term, applied) = {

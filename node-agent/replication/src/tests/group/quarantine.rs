@@ -134,16 +134,16 @@ async fn member_that_reaches_itself_at_its_recorded_address_is_no_copy() {
     assert_eq!(member.yield_to_original(identity, &recorded).await, None);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// Leaves only the leader running, with the only copy of the write `acknowledged`. Returns the stopped members: one that
+/// has missed the write, and one whose disk was rolled back.
 #[expect(clippy::disallowed_methods, reason = "the test removes its own files")]
-async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() {
-    let mut group = Group::new().of_three().await;
+async fn roll_back_second_copy(group: &mut Group) -> Vec<(usize, NodeOptions)> {
     group.settle().await;
-    let (rolled_back, _) = follower(&group).await;
+    let (rolled_back, _) = follower(group).await;
     let image = group.directory.path().join("image");
     let options = group.close(rolled_back).await;
     copy(&options.data_dir, &image);
-    let (lagging, _) = follower(&group).await;
+    let (lagging, _) = follower(group).await;
     group.start_with(rolled_back, options).await;
     group.propose("everywhere").await;
     group.everyone_has("everywhere").await;
@@ -153,6 +153,31 @@ async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() 
     std::fs::remove_dir_all(&options.data_dir).unwrap();
     copy(&image, &options.data_dir);
     stopped.push((rolled_back, options));
+    stopped
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_whose_applied_entry_the_leader_lacks_is_quarantined() {
+    let mut group = Group::new().of_three().await;
+    let stopped = roll_back_second_copy(&mut group).await;
+    let former = *group.members.keys().next().unwrap();
+    let options = group.close(former).await;
+    for (number, options) in stopped {
+        group.start_with(number, options).await;
+    }
+    group.propose("another history").await;
+    group.start_with(former, options).await;
+    let why = within("the detection", group.members[&former].node.failed()).await;
+    assert!(why.contains("lacks the committed log entry"), "{why}");
+    let options = group.stop(former).await;
+    group.start_with(former, options).await;
+    is_quarantined(&group.members[&former], "differed from the majority's").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolled_back_and_lagging_members_do_not_outvote_the_only_complete_log() {
+    let mut group = Group::new().of_three().await;
+    let stopped = roll_back_second_copy(&mut group).await;
     let complete = *group.members.keys().next().unwrap();
     let options = group.stop(complete).await;
     group.start_with(complete, options).await;
