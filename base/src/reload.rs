@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use crate::{TextInput, blocking};
+use tokio::time::Instant;
+
+use crate::{Settled, TextInput, blocking};
 
 /// How often the files are checked for changes. A kubelet takes up to a minute to update a mounted Secret.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -97,18 +99,20 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
         self.0.loaded(|loaded| loaded.alarm.clone())
     }
 
-    /// Checks the files once a second, and reloads them when they change. Calls `report` with [`Reloadable::alarm`]
-    /// whenever the value or the alarm changes. The future ends when all clones have been dropped; one call covers all
-    /// of them.
+    /// Checks the files once a second, and reloads them when a change has [`Settled`]. Calls `report` with
+    /// [`Reloadable::alarm`] whenever the value or the alarm changes. The future ends when all clones have been dropped;
+    /// one call covers all of them.
     pub fn watch<R: Fn(Option<&str>) + Send>(
         &self,
         report: R,
     ) -> impl Future<Output = ()> + Send + use<T, R> {
-        poll(Arc::downgrade(&self.0), report)
+        let loaded = self.0.loaded(|loaded| loaded.contents.clone());
+        poll(Arc::downgrade(&self.0), loaded, report)
     }
 }
 
-async fn poll<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {
+async fn poll<T>(files: Weak<Files<T>>, loaded: Vec<Vec<u8>>, report: impl Fn(Option<&str>)) {
+    let mut settled = Settled::new(Ok(loaded));
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(files) = files.upgrade() else {
@@ -116,7 +120,8 @@ async fn poll<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {
         };
         let inputs = files.inputs.clone();
         let contents = blocking(move || read_all(&inputs)).await;
-        if files.reload(contents.unwrap_or_else(|error| Err(error.to_string()))) {
+        let contents = contents.unwrap_or_else(|error| Err(error.to_string()));
+        if files.reload(settled.after(contents, Instant::now()).clone()) {
             let alarm = files.loaded(|loaded| loaded.alarm.clone());
             report(alarm.as_deref());
         }

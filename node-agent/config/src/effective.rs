@@ -198,13 +198,15 @@ pub(super) fn use_own_directories(group: &mut GroupConfig, own: &GroupConfig) {
     }
 }
 
-/// The group's options in a member's file, and those whose files cannot be read.
-pub(super) fn read_own_files(own: &MemberConfig) -> (GroupConfig, Vec<(&'static str, anyhow::Error)>) {
+/// The group's options in a member's file, and those whose files cannot be read, each with the reason.
+pub(super) type Reading = (GroupConfig, Vec<(&'static str, String)>);
+
+pub(super) fn read_own_files(own: &MemberConfig) -> Reading {
     let (mut named, mut unreadable) = (GroupConfig::of_member(own, false), Vec::new());
     for (option, path) in named.clone().file_options() {
         match stored_text(option, &Path::new(path).into()) {
             Ok(text) => named.store(option, text),
-            Err(error) => unreadable.push((option, error)),
+            Err(error) => unreadable.push((option, format!("{error:#}"))),
         }
     }
     (named, unreadable)

@@ -1,11 +1,11 @@
 //! Keeps a running member's configuration current: applies each version in the log, and each reload of its own file.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use base::blocking;
+use base::{Settled, blocking};
 use jiff::Timestamp;
 use keys::Keys;
 use operator_api::admin::config::ConfigStatus;
@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
-use super::effective::{Effective, Part};
+use super::effective::{Effective, Part, Reading};
 use super::effects::CLIENT_HOSTS;
 use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
@@ -68,6 +68,8 @@ pub(super) struct Shared {
     pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) files_of: OnceLock<CountFiles>,
     pub(super) own: watch::Sender<Arc<MemberConfig>>,
+    /// The content of the files that `own` names, and the value of `own` for which they were read.
+    pub(super) polled: Mutex<Option<(Arc<MemberConfig>, Settled<Reading>)>>,
     effective: watch::Sender<Arc<Effective>>,
     pub(super) state: watch::Sender<State>,
     started_ms: u64,
@@ -112,6 +114,7 @@ impl LiveConfig {
             files_of: OnceLock::new(),
             effective: watch::Sender::new(Arc::new(Effective::own(setup.own.clone()))),
             own: watch::Sender::new(Arc::new(setup.own.clone())),
+            polled: Mutex::default(),
             state: watch::Sender::default(),
             started_ms: unix_ms(),
             inherits_sockets: setup.inherits_sockets,

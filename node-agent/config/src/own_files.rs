@@ -1,14 +1,19 @@
 //! The member's own files as a writer. An edit is committed once most members have it, so that a slip on one machine
 //! changes nothing.
 
+use std::sync::{Arc, PoisonError};
+
+use base::Settled;
+use operator_api::MemberConfig;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
 use operator_api::config::group::{FILE_OPTIONS, GroupConfig, Scope};
 use operator_api::config::read_rules::ReadRules;
 use replication::{CONFIG_VERSIONS_MAX, NoRules};
+use tokio::time::Instant;
 
 use crate::baseline::{self, Digests, OwnFiles};
-use crate::effective::{Part, read_own_files};
+use crate::effective::{Part, Reading, read_own_files};
 use crate::effects::{restricts_access, revives};
 use crate::live::LiveConfig;
 use crate::version::Version;
@@ -105,10 +110,19 @@ impl LiveConfig {
         self.0.state.send_modify(|state| state.own_files = files);
     }
 
+    /// Reads the member's files. A start or a reload says that they are complete; a later change must have settled.
+    fn settled_files(&self, own: &Arc<MemberConfig>) -> Reading {
+        let reading = read_own_files(own);
+        let mut last = self.0.polled.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(loaded, _)| !Arc::ptr_eq(loaded, own));
+        let (_, files) = last.get_or_insert_with(|| (own.clone(), Settled::new(reading.clone())));
+        files.after(reading, Instant::now()).clone()
+    }
+
     /// Fills in the edits and the baseline of `files`. Returns the conflicts, and why files cannot be read.
     fn find_edits(&self, files: &mut OwnFiles, group: &GroupConfig, writers: &Writers) -> Vec<String> {
         let (own, mut problems) = (self.own(), Vec::new());
-        let (named, unreadable) = read_own_files(&own);
+        let (named, unreadable) = self.settled_files(&own);
         let (mut digests, of_group) = (baseline::digests(&named), baseline::digests(group));
         let (shared, shared_of_group) = (
             self.shared_digests(named.clone()),
@@ -133,7 +147,7 @@ impl LiveConfig {
             problems.extend(
                 writers
                     .leave_to_files(option)
-                    .then(|| format!("{error:#}; the previous version stays in use")),
+                    .then(|| format!("{error}; the previous version stays in use")),
             );
         }
         for option in baseline::edited(&mut base, &digests, &of_group, writers) {
