@@ -44,6 +44,7 @@ impl BootstrapArgs {
                 credentials_of_moment: config.restore_credentials_of_moment,
                 skip_files: config.restore_skip_files.clone(),
             },
+            is_stored: self.archived.config(self.restore_optional).is_none(),
             own_place: self.own_archive.clone(),
             own_archive: config
                 .continuous_backup
@@ -64,11 +65,10 @@ impl BootstrapArgs {
             .then(|| parts.map(Option::unwrap_or_default).join(" "))
     }
 
-    /// Whether the options rule out that the group begins empty. Even an optional restore expects data in another group's archive.
+    /// Whether the options rule out that the group begins empty.
     pub fn expects_backup(&self, config: &MemberConfig) -> bool {
-        let is_optional = config.restore_archived.as_ref().is_some_and(|from| from.optional);
         config.restore_from.is_some()
-            && (!is_optional || self.own_archive.is_some() || self.selector(config).is_some())
+            && !matches!(self.selection(config), Ok(Some(from)) if from.may_be_empty())
     }
 
     /// Overrides the configuration's fields for a restore with these options, if any is given.

@@ -66,7 +66,7 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
         history,
         scratch: file,
     };
-    if selection.from.optional && selection.is_latest() && history.entries().is_empty() {
+    if selection.may_be_empty() && history.entries().is_empty() {
         return recovery.expect_no_lost_timeline().await.map(|()| None);
     }
     if purpose == Purpose::Trial && selection.is_latest() {
@@ -79,6 +79,7 @@ async fn run(selection: &Selection, file: &Path, purpose: Purpose) -> anyhow::Re
         true => recovery.state(selection).await?,
         false => earlier_state(recovery, selection).await?,
     };
+    expect_no_later_group(selection, history, &state)?;
     for path in &selection.exceptions.skip_files {
         leave_out(&mut state.replay, path)?;
     }
@@ -127,6 +128,10 @@ async fn source_of(selection: &Selection) -> anyhow::Result<Selection> {
 async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::Result<()> {
     let read = async { anyhow::Ok(Catalog::read(&Archive::open(own)?).await?.history()) };
     let Ok(Ok(continued)) = tokio::time::timeout(OWN_ARCHIVE_TIMEOUT, read).await else {
+        note(format_args!(
+            "warning: {}, the archive of continuousBackup, cannot be read, and may have later data",
+            own.place
+        ));
         return Ok(());
     };
     let known = Vec::from_iter(source.entries().iter().flat_map(|entry| &entry.origin));
@@ -143,6 +148,21 @@ async fn expect_no_successor(source: &History, own: &ArchiveConfig) -> anyhow::R
             own.place
         );
     }
+    Ok(())
+}
+
+/// Fails if a stored selection would undo a whole later group of its own archive, without naming a backup.
+fn expect_no_later_group(selection: &Selection, history: &History, state: &Replayed) -> anyhow::Result<()> {
+    let group = state.replay.header().group_id;
+    let mut writers = history.entries().iter().flat_map(|entry| &entry.origin);
+    let newest = writers.rfind(|origin| same_lineage(origin.group_id, group));
+    let may_be_left_over = selection.is_stored && selection.own_place.is_none() && selection.name().is_none();
+    anyhow::ensure!(
+        !may_be_left_over || newest.is_none_or(|newest| newest.group_id == group),
+        "the group has been restored since the selected moment, and has continued in this archive: remove the moment to \
+         get the latest state, or also name the backup {} to go back",
+        state.base
+    );
     Ok(())
 }
 

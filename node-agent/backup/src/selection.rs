@@ -22,6 +22,8 @@ pub struct Selection {
     /// The archive that a machine's file names for continuous backup. It stops the restore if the source's lineage has
     /// continued there. It cannot win, because the restore may be a drill with the original's file.
     pub own_archive: Option<ArchiveConfig>,
+    /// Whether a manifest or a member's file has made the selection, which may thus be left over from an earlier restore.
+    pub is_stored: bool,
 }
 
 /// The command-line options that change what a whole group is restored with.
@@ -60,6 +62,11 @@ impl Selection {
     pub(super) fn target(&self) -> Option<RecoveryTarget> {
         let is_backup = self.from.name.is_some() || self.from.before.is_some();
         self.to.or((!is_backup).then_some(RecoveryTarget::Latest))
+    }
+
+    /// Whether the group may begin empty: only if the restore is optional, and names no source, backup or moment.
+    pub(super) fn may_be_empty(&self) -> bool {
+        self.from.optional && self.own_place.is_none() && self.is_latest()
     }
 
     /// Whether this is the latest state of the archive's current timeline.

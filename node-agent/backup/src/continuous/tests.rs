@@ -537,3 +537,17 @@ async fn own_archive_wins_over_the_source_once_it_has_backups_of_that_lineage() 
     selection.to = None;
     assert_eq!(index(&selection).await.unwrap(), 2);
 }
+
+#[tokio::test]
+async fn optional_restore_from_a_named_source_never_begins_empty() {
+    let (source, own, mut selection) = (Site::with([]), Site::with([]), Selection::default());
+    (selection.from.archive.place, selection.from.optional) = (source.archive.place().into(), true);
+    let file = source.dir.path().join("fetched");
+    assert_eq!(
+        selection.fetch(&file, crate::Purpose::Restore).await.unwrap(),
+        None
+    );
+    selection.own_place = Some(own.archive.place().into());
+    let refusal = selection.fetch(&file, crate::Purpose::Restore).await.unwrap_err();
+    has(&refusal.to_string(), "has no backup");
+}

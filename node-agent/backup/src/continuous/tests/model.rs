@@ -5,6 +5,7 @@
 //! - A restore gives the data that one timeline had at the selected moment, or fails.
 //! - The latest state is that of the timeline that took over last, whatever the clocks said.
 //! - It fails only if no intact backup and intact segments lead there, or if two timelines are alive.
+//! - A moment that is left in a manifest undoes no group that was restored since.
 //! - The credentials are the latest, or with the flag those of the moment.
 //! - A boot server has the rules of the moment, and beside them those that come with its credentials.
 //! - A restore leaves the archive, which a living group may be writing, as it was.
@@ -364,14 +365,25 @@ impl World {
         let of_moment = !matches!(selection.to, Some(Revision(_))) && self.random.random_bool(0.2);
         selection.exceptions.credentials_of_moment = of_moment;
         let latest = (current, self.end(current));
+        selection.is_stored = self.truth.len().is_multiple_of(2);
+        // The indexes of one group share their upper half; see `World::bootstrap`.
+        let is_left_over =
+            selection.is_stored && selection.name().is_none() && moment.1 >> 32 != latest.1 >> 32;
         let knows_users = of_moment || self.reaches(latest.0, latest.1);
         let restored = match self.restore(&selection).await {
             Ok(restored) => restored,
             Err(error) => {
-                assert!(!(suffice && knows_users), "{selection:?} is refused: {error:#}");
+                assert!(
+                    is_left_over || !(suffice && knows_users),
+                    "{selection:?} is refused: {error:#}"
+                );
                 return None;
             }
         };
+        assert!(
+            !(is_left_over && self.reaches(latest.0, latest.1)),
+            "{selection:?} undoes a later group"
+        );
         let (found, wanted) = (Facts::of(&restored), &self.truth[&moment].facts);
         assert_eq!(found.data, wanted.data, "{selection:?}");
         assert!(found.rules.is_superset(&wanted.rules), "{selection:?}");
