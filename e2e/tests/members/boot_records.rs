@@ -91,6 +91,34 @@ fn file_that_a_template_includes_is_no_clients_to_read() -> anyhow::Result<()> {
 }
 
 #[test]
+fn installer_that_is_assigned_without_once_at_a_terminal_needs_a_yes() -> anyhow::Result<()> {
+    with_devices(1, |machines| {
+        for (profile, answer, is_asked, is_assigned) in [
+            ("debian", "", true, false),
+            ("debian", "y", true, true),
+            ("local", "", false, true),
+        ] {
+            let assign = machines.command(1, &["profiles", "assign", profile, "web1"])?;
+            let mut terminal = std::process::Command::new("sh");
+            terminal.args(["-c", r#"echo "$0" | "$@""#, answer]);
+            terminal.args([
+                "/usr/bin/python3",
+                "-c",
+                "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) > 0)",
+            ]);
+            let ended = terminal
+                .arg(assign.get_program())
+                .args(assign.get_args())
+                .output()?;
+            let said = String::from_utf8_lossy(&ended.stdout);
+            let found = (said.contains("Install at every boot?"), ended.status.success());
+            ensure!(found == (is_asked, is_assigned), "{said}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn profile_that_would_break_a_running_installation_is_refused() -> anyhow::Result<()> {
     with_devices(1, |machines| {
         machines.cli("profiles assign local web1")?;

@@ -162,25 +162,19 @@ pub(super) fn leave_out(replay: &mut Replay, path: &str) -> anyhow::Result<()> {
     anyhow::bail!("only a boot server has files to skip")
 }
 
-/// The credentials in a service's state.
+/// What protects a service's clients in its state, and so never goes back in time.
 pub(super) enum Accounts {
     #[cfg(feature = "kv")]
     Store(std::sync::Arc<kv::state::auth::Auth>),
     /// With the keys of its passwords, separated by commas.
     #[cfg(feature = "adc")]
     Hub(adc::state::AccountsAndBans, Option<String>),
-    /// A boot server's are all in the configuration.
+    /// The profiles that are known to install. A boot server's credentials are all in the configuration.
+    #[cfg(feature = "tftp")]
+    Installers(Vec<tftp::boot::ProfileName>),
     None,
 }
 
-#[cfg_attr(
-    not(any(feature = "kv", feature = "adc")),
-    expect(
-        unused_variables,
-        clippy::unnecessary_wraps,
-        reason = "a boot server has none"
-    )
-)]
 impl Accounts {
     pub(super) fn of(replay: &Replay) -> Self {
         #[cfg(feature = "kv")]
@@ -190,6 +184,10 @@ impl Accounts {
         #[cfg(feature = "adc")]
         if let Some(hub) = replay.state::<adc::state::AdcState>() {
             return Self::Hub(hub.accounts_and_bans(), replay.header().secret.clone());
+        }
+        #[cfg(feature = "tftp")]
+        if let Some(server) = replay.state::<tftp::state::TftpState>() {
+            return Self::Installers(server.inventory().installers().cloned().collect());
         }
         Self::None
     }
@@ -217,13 +215,27 @@ impl Accounts {
                     earlier.add_secret(secret);
                 }
             }
+            #[cfg(feature = "tftp")]
+            Self::Installers(latest) => {
+                use tftp::boot::inventory::Change;
+                let known = state_of::<tftp::state::TftpState>(earlier)?.inventory();
+                let missing = Vec::from_iter(latest.iter().filter(|name| !known.installs(name)).cloned());
+                let adopt = missing.first().map(|_| Change::Adopt);
+                for change in adopt
+                    .into_iter()
+                    .chain(missing.into_iter().map(Change::MarkInstaller))
+                {
+                    earlier.amend(
+                        postcard::to_allocvec(&tftp::state::Command::Boot(Box::new(change)))?.into(),
+                    )?;
+                }
+            }
             Self::None => {}
         }
         Ok(())
     }
 }
 
-#[cfg(any(feature = "kv", feature = "adc"))]
 fn state_of<S: State>(replay: &mut Replay) -> anyhow::Result<&mut S> {
     anyhow::Context::context(replay.state_mut(), "the moment belongs to another service")
 }

@@ -2,7 +2,7 @@
 //!
 //! A command that only streams, such as `files get`, uses those of `std`, so that a closed pipe ends it.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 
 /// Standard output. Writing to a closed pipe succeeds, and discards the text.
 #[must_use]
@@ -14,6 +14,19 @@ pub fn stdout() -> impl Write {
 #[must_use]
 pub fn stderr() -> impl Write {
     Discarding(io::stderr())
+}
+
+/// Whether a person can read a question and answer it.
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Asks at the terminal. Only `y` and `yes` agree.
+pub(crate) fn agrees(question: &str) -> io::Result<bool> {
+    write!(stderr(), "{question} [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 struct Discarding<W>(W);

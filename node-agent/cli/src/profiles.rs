@@ -126,6 +126,9 @@ pub(crate) async fn assign(
     devices: &[DeviceName],
 ) -> anyhow::Result<()> {
     check_once(devices, once)?;
+    if !once && !devices.is_empty() && output::is_interactive() {
+        confirm_every_boot(leader, profile).await?;
+    }
     let edits = devices::edits(devices, DeviceAction::Assign)
         .into_iter()
         .map(|edit| DeviceEdit {
@@ -150,6 +153,19 @@ pub(crate) async fn assign(
         return Ok(());
     }
     warn_of_proxy_dhcp(leader, devices.iter().any(needs_answer_all)).await
+}
+
+/// Asks before a profile that installs is assigned permanently, which is what a forgotten `--once` does.
+async fn confirm_every_boot(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    // `local` and stored scripts have no record, and the assignment reports any other error.
+    let shown = leader
+        .ask(|client, _| async move { client.boot_profile(name).await })
+        .await;
+    if shown.is_ok_and(|profile| profile.installs) {
+        let question = format!("The profile `{name}` installs a system. Install at every boot?");
+        ensure!(output::agrees(&question)?, "nothing was assigned: add --once");
+    }
+    Ok(())
 }
 
 /// Warns if ProxyDHCP will not answer the devices that were just assigned.

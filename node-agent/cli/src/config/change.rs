@@ -1,6 +1,6 @@
 //! Shows what a change of the configuration will do, asks at a terminal, commits it, and waits for the members.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::time::Duration;
 
 use admin_client::leader::Leader;
@@ -109,21 +109,11 @@ pub(super) fn explain(preview: &ConfigEdited) -> std::io::Result<()> {
 /// Explains a change. Returns whether a person has confirmed it, and fails if the person declines.
 fn confirm(preview: &ConfigEdited, yes: bool) -> anyhow::Result<bool> {
     explain(preview)?;
-    if yes
-        || preview.effects.is_empty()
-        || !std::io::stdin().is_terminal()
-        || !std::io::stderr().is_terminal()
-    {
-        return Ok(false);
+    let asks = !yes && !preview.effects.is_empty() && output::is_interactive();
+    if asks {
+        ensure!(output::agrees("Continue?")?, "nothing was changed");
     }
-    write!(output::stderr(), "Continue? [y/N] ")?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    ensure!(
-        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"),
-        "nothing was changed"
-    );
-    Ok(true)
+    Ok(asks)
 }
 
 pub(super) async fn apply(group: &Leader, mut edit: EditConfig, terms: &Terms) -> anyhow::Result<String> {

@@ -466,3 +466,25 @@ async fn restores_of_a_boot_server_follow_the_rules() {
 async fn restores_of_a_hub_follow_the_rules() {
     rules_hold(ServiceKind::Adc).await;
 }
+
+#[test]
+fn earlier_moment_knows_the_installers_of_the_latest_state() {
+    use tftp::boot::inventory::Change;
+    use tftp::state::{Command, TftpState};
+
+    use crate::continuous::access::{LatestAccess, carry_over};
+    let [mut earlier, mut latest] = [ServiceKind::Tftp; 2].map(services::empty);
+    let debian: tftp::boot::ProfileName = "debian".parse().unwrap();
+    for change in [Change::Adopt, Change::MarkInstaller(debian.clone())] {
+        let command = postcard::to_allocvec(&Command::Boot(Box::new(change))).unwrap();
+        latest.amend(command.into()).unwrap();
+    }
+    carry_over(&LatestAccess::of(&latest, 0).unwrap(), &mut earlier).unwrap();
+    assert!(
+        earlier
+            .state::<TftpState>()
+            .unwrap()
+            .inventory()
+            .installs(&debian)
+    );
+}

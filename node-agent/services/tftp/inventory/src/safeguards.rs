@@ -70,6 +70,11 @@ impl Inventory {
             .is_some_and(|own| own.installers.contains(profile))
     }
 
+    /// The profiles for which [`Inventory::installs`] holds.
+    pub fn installers(&self) -> impl Iterator<Item = &ProfileName> {
+        self.safeguards.iter().flat_map(|own| &own.installers)
+    }
+
     /// Brings back the profiles to which these undeleted files belong, if they have all their files again. Returns the
     /// files that the caller must remove in the same step.
     pub fn undelete(
