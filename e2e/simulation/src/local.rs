@@ -195,6 +195,8 @@ pub(crate) async fn write_at_one_member(world: Arc<World>, member: usize) {
         if let Reply::Answer(answer) = reply
             && world.local.life(member).1 == disks
             && promise.accepted >= number
+            // A member in quarantine serves no read.
+            && (!answer.timeout || world.machines[member].is_intact())
             && text(&answer.value) != number.to_string()
         {
             world.broke(format!(
