@@ -125,6 +125,27 @@ fn only_possible_leader_serves_behind_a_blocked_peer_port_and_is_not_called_down
 }
 
 #[test]
+fn former_leader_copies_its_own_lost_entry_from_a_voter_that_cannot_win() -> anyhow::Result<()> {
+    Setup::kv().on_machines(|machines| {
+        machines.write("first", "1")?;
+        let leader = machines.await_leader()?;
+        let (holder, lagging) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        machines.kill(lagging);
+        let (log, image) = (machines.data(leader).join("log"), machines.scratch().join("log"));
+        e2e::namespace::run("cp", &["-a", &log.to_string_lossy(), &image.to_string_lossy()])?;
+        machines.write("last", "2")?;
+        machines.kill_all(1..=3);
+        e2e::namespace::run("cp", &["-aT", &image.to_string_lossy(), &log.to_string_lossy()])?;
+        block_calls(machines, holder, "")?;
+        machines.block(holder, &format!("ip saddr {}", address(lagging)))?;
+        machines.start_configured(holder)?;
+        eventually("it runs", DEADLINE, || machines.status(holder))?;
+        machines.start_all([leader, lagging])?;
+        machines.await_value("last", "2")
+    })
+}
+
+#[test]
 fn restarted_members_copy_the_newest_log_from_a_voter_that_cannot_win() -> anyhow::Result<()> {
     Setup::kv().on_machines(|machines| {
         machines.write("first", "1")?;

@@ -109,7 +109,7 @@ pub(crate) async fn step_down(running: &Running, term: u64) -> OrStopped<()> {
 }
 
 /// Raft's vote and last entry. Its metrics may lag.
-async fn position(running: &Running) -> OrStopped<(Vote, Option<LogId>)> {
+pub(crate) async fn position(running: &Running) -> OrStopped<(Vote, Option<LogId>)> {
     // `with_raft_state` would log an error whenever a candidate cancels its call.
     let (sender, position) = tokio::sync::oneshot::channel();
     let asked = running.raft.external_request(|state| {
