@@ -17,6 +17,8 @@ all_tests=("${unit_tests[@]}" --features e2e/end-to-end)
 
 # The same seeds in each run, so that a failure comes from a change. `e2e/run simulation` draws others.
 fixed_seeds=(--seed 1000 --seeds 50)
+# These reach rare states: a former leader that lacks its own last entry, and a leader that is 2 s from most followers.
+rare_seeds=(860117 860719)
 
 # named PREFIX...: the filterset of the tests whose names have one of these prefixes.
 named() {

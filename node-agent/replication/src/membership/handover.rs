@@ -1,5 +1,5 @@
 //! Automatic leadership transfer: a leader hands over as soon as a voter with a better [`Rank`] is up to date, and
-//! when it cannot commit although the other voters could.
+//! when its own network keeps it from serving although the other voters could.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::membership::transfer::{candidates, transfer};
 use crate::raft::running::Running;
 use crate::storage::progress::Stall;
 use crate::storage::types::is_quorum;
+use crate::transport::dial::ROUND_TRIP_MAX;
 
 /// How often a leader compares its rank with those of the other voters.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,7 +38,7 @@ const HEALTH_PART: &str = "leadership";
 
 /// Transfers leadership whenever this member leads and a better voter exists. Returns when Raft shuts down.
 pub(crate) async fn follow(member: Arc<Member>, running: Running) {
-    let (mut role, mut commits) = (running.raft.server_metrics(), Stall::default());
+    let (mut role, mut network) = (running.raft.server_metrics(), OwnNetwork::default());
     let (mut timer, mut hold_down) = (HandoverTimer::default(), HoldDown::default());
     loop {
         if hold_down
@@ -49,7 +50,7 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
             member.health.well(HEALTH_PART);
         }
         if role.borrow_and_update().state != ServerState::Leader {
-            (timer, commits) = Default::default();
+            (timer, network) = Default::default();
             let next = hold_down.until.unwrap_or_else(|| Instant::now() + HOLD_DOWN_MAX);
             if let Ok(Err(_)) = timeout_at(next, role.changed()).await {
                 return;
@@ -67,14 +68,8 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
         } else {
             CHECK_INTERVAL
         };
-        let (committed, could_commit) = commit_state(&running, &ranked);
-        let drained = ranked.iter().map(|(id, _)| running.peers.log_drains(*id).count());
-        let progress = committed + drained.sum::<u64>();
-        if commits.sample(interval, progress, could_commit) >= member.stretch(STUCK_MAX) {
-            own = own.min(Rank::Unable);
-            down = Some(
-                "its log entries did not reach the other members: check its network and its MTU".to_owned(),
-            );
+        if let Some(why) = network.fault(&running, &ranked, interval) {
+            (own, down) = (own.min(Rank::Unable), Some(why.to_owned()));
         }
         let best = ranked.first().and_then(|(id, rank)| Some((*id, (*rank)?)));
         if let Some(to) = timer.due(own, down.is_some(), best, Instant::now()) {
@@ -94,18 +89,58 @@ pub(crate) async fn follow(member: Arc<Member>, running: Running) {
     }
 }
 
-/// The commit index, and whether entries wait although the other voters are a sound quorum by themselves.
-fn commit_state(running: &Running, ranked: &[(NodeId, Option<Rank>)]) -> (u64, bool) {
-    let metrics = running.raft.metrics();
-    let metrics = metrics.borrow_watched();
-    let committed = metrics.local_committed.map(|id| id.index);
-    let is_sound = |voter: &NodeId| {
-        ranked
-            .iter()
-            .any(|(id, rank)| id == voter && rank.is_some_and(|rank| rank != Rank::Unable))
-    };
-    let waits = metrics.last_log_index > committed && is_quorum(&metrics.membership_config, is_sound);
-    (committed.unwrap_or(0), waits)
+/// Watches for the faults of a leader's network that let its heartbeats through.
+#[derive(Debug, Default)]
+struct OwnNetwork {
+    commits: Stall,
+    calls: Stall,
+}
+
+impl OwnNetwork {
+    /// Takes a sample, `interval` after the last. Returns a lasting fault, if the other voters are a sound quorum.
+    fn fault(
+        &self,
+        running: &Running,
+        ranked: &[(NodeId, Option<Rank>)],
+        interval: Duration,
+    ) -> Option<&'static str> {
+        let (members, committed, last) = {
+            let metrics = running.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (
+                metrics.membership_config.clone(),
+                metrics.local_committed.map(|id| id.index),
+                metrics.last_log_index,
+            )
+        };
+        let is_replaceable = is_quorum(&members, |voter| {
+            ranked
+                .iter()
+                .any(|(id, rank)| id == voter && rank.is_some_and(|rank| rank != Rank::Unable))
+        });
+        let drained = ranked.iter().map(|(id, _)| running.peers.log_drains(*id).count());
+        let progress = committed.unwrap_or(0) + drained.sum::<u64>();
+        // Heartbeats keep their own connection open at any distance, but those for forwarded requests time out.
+        let is_reached = is_quorum(&members, |voter| {
+            *voter == running.identity.node_id || running.delays.responds_within(*voter, ROUND_TRIP_MAX)
+        });
+        let faults = [
+            (
+                self.commits
+                    .sample(interval, progress, is_replaceable && last > committed),
+                "its log entries did not reach the other members: check its network and its MTU",
+            ),
+            (
+                self.calls.sample(interval, 0, is_replaceable && !is_reached),
+                "it responded too slowly for the other members' requests: check its network",
+            ),
+        ];
+        let limit = running.delays.stretch(STUCK_MAX);
+        faults
+            .into_iter()
+            .find(|(lasts, _)| *lasts >= limit)
+            .map(|(_, why)| why)
+    }
 }
 
 /// Decides when a leader hands over.

@@ -220,6 +220,14 @@ impl Delays {
             .unwrap_or_default()
     }
 
+    /// On a leader: whether `follower` responds, with a round trip below `limit`.
+    pub(crate) fn responds_within(&self, follower: NodeId, limit: Duration) -> bool {
+        let state = self.state.lock();
+        state
+            .responding()
+            .any(|(id, link)| id == follower && link.round_trip.get() < limit)
+    }
+
     /// The disks and links that take more than half of the profile's promise. A follower knows only its own disk.
     pub(crate) fn slow_parts(&self, me: NodeId) -> Vec<(NodeId, Slowness)> {
         let mut parts = vec![(me, Slowness::Disk(self.flush()))];
