@@ -86,7 +86,7 @@ impl Campaign {
     ];
 
     /// The faults of [`Self::crossed`], which the gate draws from.
-    pub const CROSSED: [Fault; 16] = [
+    pub const CROSSED: [Fault; 23] = [
         Power,
         RestartAll,
         MissingFile,
@@ -103,6 +103,13 @@ impl Campaign {
         Replay,
         ArchiveAway,
         WrongClock,
+        SlowDisk,
+        SlowLink,
+        StarvedCpu,
+        SmallMtu,
+        Gone,
+        RollbackAll,
+        Drill,
     ];
 
     /// A campaign on full members without an edge cache.
