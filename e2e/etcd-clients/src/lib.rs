@@ -229,13 +229,7 @@ impl Load {
         while !self.members.stopped() {
             let member = rng.random_range(0..self.members.count());
             if self.first.load(Ordering::Relaxed) == 0 {
-                let read = Request::Read {
-                    revision: 0,
-                    local: false,
-                };
-                if let Answer::Done { revision, .. } = self.ask("follower", member, read, None).await {
-                    self.known.store(revision, Ordering::Relaxed);
-                    self.first.store(revision, Ordering::Relaxed);
+                if self.learn_first(member).await {
                     continue;
                 }
             } else if self
@@ -246,6 +240,20 @@ impl Load {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Reads the revision after which all changes are watched. Returns whether the member responded.
+    async fn learn_first(&self, member: usize) -> bool {
+        let read = Request::Read {
+            revision: 0,
+            local: false,
+        };
+        let Answer::Done { revision, .. } = self.ask("follower", member, read, None).await else {
+            return false;
+        };
+        self.known.store(revision, Ordering::Relaxed);
+        self.first.store(revision, Ordering::Relaxed);
+        true
     }
 
     /// Watches for changes that are not known yet. Returns whether there were any.
@@ -271,6 +279,10 @@ impl Load {
             return Err(how.clone());
         }
         let ending = async {
+            // In a slow group, the clients may be stopped before their first response.
+            while self.first.load(Ordering::Relaxed) == 0 && !self.learn_first(0).await {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
             let last = self.write_last().await;
             while self.known.load(Ordering::Relaxed) < last {
                 self.learn(0, RETRY_PAUSE).await;
