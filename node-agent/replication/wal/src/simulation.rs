@@ -428,7 +428,10 @@ impl Wal {
         let Some(stepper) = shared.stepper.get() else {
             return Vec::new();
         };
-        stepper.prepare(shared);
+        // The real preparer ends with the member's last handle. This one would add segments to a repaired log.
+        if Arc::strong_count(&self.handle) > 1 {
+            stepper.prepare(shared);
+        }
         stepper.write(shared, idle);
         let at = if is_planted("acknowledge-before-sync") {
             stepper.disk.now()
