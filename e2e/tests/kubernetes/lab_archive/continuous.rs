@@ -151,7 +151,7 @@ fn namespace_that_is_deleted_by_mistake_comes_back_by_the_commands_of_the_manual
     cluster.kubectl(&["delete", "namespace", name])?;
     objects().unwrap_err();
 
-    let blocks = e2e::program::guide_blocks("continuous-backup", "sh")?.concat();
+    let blocks = e2e::program::guide_blocks("restore", "sh")?.concat();
     let blocks = blocks
         .replace("quorate-agent", "")
         .replace("shop", name)
