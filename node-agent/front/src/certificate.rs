@@ -26,6 +26,8 @@ struct ServerTlsConfig {
     config: Arc<ServerConfig>,
     /// The first certificate of the chain: that of this server.
     own: CertificateDer<'static>,
+    /// What is doubtful in the revocation lists.
+    doubt: Option<String>,
 }
 
 /// How clients check a server's certificate.
@@ -134,10 +136,12 @@ impl Certificate {
         self.0.read(|tls_config| tls_config.own.clone())
     }
 
-    /// Why the last reload failed; `None` if the current files are in use.
+    /// Why the last reload failed, or which revocation list matches no CA.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
-        self.0.alarm()
+        self.0
+            .alarm()
+            .or_else(|| self.0.read(|tls_config| tls_config.doubt.clone()))
     }
 }
 
@@ -185,7 +189,10 @@ fn tls_config(
     let chain = certificates(chain, "certificate")?;
     let own = chain[0].clone();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let is_mutual = clients.is_some();
+    let (is_mutual, doubt) = (
+        clients.is_some(),
+        clients.as_ref().and_then(ClientVerifier::doubt),
+    );
     let clients = match clients {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(clients) => Arc::new(clients),
@@ -205,6 +212,7 @@ fn tls_config(
     Ok(ServerTlsConfig {
         config: Arc::new(config),
         own,
+        doubt,
     })
 }
 

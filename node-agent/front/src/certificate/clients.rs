@@ -1,9 +1,11 @@
 //! Verifies client certificates. `webpki` checks the chain, but rustls's own rules are those of the public web. Private CAs
 //! also issue certificates with `CA:TRUE`, with the usage "any", or on other curves, which Go and OpenSSL accept.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::pem::certificates;
+use parse::x509::{self, Name};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
@@ -15,10 +17,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, SignatureScheme,
 };
-use webpki::{
-    CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter,
-    OwnedCertRevocationList,
-};
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 
 use super::algorithms::SUPPORTED;
 
@@ -27,14 +26,18 @@ use super::algorithms::SUPPORTED;
 pub(super) struct ClientVerifier {
     trusted: RootCertStore,
     subjects: Vec<DistinguishedName>,
-    revoked: Vec<CertRevocationList<'static>>,
+    /// The subjects of the trusted CAs.
+    names: Vec<Name>,
+    /// The issuer and the serial numbers of each list.
+    revoked: Vec<(Name, BTreeSet<Vec<u8>>)>,
 }
 
 impl ClientVerifier {
     /// `cas` is a PEM bundle, which may hold revocation lists too. `crls` has further ones, in PEM or DER.
     pub(super) fn new(cas: &[u8], crls: Option<&[u8]>) -> Result<Self, String> {
-        let mut trusted = RootCertStore::empty();
+        let (mut trusted, mut names) = (RootCertStore::empty(), Vec::new());
         for ca in certificates(cas, "client CA")? {
+            names.extend(x509::subject(&ca));
             trusted
                 .add(ca)
                 .map_err(|error| format!("a client CA certificate is invalid: {error}"))?;
@@ -46,17 +49,26 @@ impl ClientVerifier {
                 some => lists.extend(some),
             }
         }
-        let parse = |list: &CertificateRevocationListDer<'_>| {
-            let list = OwnedCertRevocationList::from_der(list).map_err(|error| {
-                format!("a revocation list is invalid ({error}): it must be of version 2, in PEM or DER")
-            });
-            list.map(CertRevocationList::from)
-        };
+        let revoked: Option<_> = lists.iter().map(|list| x509::revocations(list)).collect();
         Ok(Self {
             subjects: trusted.subjects(),
-            revoked: lists.iter().map(parse).collect::<Result<_, _>>()?,
+            revoked: revoked.ok_or("a revocation list is invalid: it must be in PEM or DER")?,
+            names,
             trusted,
         })
+    }
+
+    /// Names the first list that matches no trusted CA.
+    pub(super) fn doubt(&self) -> Option<String> {
+        let (issuer, _) = self
+            .revoked
+            .iter()
+            .find(|(issuer, _)| !self.names.contains(issuer))?;
+        Some(format!(
+            "the revocation list of `{}` matches no client CA, so its serial numbers are refused from all: replace the list, or \
+             add its CA to clientCaFile",
+            base::printable(&issuer.to_string())
+        ))
     }
 
     fn verify(
@@ -99,14 +111,15 @@ impl ClientVerifier {
         chain.iter().try_for_each(|issuer| self.check_revocation(issuer))
     }
 
-    /// As in etcd, the administrator vouches for the lists: neither their signatures nor their dates count.
+    /// As in etcd, the administrator vouches for the lists: neither their signatures nor their dates count. etcd ignores
+    /// their issuers too, so only a list that is known to be of another CA spares a certificate.
     fn check_revocation(&self, certificate: &CertificateDer<'_>) -> Result<(), webpki::Error> {
-        // A client may send further certificates, such as a root of version 1. No valid chain includes an unreadable one.
-        let Ok(certificate) = EndEntityCert::try_from(certificate) else {
+        if self.revoked.is_empty() {
             return Ok(());
-        };
-        for list in &self.revoked {
-            if list.issuer() == certificate.issuer() && list.find_serial(certificate.serial())?.is_some() {
+        }
+        let (own, serial) = x509::issuer_and_serial(certificate).ok_or(webpki::Error::BadDer)?;
+        for (issuer, serials) in &self.revoked {
+            if serials.contains(&serial) && (*issuer == own || !self.names.contains(issuer)) {
                 return Err(webpki::Error::CertRevoked);
             }
         }
@@ -368,6 +381,12 @@ mod tests {
             );
         }
         ClientVerifier::new(bundle.as_bytes(), Some(b"")).unwrap_err();
+        for (ca, is_reported) in [(ca(" ONE"), false), (other, true)] {
+            let verifier = ClientVerifier::new(ca.pem().as_bytes(), Some(list(7).der())).unwrap();
+            let certificate = issue(&ca, |params| params.serial_number = Some(7.into()));
+            assert!(refusal(&verifier, &certificate).contains("is revoked"));
+            assert_eq!(verifier.doubt().is_some(), is_reported);
+        }
     }
 
     #[test]
