@@ -27,6 +27,9 @@ pub struct Args {
     /// Print a listing as JSON.
     #[arg(long, global = true)]
     json: bool,
+    /// For `show` and `edit`: use YAML instead of JSON.
+    #[arg(long, global = true, conflicts_with = "json")]
+    yaml: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -114,7 +117,7 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
         Command::Show { version, file } => {
             let group = args.group().await?;
             warn_without_leader(&group).await?;
-            show(&group, *version, file.as_deref()).await?
+            show(&group, *version, file.as_deref(), args.yaml).await?
         }
         Command::Diff { file } => {
             let (group, edit) = args.read(file, check).await?;
@@ -134,7 +137,9 @@ pub async fn run(args: Args, check: ServiceCheck) -> anyhow::Result<ExitCode> {
             let (group, edit) = args.read(file, check).await?;
             change::apply(&group, edit, terms).await?
         }
-        Command::Edit { editor, terms } => editor::edit(&args.group().await?, editor, terms, check).await?,
+        Command::Edit { editor, terms } => {
+            editor::edit(&args.group().await?, (editor, args.yaml), terms, check).await?
+        }
         Command::Confirm => {
             let group = args.group().await?;
             let version = group
@@ -240,7 +245,12 @@ async fn responding(group: &Leader) -> Vec<admin_client::AdminClient> {
     }
 }
 
-async fn show(group: &Leader, version: Option<u64>, file: Option<&str>) -> anyhow::Result<String> {
+async fn show(
+    group: &Leader,
+    version: Option<u64>,
+    file: Option<&str>,
+    is_yaml: bool,
+) -> anyhow::Result<String> {
     let (shown, member) = newest(group, version).await?;
     if let Some(option) = file {
         return shown
@@ -265,7 +275,7 @@ async fn show(group: &Leader, version: Option<u64>, file: Option<&str>) -> anyho
             Writer::list(&writers)
         )?;
     }
-    Ok(format!("{:#}\n", shown.config.document()))
+    member_config::syntax::render(&shown.config.document(), is_yaml)
 }
 
 async fn history(group: &Leader, json: bool) -> anyhow::Result<String> {

@@ -3,6 +3,7 @@
 //! Every error names the file, the field and what is expected there, because it is shown to an administrator.
 
 use std::fs;
+use std::io::Read as _;
 use std::path::Path;
 
 use address::Addresses;
@@ -49,16 +50,16 @@ pub(crate) fn typed<T: DeserializeOwned>(fields: Value) -> anyhow::Result<T> {
 /// # Errors
 /// When the file is unreadable or larger than 1 MiB, or has a syntax error, whose line the message names.
 pub fn open(path: &Path) -> anyhow::Result<Parsed> {
-    let length = fs::metadata(path)
-        .with_context(|| format!("reading the configuration file {}", path.display()))?
-        .len();
+    let mut bytes = Vec::new();
+    // A device or a pipe states no length.
+    let read = fs::File::open(path).and_then(|file| file.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes));
+    let length = read.with_context(|| format!("reading the configuration file {}", path.display()))?;
     ensure!(
-        length <= CONFIG_BYTES_MAX,
-        "the configuration file {} has {length} bytes, more than {CONFIG_BYTES_MAX}: is it the right file?",
+        length as u64 <= CONFIG_BYTES_MAX,
+        "the configuration file {} has more than {CONFIG_BYTES_MAX} bytes: is it the right file?",
         path.display()
     );
-    let bytes = base::read_text(path)
-        .with_context(|| format!("reading the configuration file {}", path.display()))?;
+    let bytes = base::strip_bom(bytes);
     Parsed::new(
         path,
         String::from_utf8(bytes).map_err(|_| anyhow!("{} is not text in UTF-8", path.display()))?,
@@ -441,5 +442,15 @@ mod tests {
         fs::write(&path, "{").unwrap();
         let error = read(&path).unwrap_err();
         assert!(format!("{error:#}").contains("agent.json, line 1: "), "{error:#}");
+    }
+
+    #[test]
+    fn endless_file_is_refused() {
+        assert!(
+            open(Path::new("/dev/zero"))
+                .unwrap_err()
+                .to_string()
+                .contains("more than")
+        );
     }
 }

@@ -6,20 +6,22 @@
 use std::collections::BTreeMap;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::Value;
-use serde_saphyr::Spanned;
+use serde_json::{Map, Value};
+use serde_saphyr::{DuplicateKeyPolicy, Spanned};
 
-/// The line, counted from 1, of the innermost value in `text` that causes `error`. `validate` returns the error of a
+/// The search stops at an object with more fields than any valid one has, because it validates once for each.
+pub(super) const FIELDS_MAX: usize = 100;
+
+/// The line, counted from 1, and the path of the innermost value in `text` that causes `error`. `validate` returns the error of a
 /// document. `None` if no single value causes it.
 pub(super) fn of_error(
     text: &str,
     document: &Value,
     error: &str,
     validate: &dyn Fn(&Value) -> Option<String>,
-) -> Option<u64> {
+) -> Option<(u64, String)> {
     // JSON is YAML, so one parser finds the lines of both.
-    let (mut pointer, mut line, mut outline) =
-        (String::new(), None, serde_saphyr::from_str::<Outline>(text).ok()?);
+    let (mut pointer, mut line, mut outline) = (String::new(), None, Outline::of(text)?);
     loop {
         // Validates the document with the value at `pointer` changed.
         let with = |change: &dyn Fn(&mut Value)| {
@@ -37,19 +39,55 @@ pub(super) fn of_error(
                 .checked_sub(1);
             last.map(|index| index.to_string())
         } else {
-            let found = outline.0.keys().find(|name| {
-                let without = with(&|object| drop(object.as_object_mut().map(|object| object.remove(*name))));
-                // Leaving out a required field causes a new error, whether or not the field is the culprit.
-                without.is_none_or(|other| other != error && !other.contains("missing field"))
-            });
+            let found = outline
+                .0
+                .keys()
+                .filter(|_| outline.0.len() <= FIELDS_MAX)
+                .find(|name| {
+                    let without =
+                        with(&|object| drop(object.as_object_mut().map(|object| object.remove(*name))));
+                    // Leaving out a required field causes a new error, whether or not the field is the culprit.
+                    without.is_none_or(|other| other != error && !other.contains("missing field"))
+                });
             found.cloned()
         };
-        let Some((name, (at, inner))) = culprit.and_then(|name| outline.0.remove_entry(&name)) else {
+        let Some((name, (at, _, inner))) = culprit.and_then(|name| outline.0.remove_entry(&name)) else {
             return line;
         };
         pointer = format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"));
-        (line, outline) = (Some(at), inner);
+        (line, outline) = (Some((at, pointer[1..].replace('/', "."))), inner);
     }
+}
+
+/// The path of the first field in a YAML `text` that has no value. A written `null` is one, except inside a list.
+pub(super) fn field_without_value(text: &str, fields: &Map<String, Value>) -> Option<String> {
+    fn below(value: &Value, outline: Option<&Outline>, text: &[char]) -> Option<String> {
+        match value {
+            Value::Null => Some(String::new()),
+            Value::Object(fields) => Some(format!(".{}", among(fields, outline, text)?)),
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .find_map(|(index, item)| Some(format!("[{index}]{}", below(item, None, text)?))),
+            _ => None,
+        }
+    }
+    fn among(fields: &Map<String, Value>, outline: Option<&Outline>, text: &[char]) -> Option<String> {
+        fields.iter().find_map(|(name, value)| {
+            let place = outline.and_then(|outline| outline.0.get(name));
+            let after_key = place
+                .and_then(|(_, key_end, _)| text.get(*key_end..))
+                .unwrap_or_default();
+            match after_key.iter().find(|next| !matches!(next, ':' | ' ' | '\t')) {
+                Some('n' | 'N' | '~') if value.is_null() => None,
+                _ => Some(format!(
+                    "{name}{}",
+                    below(value, place.map(|(.., inner)| inner), text)?
+                )),
+            }
+        })
+    }
+    among(fields, Outline::of(text).as_ref(), &Vec::from_iter(text.chars()))
 }
 
 /// The methods of a visitor that accepts every scalar, and keeps none.
@@ -81,9 +119,15 @@ macro_rules! visit_scalars {
 
 pub(crate) use visit_scalars;
 
-/// The line and the outline of each field or item of a value, by its name or index.
+/// For each field or item of a value, by its name or index: its line, the characters up to the end of its key, and its outline.
 #[derive(Default)]
-struct Outline(BTreeMap<String, (u64, Self)>);
+struct Outline(BTreeMap<String, (u64, usize, Self)>);
+
+impl Outline {
+    fn of(text: &str) -> Option<Self> {
+        crate::syntax::yaml(text, DuplicateKeyPolicy::LastWins).ok()
+    }
+}
 
 impl<'de> Deserialize<'de> for Outline {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -99,14 +143,16 @@ impl<'de> Visitor<'de> for Outline {
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
         while let Some(item) = items.next_element::<Spanned<Self>>()? {
             self.0
-                .insert(self.0.len().to_string(), (item.referenced.line(), item.value));
+                .insert(self.0.len().to_string(), (item.referenced.line(), 0, item.value));
         }
         Ok(self)
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
         while let Some((key, value)) = fields.next_entry::<Spanned<String>, Self>()? {
-            self.0.insert(key.value, (key.referenced.line(), value));
+            let span = key.referenced.span();
+            let end = usize::try_from(span.offset() + span.len()).unwrap_or(usize::MAX);
+            self.0.insert(key.value, (key.referenced.line(), end, value));
         }
         Ok(self)
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow, bail, ensure};
 use operator_api::config::{
     AdcFrontends, AdcSettings, KvSettings, ServiceKind, ServiceSettings, TftpSettings,
 };
@@ -46,14 +46,24 @@ pub fn configure(
     }
 }
 
-/// Overrides the top-level fields of `config` with `options`.
+/// Overrides the top-level fields of `config` with those `options` that are not null.
 pub fn with_options(
     config: &ServiceSettings,
     options: Map<String, Value>,
 ) -> anyhow::Result<ServiceSettings> {
+    ensure!(
+        options.len() <= crate::lines::FIELDS_MAX,
+        "it has {} fields, which is more than there are options",
+        options.len()
+    );
     let mut config = serde_json::to_value(config)?;
     if let Some(fields) = config.as_object_mut() {
-        fields.extend(options);
+        // One by one, because serde's errors name no field of a tagged union.
+        for (name, value) in options.into_iter().filter(|(_, value)| !value.is_null()) {
+            fields.insert(name.clone(), value);
+            serde_json::from_value::<ServiceSettings>(fields.clone().into())
+                .with_context(|| format!("option {}", name.escape_debug()))?;
+        }
     }
     Ok(serde_json::from_value(config)?)
 }
@@ -67,7 +77,10 @@ pub fn hub(mut fields: Map<String, Value>, listen: SocketAddr) -> anyhow::Result
             .entry("connectionsPerAddressMax")
             .or_insert_with(|| 0.into());
     }
-    let config: AdcSettings = serde_json::from_value(fields.into())?;
+    let blank = ServiceSettings::Adc(serde_json::from_value(serde_json::json!({"listen": listen}))?);
+    let ServiceSettings::Adc(config) = with_options(&blank, fields)? else {
+        bail!("field kind: it must be adc");
+    };
     config.validate().map_err(|reason| anyhow!(reason))?;
-    Ok(config)
+    Ok(*config)
 }

@@ -23,6 +23,10 @@ pub struct Parsed {
     pub(crate) is_yaml: bool,
 }
 
+/// Limits of a YAML file whose aliases are expanded: bytes of text, and values that come from aliases.
+const EXPANDED_BYTES_MAX: usize = 4 << 20;
+const EXPANDED_VALUES_MAX: usize = 100_000;
+
 /// A line, counted from 1, and what is wrong there.
 type Mistake = (u64, String);
 
@@ -34,7 +38,7 @@ impl Parsed {
         let (value, repeated) = match is_yaml {
             true => (
                 yaml(&text, DuplicateKeyPolicy::LastWins),
-                yaml(&text, DuplicateKeyPolicy::Error).err(),
+                yaml::<Value>(&text, DuplicateKeyPolicy::Error).err(),
             ),
             false => (json(&text), json::<UniqueKeys>(&text).err()),
         };
@@ -43,7 +47,7 @@ impl Parsed {
             bail!("{} must hold a JSON object or a YAML mapping", path.display());
         };
         // A slip of the indentation leaves `tokensFile:` or `users:` without a value, which would lift the restriction.
-        if let Some(name) = empty_field(&fields).filter(|_| is_yaml) {
+        if is_yaml && let Some(name) = lines::field_without_value(&text, &fields) {
             bail!(
                 "{}: field {name} has no value: give it one, or remove it",
                 path.display()
@@ -66,8 +70,17 @@ impl Parsed {
         let fields = Value::from(self.fields.clone());
         let validate = |fields: &Value| validate(fields.clone()).map_err(|error| format!("{error:#}"));
         validate(&fields).map_err(|why| {
-            let line = lines::of_error(&self.text, &fields, &why, &|fields| validate(fields).err());
-            let line = line.map_or_else(String::new, |line| format!(", line {line}"));
+            let place = lines::of_error(&self.text, &fields, &why, &|fields| validate(fields).err());
+            let line = place
+                .as_ref()
+                .map_or_else(String::new, |(line, _)| format!(", line {line}"));
+            // serde reads `service` as a whole, so its errors name no option.
+            let why = match place {
+                Some((_, field)) => {
+                    why.replacen("field service: invalid", &format!("field {field}: invalid"), 1)
+                }
+                None => why,
+            };
             let hint = if why.ends_with("expected a string") {
                 ": put a text in quotes"
             } else {
@@ -86,6 +99,15 @@ impl Parsed {
     }
 }
 
+/// Writes a document as JSON or YAML.
+pub fn render(document: &Value, is_yaml: bool) -> anyhow::Result<String> {
+    Ok(if is_yaml {
+        serde_saphyr::to_string(document)?
+    } else {
+        format!("{document:#}\n")
+    })
+}
+
 /// Names the first repeated key in valid JSON.
 #[must_use]
 pub fn repeated_in_json(text: &str) -> Option<String> {
@@ -101,13 +123,20 @@ fn json<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Mistake> {
     })
 }
 
-fn yaml(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Mistake> {
+pub(super) fn yaml<T: serde::de::DeserializeOwned>(
+    text: &str,
+    repeated: DuplicateKeyPolicy,
+) -> Result<T, Mistake> {
     // With strict booleans, `no` and `on` stay text (YAML 1.2). A snippet could quote a password from the next line.
     let mut options = serde_saphyr::Options::default();
     (options.strict_booleans, options.with_snippet) = (true, false);
     // Otherwise `motd: !rules for help` would lose its first word.
     options.reject_unsupported_tags = true;
     options.duplicate_keys = repeated;
+    let budget = options.budget.get_or_insert_default();
+    // The size after expansion is the limit, however often a file uses each anchor.
+    (budget.enforce_alias_anchor_ratio, budget.max_total_scalar_bytes) = (false, EXPANDED_BYTES_MAX);
+    options.alias_limits.max_total_replayed_events = EXPANDED_VALUES_MAX;
     // Tools that join files leave a separator at the end.
     let text = text
         .trim_end()
@@ -140,24 +169,6 @@ fn cause(error: &dyn fmt::Display) -> String {
 
 fn repeated_key(key: &str) -> String {
     format!("the key `{}` is repeated", key.escape_debug())
-}
-
-/// The path of the first field that is null.
-fn empty_field(fields: &Map<String, Value>) -> Option<String> {
-    fn below(value: &Value) -> Option<String> {
-        match value {
-            Value::Null => Some(String::new()),
-            Value::Object(fields) => Some(format!(".{}", empty_field(fields)?)),
-            Value::Array(items) => items
-                .iter()
-                .enumerate()
-                .find_map(|(index, item)| Some(format!("[{index}]{}", below(item)?))),
-            _ => None,
-        }
-    }
-    fields
-        .iter()
-        .find_map(|(name, value)| Some(format!("{name}{}", below(value)?)))
 }
 
 /// Any JSON value in which no object repeats a key.
@@ -237,5 +248,63 @@ mod tests {
             let why = parse(text).unwrap_err().to_string();
             assert!(why.contains(part), "{text}: {why}");
         }
+    }
+
+    #[test]
+    fn yaml_null_resets_an_option_but_no_field_of_a_rule() {
+        for null in ["null", "~", "NULL # ä"] {
+            let parsed = parse(&format!("# ä\r\nservice:\r\n  uploads: {null}\r\n")).unwrap();
+            assert_eq!(parsed.fields["service"], json!({"uploads": null}));
+        }
+        for text in [
+            "a:",
+            "a: # null\nnull_b: 1",
+            "a: {b: , c: 1}",
+            "a: [{users: null}]",
+        ] {
+            assert!(
+                parse(text).unwrap_err().to_string().contains("has no value"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn aliases_are_limited_by_their_expanded_size() {
+        let file = |bytes| format!("a: &x {}\nb: [{}]", "a".repeat(bytes), "*x,".repeat(120));
+        parse(&file(100)).unwrap().refuse_repeated().unwrap();
+        assert!(parse(&file(450_000)).is_err());
+    }
+
+    #[test]
+    fn type_error_names_its_option_after_a_bounded_search() {
+        let keys = String::from_iter((0..5000).map(|key| format!("    k{key}: 1\n")));
+        let (parsed, calls) = (
+            parse(&format!("service:\n  names:\n{keys}")).unwrap(),
+            std::cell::Cell::new(0),
+        );
+        let error = parsed.validated(Path::new("file"), |fields| {
+            calls.set(calls.get() + 1);
+            anyhow::ensure!(
+                fields["service"]["names"].is_null(),
+                "field service: invalid type"
+            );
+            Ok(())
+        });
+        assert_eq!(
+            error.unwrap_err().to_string(),
+            "file, line 2: field service.names: invalid type"
+        );
+        assert!(calls.get() < 10);
+    }
+
+    #[test]
+    fn rendered_yaml_gives_the_same_fields() {
+        let long = "two  words ".repeat(20);
+        let document = json!({"a": ["@stored", "*", "!10.0.0.0/8", "no", "null", "1e3", "", " a\n#b\n", long], "b": {}, "c": "d\n\n"});
+        assert_eq!(
+            Value::from(parse(&render(&document, true).unwrap()).unwrap().fields),
+            document
+        );
     }
 }

@@ -14,7 +14,7 @@ use super::{newest, warn};
 /// Commits the options that the administrator changes. After an error, the edited file is kept.
 pub(super) async fn edit(
     group: &Leader,
-    editor: &str,
+    (editor, is_yaml): (&str, bool),
     terms: &Terms,
     check: ServiceCheck,
 ) -> anyhow::Result<String> {
@@ -27,9 +27,9 @@ pub(super) async fn edit(
         .context("the configuration names no service")?;
     let mut file = tempfile::Builder::new()
         .prefix("quorate-")
-        .suffix(".json")
+        .suffix(if is_yaml { ".yaml" } else { ".json" })
         .tempfile()?;
-    writeln!(file, "{:#}", shown.config.document())?;
+    file.write_all(member_config::syntax::render(&shown.config.document(), is_yaml)?.as_bytes())?;
     // As in git, the editor may have arguments.
     let ended = Command::new("sh")
         .args(["-c", &format!("{editor} \"$1\""), "sh"])
