@@ -163,3 +163,19 @@ fn read_token_with_the_name_of_a_bots_revoked_token_gets_none_of_its_calls() {
     let seen = events(&group.cli("tokens create bot-dice --scope read").unwrap());
     assert!(seen.contains("done") && !seen.contains("secretly"), "{seen}");
 }
+
+#[test]
+fn response_waits_for_a_user_whom_a_failover_has_disconnected() -> anyhow::Result<()> {
+    let (group, ann) = (start(json!({})), AdcIdentity::new("ann"));
+    let token = eventually("a new bot", DEADLINE, || group.cli("adc bot add Dice"))?;
+    let _lost = log_in(group.adc_port(), &ann);
+    group.kill_leader()?;
+    let message = json!({"to": "ann", "text": "six"});
+    eventually("the message waits", DEADLINE, || {
+        let reply = request(&group, token.trim(), "say", Some(&message))?;
+        ensure!(reply.body.contains("reconnected"), "{reply:?}");
+        Ok(())
+    })?;
+    hears(&mut log_in(group.adc_port(), &ann), "six");
+    Ok(())
+}

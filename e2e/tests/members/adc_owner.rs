@@ -278,7 +278,9 @@ fn a_renamed_account_keeps_its_class_and_password() {
     ask(&mut boss, "+rename ann Anna", "renamed the account ann to Anna");
     hears(&mut ann, "Your account is called Anna now");
     hears(&mut ann, "Please log in again");
+    let mut guest = log_in(port, &AdcIdentity::new("Anne"));
     group.cli("adc account rename anna Anne").unwrap();
+    hears(&mut guest, "This nick is registered now");
     let anne = log_in(port, &AdcIdentity::new("Anne").with_password("secret"));
     assert!(anne.users[&anne.sid].contains(" CT4"));
     let former = log_in(port, &AdcIdentity::new("ann"));
@@ -306,6 +308,8 @@ fn the_users_file_undoes_neither_a_new_password_nor_a_dismissal() {
         ("ann", "leaked", "operator"),
         ("bob", "b", "operator"),
         ("cy", "c", "operator"),
+        ("eve", "e", "operator"),
+        ("dee", "d", "owner"),
     ]);
     let group = start(json!({ "usersFile": file }));
     let port = group.adc_port();
@@ -314,17 +318,20 @@ fn the_users_file_undoes_neither_a_new_password_nor_a_dismissal() {
         ask(&mut user, "+passwd fresh", "you are registered");
     }
     group.cli("adc account rm bob").unwrap();
+    let mut owner = log_in(port, &AdcIdentity::new("dee").with_password("d"));
+    ask(&mut owner, "+reg eve operator reset", "registered eve");
     write(&[
+        ("fay", "f", "registered"),
         ("ann", "leaked", "registered"),
         ("bob", "b", "operator"),
         ("dee", "d", "owner"),
     ]);
     // A new leader reads the file at once.
     group.transfer().unwrap();
-    let accounts = group.await_cli("adc account ls", 0, "dee").unwrap();
+    let accounts = group.await_cli("adc account ls", 0, "fay").unwrap();
     assert!(!accounts.contains("operator"), "{accounts}");
     log_in(port, &AdcIdentity::new("ann").with_password("fresh"));
-    assert!(group.cli("adc audit").unwrap().lines().count() < 10);
+    assert!(group.cli("adc audit").unwrap().lines().count() < 12);
 }
 
 #[test]

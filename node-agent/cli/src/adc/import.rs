@@ -68,6 +68,17 @@ pub(super) async fn run(leader: &Leader, args: &Args) -> anyhow::Result<()> {
     for nick in forbidden {
         writeln!(out, "{verb} {} to forbiddenNicks", base::printable(&nick))?;
     }
+    if found.is_of_luadch {
+        let shown = leader
+            .read(|client| async move { client.config(None).await })
+            .await;
+        if !shown.is_ok_and(|shown| shown.config.options.contains_key("service.registeredOnly")) {
+            writeln!(
+                output::stderr(),
+                "warning: Luadch admits no guests by default (reg_only). This hub does, unless you set registeredOnly"
+            )?;
+        }
+    }
     let conflicts = [found.skipped, imported.conflicts].concat();
     for conflict in &conflicts {
         writeln!(out, "left out: {}", base::printable(conflict))?;

@@ -22,6 +22,8 @@ pub(super) struct Found {
     pub(super) shadowing: BTreeSet<String>,
     /// The entries that have no counterpart here, each with the reason. They never show a password.
     pub(super) skipped: Vec<String>,
+    /// Whether a file is of Luadch, which admits no guests as it is shipped.
+    pub(super) is_of_luadch: bool,
 }
 
 impl Found {

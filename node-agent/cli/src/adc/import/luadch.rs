@@ -31,6 +31,7 @@ pub(super) fn read(found: &mut Found, name: &str, text: &[u8], levels: Levels) -
         !table.has_fields(),
         "it is not a list of users or bans, such as user.tbl"
     );
+    found.is_of_luadch = true;
     // Luadch uses the last entry of a nick.
     let entries = || (1..).zip(table.tables());
     let last: BTreeMap<_, u64> = entries()
@@ -42,7 +43,13 @@ pub(super) fn read(found: &mut Found, name: &str, text: &[u8], levels: Levels) -
             Ok(_) if entry.number("start").is_some() => read_ban(found, entry),
             // Luadch's own scripts register these for themselves.
             Ok(_) if entry.is_set("is_bot") => Ok(()),
-            Ok(None) => Err("the entry has no nick".to_owned()),
+            Ok(None) => Err(match entry.text("user_nick") {
+                Ok(Some(nick)) => format!(
+                    "the mute of {}: use +mute once this hub has seen the user",
+                    unescape(nick)
+                ),
+                _ => "the entry has no nick".to_owned(),
+            }),
             Ok(Some(nick)) if last[nick] != number => Err(format!("Luadch uses a later entry for {nick}")),
             // Luadch stores a nick as the client has sent it.
             Ok(Some(nick)) => read_user(found, &unescape(nick), entry, levels),

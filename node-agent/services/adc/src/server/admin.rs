@@ -29,6 +29,8 @@ pub struct HubAdmin {
     replica: Replica<AdcState>,
     limits: Limits,
     vault: Option<Arc<Vault>>,
+    /// The bots' messages that wait for their users.
+    waiting: tokio_util::task::TaskTracker,
 }
 
 /// Why an order was not carried out.
@@ -87,6 +89,7 @@ impl HubAdmin {
     pub fn new(replica: Replica<AdcState>, limits: Limits, key: Option<&PasswordKey>) -> Self {
         Self {
             replica,
+            waiting: tokio_util::task::TaskTracker::new(),
             limits,
             vault: key.map(|key| Arc::new(Vault::new(&key.0))),
         }

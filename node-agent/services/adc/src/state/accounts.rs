@@ -9,7 +9,7 @@ use super::{
     Account, AdcState, Class, Departure, Effect, Limits, Order, OrderError, Ordered, SealedPassword, folded,
 };
 
-/// What a guest is told when the file of registered users registers its nick.
+/// What a guest is told when the users file or a renaming registers its nick.
 const NICK_REGISTERED: &str = "This nick is registered now: come back with its password";
 /// Maximum number of changes that the audit entry of a bulk change names.
 const NAMED_CHANGES_MAX: usize = 10;
@@ -197,20 +197,40 @@ impl AdcState {
         removed
     }
 
-    /// Gives an account another nick, if its stored password is still `former`.
-    pub(super) fn rename_account(
-        &mut self,
+    /// The order that disconnects the guest whose nick `renaming` will register.
+    pub(super) fn displaced_by(&self, renaming: &Order, limits: &Limits) -> Option<Order> {
+        let Order::RenameAccount {
+            nick,
+            new_nick,
+            former,
+            ..
+        } = renaming
+        else {
+            return None;
+        };
+        self.renamable(nick, new_nick, former, limits).ok()?;
+        self.user_by_nick(&folded(new_nick, limits))
+            .filter(|user| user.class == Class::Guest)?;
+        Some(Order::Kick {
+            nick: new_nick.clone(),
+            reason: NICK_REGISTERED.to_owned(),
+        })
+    }
+
+    /// The account `nick`, if it may get the new one, and its stored password is still `former`.
+    fn renamable(
+        &self,
         nick: &str,
-        new_nick: String,
-        (former, password): (&SealedPassword, SealedPassword),
+        new_nick: &str,
+        former: &SealedPassword,
         limits: &Limits,
-    ) -> Ordered {
-        let (key, new_key) = (folded(nick, limits), folded(&new_nick, limits));
+    ) -> Result<&Account, OrderError> {
+        let (key, new_key) = (folded(nick, limits), folded(new_nick, limits));
         let account = self.account(&key);
         let account = account.ok_or_else(|| OrderError::NotFound(format!("account {nick}")))?;
         let refusal = if account.password != *former {
             Some("the account has just changed: try again")
-        } else if crate::message::check_nick(&new_nick).is_err() || super::is_reference(&new_nick) {
+        } else if crate::message::check_nick(new_nick).is_err() || super::is_reference(new_nick) {
             Some("the new nick is invalid")
         } else if new_key != key && self.accounts.contains_key(&new_key) {
             Some("the new nick is registered already")
@@ -225,9 +245,19 @@ impl AdcState {
         } else {
             None
         };
-        if let Some(refusal) = refusal {
-            return Err(OrderError::Invalid(refusal));
-        }
+        refusal.map_or(Ok(account), |refusal| Err(OrderError::Invalid(refusal)))
+    }
+
+    /// Gives an account another nick, if its stored password is still `former`.
+    pub(super) fn rename_account(
+        &mut self,
+        nick: &str,
+        new_nick: String,
+        (former, password): (&SealedPassword, SealedPassword),
+        limits: &Limits,
+    ) -> Ordered {
+        let (key, new_key) = (folded(nick, limits), folded(&new_nick, limits));
+        let account = self.renamable(nick, &new_nick, former, limits)?;
         let (class, what) = (
             account.class,
             format!("renamed the account {} to {new_nick}", account.nick),

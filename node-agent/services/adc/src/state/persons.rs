@@ -100,8 +100,18 @@ impl AdcState {
             Order::Unmute { nick } => vec![Order::Unmute {
                 nick: self.muted_nick(&nick, limits),
             }],
-            order => vec![order],
+            order => self
+                .displaced_by(&order, limits)
+                .into_iter()
+                .chain([order])
+                .collect(),
         })
+    }
+
+    /// Whether the named user has lost its connection, and the hub keeps its session for a reconnect.
+    pub(crate) fn is_awaited(&self, name: &str, limits: &Limits) -> bool {
+        self.connected(&Name::of(name), limits)
+            .is_some_and(|user| user.home.front().is_none())
     }
 
     /// A warning for the author of a ban whose nick no user is known to have had, since it may be mistyped.

@@ -3,9 +3,16 @@
 //! Each call confirms the leadership first. A follower's copy of the directory may lack the bot, and the caller must be
 //! sent to the leader instead of being refused.
 
+use std::time::Duration;
+
 use super::{HubAdmin, HubAdminError};
 use crate::session::bot::is_builtin;
-use crate::state::{BotMessage, BotProfile, Order};
+use crate::state::{BotMessage, BotProfile, Order, OrderError};
+
+/// Maximum number of messages that wait for their users.
+const WAITING_MAX: usize = 1024;
+/// How often such a message looks for its user.
+const RETURN_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 impl HubAdmin {
     /// Adds a bot, or replaces its profile.
@@ -30,12 +37,33 @@ impl HubAdmin {
         Ok(self.read(|state| Some(state.bot(nick)?.profile.token.clone())))
     }
 
-    /// Sends a message of the bot whose token has this name. Safe to retry if the message names an event.
+    /// Sends a message of the bot whose token has this name. Safe to retry if the message names an event. A message for
+    /// a user whom a failover has disconnected waits for as long as the hub keeps the session.
     ///
     /// # Errors
     /// When no bot has this token, the recipient is not connected, or the outcome is unknown.
     pub async fn say_as_bot(&self, token: String, message: BotMessage) -> Result<String, HubAdminError> {
         self.confirm_leadership().await?;
-        self.order("", Order::BotSays { token, message }).await
+        let (to, order) = (
+            message.to.clone().unwrap_or_default(),
+            Order::BotSays { token, message },
+        );
+        let (outcome, admin) = (self.order("", order.clone()).await, self.clone());
+        let is_awaited = move |admin: &Self| admin.read(|state| state.is_awaited(&to, &admin.limits));
+        if matches!(outcome, Err(HubAdminError::Refused(OrderError::NoSuchUser(_))))
+            && is_awaited(self)
+            && self.waiting.len() < WAITING_MAX
+        {
+            self.waiting.spawn(async move {
+                while is_awaited(&admin) {
+                    tokio::time::sleep(RETURN_CHECK_EVERY).await;
+                }
+                if let Err(error) = admin.order("", order).await {
+                    tracing::info!(%error, "a bot's message has not reached its user");
+                }
+            });
+            return Ok("it is sent when the user has reconnected".to_owned());
+        }
+        outcome
     }
 }

@@ -15,14 +15,24 @@ const FORMATS_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 impl HubAdmin {
     /// Registers the file's users, and removes the accounts that came from the file but are no longer in it. An account
-    /// that a command has changed or removed stays so until its entry has a new password. Returns the nicks that the hub
+    /// that a command has changed or removed stays so until its entry goes, or has a new password. Returns the nicks that the hub
     /// refused, each with the reason. Only works on the leader.
     ///
     /// # Errors
     /// When this member does not lead, or the outcome is unknown.
     pub async fn follow_file(&self, by: &str, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
-        self.apply_file(by, self.removals(users), users.iter().collect())
-            .await
+        let removals = self.removals(users);
+        for removal in &removals {
+            // The file's own order spares an account that an owner has registered again, as to reset its password.
+            if let FileChange::Remove(nick) = removal
+                && let key = folded(nick, &self.limits)
+                && self.read(|state| state.account(&key).is_some() && !state.is_listed(&key))
+            {
+                self.order_one(by, Order::RemoveAccount { nick: nick.clone() })
+                    .await?;
+            }
+        }
+        self.apply_file(by, removals, users.iter().collect()).await
     }
 
     /// Like [`HubAdmin::follow_file`], but only registers the nicks that have no account, unless a command removed it.
