@@ -174,3 +174,40 @@ fn expired_token_keeps_its_watch_and_lease_until_the_password_changes() -> anyho
         responds(native(), 401)
     })
 }
+
+#[test]
+fn cache_leaves_single_keys_and_write_only_permissions_to_a_member() -> anyhow::Result<()> {
+    on_three(Setup::kv(), |machines| {
+        // The keys are `a` and `b`, in base64.
+        let grant = |access: &str, key: &str| {
+            (
+                "auth/role/grant",
+                json!({"name": "app", "perm": {"permType": access, "key": key}}),
+            )
+        };
+        for (path, body) in [
+            ("auth/user/add", json!({"name": "root", "password": "pw"})),
+            ("auth/user/grant", json!({"user": "root", "role": "root"})),
+            ("auth/user/add", json!({"name": "app", "password": "pw"})),
+            ("auth/role/add", json!({"name": "app"})),
+            grant("READ", "YQ=="),
+            grant("WRITE", "Yg=="),
+            ("auth/user/grant", json!({"user": "app", "role": "app"})),
+            ("auth/enable", json!({})),
+        ] {
+            responds(gateway("", path, body), 200)?;
+        }
+        let app = log_in("app")?;
+        start_cache(machines, Setup::kv())?;
+        eventually("the cache has its group's users", DEADLINE, || {
+            ensure!(machines.status(CACHE)?.detail.is_some_and(|detail| detail.ready));
+            Ok(())
+        })?;
+        let at = |key: &str| curl(format!("http://10.0.0.4:2391/v1/kv/{key}?consistent=false")).token(&app);
+        responds(at("a"), 200)?;
+        responds(at("b").put("x"), 200)?;
+        [at("a").put("x"), at("b"), at("ab")]
+            .into_iter()
+            .try_for_each(|request| responds(request, 403))
+    })
+}

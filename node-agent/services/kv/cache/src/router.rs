@@ -73,7 +73,7 @@ impl CacheRouter {
         operation: &Operation,
         requester: Requester<'_>,
     ) -> Result<NativeResponse, Refusal> {
-        let why = "this edge cache does not know its group's tokens, so only a member can serve requests";
+        let why = "this edge cache does not know its group's tokens or this permission, so only a member can serve the request";
         if *operation == Operation::Outbox {
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }

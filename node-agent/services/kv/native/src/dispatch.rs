@@ -73,6 +73,18 @@ impl NativeApi {
             _ => TokenUse::Start,
         };
         let grant = authenticator.grant(headers, purpose)?;
+        // The keys of a transaction are in its body, which may not have arrived yet.
+        let is_unsure = |_: &Grant| {
+            matches!(operation, Operation::Transact(_))
+                || grant
+                    .check_operation(operation)
+                    .and(grant.check_whole(operation))
+                    .is_err()
+        };
+        let grant = authenticator
+            .for_member(&grant)
+            .filter(is_unsure)
+            .unwrap_or(grant);
         grant.check_operation(operation)?;
         Ok(match self.edge {
             None => grant,

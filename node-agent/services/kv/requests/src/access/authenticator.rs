@@ -297,6 +297,16 @@ impl Authenticator {
         table
     }
 
+    /// At an edge cache that knows only some of a user's permissions: a grant that leaves the decision to a member.
+    pub fn for_member(&self, grant: &Grant) -> Option<Grant> {
+        self.upstream.as_ref()?;
+        let mut rules = grant.granted.as_ref()?.rules.iter();
+        // A member knows nothing of the cache's own tokens file.
+        let is_partial =
+            rules.any(|(_, prefix)| &**prefix == users::OTHER_PERMISSIONS) && self.tokens(|_| ()).is_none();
+        is_partial.then(|| Grant::unverified(grant.credential()))
+    }
+
     /// Looks up the current rights of a client that was authenticated earlier.
     pub fn renew(&self, grant: &Grant) -> Result<Grant, Refusal> {
         if grant.is_of_member() {
@@ -304,6 +314,7 @@ impl Authenticator {
         }
         let renewed = match self.grant_to(grant.credential()) {
             Err(_) if grant.is_guest() => grant.clone(),
+            Ok(renewed) if grant.is_unverified() => self.for_member(&renewed).unwrap_or(renewed),
             renewed => renewed?,
         };
         if renewed.is_unverified() && !grant.is_unverified() {

@@ -47,7 +47,9 @@ pub(super) fn certified_at_cache(auth: &Auth, digest: &TokenDigest, must_expire:
 pub(super) fn rules(auth: &Auth, must_expire: bool) -> impl Iterator<Item = TokenRule> {
     auth.users.iter().flat_map(move |(name, user)| {
         let root = auth.is_root(name).then(|| (Level::Admin, "".into()));
-        let rules = root.into_iter().chain(auth.permissions(name).filter_map(as_rule));
+        let rule =
+            |permission| as_rule(permission).unwrap_or_else(|| (Level::Read, OTHER_PERMISSIONS.into()));
+        let rules = root.into_iter().chain(auth.permissions(name).map(rule));
         rules.map(move |(access, prefix)| TokenRule {
             name: name.to_string(),
             digest: digest_for_caches(name, token_of(user, must_expire)),
@@ -57,6 +59,9 @@ pub(super) fn rules(auth: &Auth, must_expire: bool) -> impl Iterator<Item = Toke
         })
     })
 }
+
+/// The prefix of the rule that stands for a user's permission which no rule can express, such as one on a single key.
+pub(super) const OTHER_PERMISSIONS: &str = "\0other permissions\0";
 
 fn token_of(user: &User, must_expire: bool) -> Option<UserToken> {
     user.token.filter(|digest| !must_expire || is_of_signer(digest))
