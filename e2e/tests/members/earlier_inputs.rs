@@ -88,3 +88,25 @@ fn hub_with_a_nick_twice_in_its_users_file_starts_and_keeps_its_accounts() -> an
     group.await_cli("status", 0, "is healthy")?;
     Ok(())
 }
+
+#[test]
+fn assignments_can_be_read_exported_imported_and_removed_as_files() -> anyhow::Result<()> {
+    let group = Setup::tftp().members(1).local()?;
+    let (script, out) = (group.scratch().join("menu"), group.scratch().join("out"));
+    fs::write(&script, "#!ipxe\n")?;
+    group.cli(&format!(
+        "boot --script {} --profile menu --device 525400000001",
+        script.display()
+    ))?;
+    group.cli("profiles assign --once menu 525400000002")?;
+    let [always, once] = [1, 2].map(|last| format!("quorate-boot/devices/mac-52540000000{last}"));
+    group.cli_says(&format!("files get {once}"), 0, "set quorate-once")?;
+    group.cli_says(&format!("files export {}", out.display()), 0, "this omits")?;
+    assert!(!out.join(&once).exists());
+    group.cli(&format!("files rm {always} {once}"))?;
+    assert!(!group.cli("profiles ls")?.contains("52:54"));
+
+    group.cli(&format!("files put {} {always}", out.join(&always).display()))?;
+    group.await_cli("profiles ls --json", 0, r#""profile":"menu""#)?;
+    group.cli_says("files ls", 0, &always).map(drop)
+}

@@ -30,6 +30,7 @@ use crate::listing;
 use crate::output;
 use crate::table;
 use crate::target::Target;
+pub(crate) use removal::is_not_found;
 
 /// The arguments of `quorate-agent files`.
 #[derive(Debug, clap::Args)]
@@ -244,7 +245,7 @@ fn any_bytes() -> impl TypedValueParser<Value = String> {
 }
 
 /// Lists the files whose names start with `prefix`. Also returns whether access rules may have hidden some.
-async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileInfo>, bool)> {
+pub(crate) async fn with_prefix(leader: &Leader, prefix: &str) -> anyhow::Result<(Vec<FileInfo>, bool)> {
     let (mut files, is_filtered) = leader
         .ask(|client, _| async move { client.files().await })
         .await?;

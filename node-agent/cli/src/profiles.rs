@@ -2,6 +2,7 @@
 //! them.
 
 mod import;
+pub(crate) mod scripts;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -97,8 +98,20 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             profile,
             devices,
             once,
-        } => return assign(&leader, (&profile, once), &devices).await,
-        Command::Unassign { devices } => return unassign(&leader, &devices).await,
+        } => {
+            return match assign(&leader, (&profile, once), &devices).await {
+                Err(refusal) if profile == "local" && !once => {
+                    scripts::cancel(&leader, &devices, true, refusal).await
+                }
+                assigned => assigned,
+            };
+        }
+        Command::Unassign { devices } => {
+            return match unassign(&leader, &devices).await {
+                Err(refusal) => scripts::cancel(&leader, &devices, false, refusal).await,
+                unassigned => unassigned,
+            };
+        }
         Command::Import { sheet } => return crate::progress::shown(import::run(&leader, &sheet)).await,
         Command::Rm { profile } => {
             let name = &profile.to_string();

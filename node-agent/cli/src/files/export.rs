@@ -42,14 +42,15 @@ impl Exported {
 /// Downloads the files whose names start with `prefix` to `target`. Each file is consistent, but the set is not a
 /// snapshot. A file that is removed during the export is an error.
 pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
-    let (files, is_filtered) = with_prefix(leader, prefix).await?;
+    let (mut files, is_filtered) = with_prefix(leader, prefix).await?;
     base::progress::expect(files.iter().map(|file| file.size).sum());
     ensure!(!is_filtered, "nothing is exported, because {FILTERED}");
+    crate::profiles::scripts::add_records(leader, prefix, &mut files).await?;
     ensure!(
         !files.is_empty(),
         "the group has no file with the prefix `{prefix}`"
     );
-    let (mut files, mut left_out) = (files, Vec::new());
+    let mut left_out = Vec::new();
     if target.extension().is_some_and(|end| end == "tar") {
         into_archive(leader, target, &files).await?;
     } else {

@@ -1,6 +1,7 @@
 //! Connects the group's files to the admin API (`/v1/files`).
 
 mod boot;
+mod scripts;
 mod trash;
 
 use std::io;
@@ -203,9 +204,10 @@ impl FileStore for Adapter {
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
         Box::pin(async move {
             let page = |state: &TftpState| {
-                let files = state.files_after(after.as_deref().unwrap_or_default());
+                let after = after.as_deref().unwrap_or_default();
+                let files = state.files_after(after);
                 let files = files.map(|(path, version)| info(path, version, state.origin(path)));
-                files.take(PAGE_FILES_MAX).collect()
+                scripts::listed(state, after, files.take(PAGE_FILES_MAX).collect())
             };
             if after.is_some() {
                 return Ok(self.replica.local(page));
@@ -289,6 +291,15 @@ impl FileStore for Adapter {
             // The client may have picked this member because it was the leader a moment ago, so catch up before
             // reading.
             self.replica.caught_up().await;
+            let record = |state: &TftpState| {
+                state
+                    .lookup(&path)
+                    .is_none()
+                    .then(|| scripts::file(state, path.as_str()))?
+            };
+            if let Some((info, script)) = self.replica.local(record) {
+                return Ok((info, futures::stream::iter([Ok(script.into())]).boxed()));
+            }
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
                 GetError::NotFound(_) if self.replica.is_joining() => {
                     FileError::Unavailable("this member does not have its group's data yet".to_owned())
@@ -334,10 +345,14 @@ impl FileStore for Adapter {
                 None => self.files.remove(path).await,
                 Some(source) => self.files.remove_from(source, path).await,
             };
-            removed.map_err(|error| match error {
-                RemoveError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),
-                RemoveError::Propose(error) => propose_error(error),
-            })
+            match removed {
+                Ok(()) => Ok(()),
+                Err(RemoveError::NotFound(path)) if source.is_none() => {
+                    self.remove_script(path.as_str()).await
+                }
+                Err(RemoveError::NotFound(path)) => Err(FileError::NotFound(path.as_str().to_owned())),
+                Err(RemoveError::Propose(error)) => Err(propose_error(error)),
+            }
         })
     }
 }

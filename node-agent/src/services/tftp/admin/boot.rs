@@ -39,7 +39,7 @@ impl Adapter {
         }
     }
 
-    async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
+    pub(super) async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
         self.check_own()?;
         self.files.change_boot(change).await.map_err(|error| match error {
             BootError::Propose(error) => propose_error(error),

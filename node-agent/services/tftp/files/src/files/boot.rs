@@ -39,7 +39,7 @@ pub enum BootError {
     Refused(Refusal),
     /// A member cannot read the change's log format.
     #[error(
-        "devices, profiles and one-time boots wait until every member of the group is upgraded; until then, the former version's commands can assign and cancel"
+        "devices, profiles and one-time boots wait until every member and edge cache of the group is upgraded; until then, the former version's commands can assign"
     )]
     NotUpgraded,
     /// See [`ProposeError`]. After [`ProposeError::OutcomeUnknown`] the change may still have been made.
