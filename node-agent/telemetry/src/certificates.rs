@@ -15,8 +15,8 @@ use tokio::sync::watch;
 
 use super::register;
 
-/// Interval at which the files are read. A minute is enough, since an expiry warning comes days ahead.
-const LOOK_EVERY: Duration = Duration::from_mins(1);
+/// Interval at which the files are read. The verdict follows an expiry or a renewal within this time.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Size limit of a certificate chain, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -37,6 +37,8 @@ struct ServedCertificate {
     /// Who the certificate is presented to: `clients` or `members`.
     to: &'static str,
     file: TextInput,
+    /// Whether clients fail once it has expired. Those of a hub pin it, and a boot server still serves TFTP.
+    is_needed: bool,
 }
 
 /// The certificates of a member with this configuration.
@@ -53,7 +55,11 @@ fn served(effective: &Effective) -> Vec<ServedCertificate> {
     clients
         .into_iter()
         .chain(members)
-        .map(|(to, file)| ServedCertificate { to, file })
+        .map(|(to, file)| ServedCertificate {
+            to,
+            file,
+            is_needed: to == "clients" && config.service.kind() == operator_api::ServiceKind::Kv,
+        })
         .collect()
 }
 
@@ -108,17 +114,14 @@ impl Certificates {
         if !life.is_past(HELP_AFTER, now) {
             return health.well(part);
         }
-        let ends = if life.until > now {
-            "expires"
-        } else {
-            "has expired"
-        };
         let at = Timestamp::from_second(life.until).unwrap_or(Timestamp::MAX);
         let (to, file) = (shown.to, &shown.file);
-        health.trouble(
-            part,
-            format!("the TLS certificate for {to} {ends} at {at}: put a new one into {file}"),
-        );
+        let alarm = |ends| format!("the TLS certificate for {to} {ends} at {at}: put a new one into {file}");
+        match (life.until > now, shown.is_needed) {
+            (true, _) => health.trouble(part, alarm("expires")),
+            (false, false) => health.trouble(part, alarm("has expired")),
+            (false, true) => health.ineligible(part, alarm("has expired")),
+        }
     }
 }
 
@@ -170,7 +173,10 @@ mod tests {
         let ends = alarm_at("2026-04-07T00:00:00Z").unwrap();
         assert!(ends.contains("clients expires at 2026-04-11T00:00:00Z"), "{ends}");
         let ended = alarm_at("2026-04-11T00:00:00Z").unwrap();
-        assert!(ended.contains("has expired"), "{ended}");
+        assert!(
+            ended.contains("has expired") && !health.can_serve_as_leader(),
+            "{ended}"
+        );
         assert_eq!(alarm_at("2026-04-05T00:00:00Z"), None, "a new certificate came");
         let text = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         let until = r#"quorate_certificate_not_after_timestamp_seconds{shown_to="clients"} 1775865600"#;
