@@ -5,6 +5,7 @@ pub(crate) mod archive;
 mod declaration;
 pub mod group;
 mod kubernetes;
+mod lapses;
 pub mod read_rules;
 
 use std::net::{IpAddr, SocketAddr};
@@ -33,6 +34,7 @@ pub use crate::services::{Protocol, ServiceKind, ServiceSettings, Unknown};
 pub use archive::{ArchiveConfig, ArchivedBackup, ContinuousBackup, OWN_ARCHIVE_VARIABLE};
 pub use declaration::Declaration;
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
+pub use lapses::Lapse;
 
 settings! {
     /// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.

@@ -26,6 +26,8 @@ pub use report::{BackupRecord, MemberReport, SeenMember};
 
 const READS_FAILING: &str = "ReadsFailing";
 const WRITES_STALLED: &str = "WritesStalled";
+/// The findings about a change that is under way. They leave the group healthy, so that a rolling procedure continues.
+const NOTICES: [&str; 3] = ["FilesDiffer", "ChangeOnTrial", "OlderCache"];
 
 /// How well a group serves its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,7 +66,7 @@ pub struct Verdict {
     pub leader: Option<String>,
     /// How many more members may fail, whichever they are, before clients are no longer served.
     pub failures_tolerated: usize,
-    /// What is wrong, the worst first. Empty if the group is healthy.
+    /// What is wrong, the worst first. A healthy group has only [notices](Finding::is_notice).
     pub findings: Vec<Finding>,
 }
 
@@ -92,6 +94,12 @@ impl Finding {
             advice: advice.into(),
             unreachable: None,
         }
+    }
+
+    /// Whether this only reports a change that is under way, and leaves the group healthy.
+    #[must_use]
+    pub fn is_notice(&self) -> bool {
+        NOTICES.contains(&self.reason.as_str())
     }
 
     /// The disk of `member` keeps taking `time` for a write.
@@ -273,10 +281,13 @@ impl Verdict {
         )
     }
 
-    /// Adds a problem that the members cannot see. A healthy group becomes degraded.
+    /// Adds a problem that the members cannot see. A healthy group becomes degraded, unless it is a notice.
     pub fn add(&mut self, finding: Finding) {
-        self.health = self.health.max(GroupHealth::Degraded);
+        if !finding.is_notice() {
+            self.health = self.health.max(GroupHealth::Degraded);
+        }
         self.findings.push(finding);
+        self.findings.sort_by_key(Finding::is_notice);
     }
 
     /// The health, the leader and the fault tolerance, such as `healthy: a leads, and the group survives 1 failure`.

@@ -67,6 +67,22 @@ impl Args {
         Ok((config, machine))
     }
 
+    /// Reads the member's file as its author wrote it, and checks that it has lost none of the machine's restrictions.
+    fn written(&self, own: &MemberConfig, machine: Option<&Machine>) -> anyhow::Result<serde_json::Value> {
+        let written = self
+            .config
+            .as_deref()
+            .map(member_config::file::fields)
+            .transpose()?
+            .into();
+        // The operator holds such a change itself. Its edge caches have no seeds.
+        let is_own = own.deployment() == Deployment::Machine && (machine.is_some() || own.cache.is_none());
+        if is_own && machine.map(Machine::candidacy) != Some(Candidacy::Witness) {
+            member_config::protections::keep(own, &written)?;
+        }
+        Ok(written)
+    }
+
     fn setup(
         &self,
         own: &MemberConfig,
@@ -81,6 +97,7 @@ impl Args {
         let files = CredentialFiles::of(own, machine.map(Machine::secret));
         Ok(Setup {
             own: own.clone(),
+            written: Arc::new(self.written(own, machine)?),
             flags: self.machine.group_options(),
             keys: Keys::open(files, part == Part::Witness)?,
             part,

@@ -188,7 +188,11 @@ pub(crate) struct Replaced(String);
 /// Starts the Raft node, and determines the member's configuration from its log.
 async fn start_node<S: Service>(setup: &Setup) -> anyhow::Result<(Node, Replica<S::State>, LiveConfig)> {
     let (config, timing) = (&setup.own, member_config::timing(&setup.own));
-    let (node, replica) = Node::start::<S::State>(node_options(config, timing))
+    // A hub has no edge caches, and `local` starts its own from the same binary.
+    let awaits_caches = config.cache.is_none()
+        && config.service.kind() != ServiceKind::Adc
+        && config.deployment() != operator_api::config::Deployment::Local;
+    let (node, replica) = Node::start_with_caches::<S::State>(node_options(config, timing), awaits_caches)
         .await
         .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
     // Check whether disaster recovery has replaced this group before the service runs. Otherwise two old members that

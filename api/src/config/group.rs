@@ -98,6 +98,25 @@ impl GroupConfig {
         }
     }
 
+    /// Like [`GroupConfig::of_member`], with the machine's own options too.
+    #[must_use]
+    pub fn of_whole_file(config: &MemberConfig) -> Self {
+        let (mut options, defaults) = (flatten(config), defaults(config.service.kind()));
+        options.retain(|name, value| name == HTTP || defaults.get(name) != Some(value));
+        Self {
+            options,
+            ..Self::default()
+        }
+    }
+
+    /// A configuration with only this one of the options.
+    #[must_use]
+    pub fn only(&self, option: &str) -> Self {
+        let mut only = Self::default();
+        only.copy(option, self);
+        only
+    }
+
     /// The service that this configures; `None` if it names no known one.
     #[must_use]
     pub fn kind(&self) -> Option<ServiceKind> {
@@ -220,11 +239,7 @@ impl fmt::Debug for GroupConfig {
 /// The options in which two members' configurations differ, in any scope.
 #[must_use]
 pub fn differing_options(one: &MemberConfig, other: &MemberConfig) -> Vec<String> {
-    let whole = |config| GroupConfig {
-        options: flatten(config),
-        ..GroupConfig::default()
-    };
-    whole(one).changes(&whole(other))
+    GroupConfig::of_whole_file(one).changes(&GroupConfig::of_whole_file(other))
 }
 
 /// The fields of a configuration file for `kind` that has only made-up machine settings. With them, a group's

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::group::{GroupConfig, MAP_FILE};
 
-const NAMES: &str = "service.names";
-const UPLOADS: &str = "service.uploads";
+pub(super) const NAMES: &str = "service.names";
+pub(super) const UPLOADS: &str = "service.uploads";
 
 /// A whole set of rules, apart from the configuration that it comes from. A group may enforce several sets at once, and
 /// then serves a file only if all of them allow it. No two sets are ever compared for which is stricter.

@@ -4,6 +4,7 @@ mod admin_access;
 mod caches;
 mod closed;
 mod effects;
+mod files;
 mod probes;
 mod restart;
 mod restore;
@@ -176,7 +177,7 @@ fn rule_changes_during_a_download_and_reaches_the_cache_and_a_member_that_was_do
 }
 
 #[test]
-fn edited_file_raises_an_alarm_until_most_members_have_the_edit() -> anyhow::Result<()> {
+fn edited_file_is_a_notice_until_most_members_have_the_edit() -> anyhow::Result<()> {
     on_three(rule("old"), |machines| {
         machines.put(1, "new", b"new")?;
         let edit = |machines: &Machines, number, setup| {
@@ -184,11 +185,7 @@ fn edited_file_raises_an_alarm_until_most_members_have_the_edit() -> anyhow::Res
             machines.reload(number)
         };
         edit(machines, 2, rule("new"))?;
-        await_status(
-            machines,
-            4,
-            "10.0.0.2 needs help: this machine's edit of service.names",
-        )?;
+        await_status(machines, 0, "10.0.0.2: this machine's edit of service.names")?;
         ensure!(machines.cli("config show")?.contains("old"));
         machines.make_leader(3)?;
         edit(machines, 1, rule("new"))?;
@@ -196,7 +193,11 @@ fn edited_file_raises_an_alarm_until_most_members_have_the_edit() -> anyhow::Res
         // The stale file of a returning machine rolls nothing back.
         machines.start_configured(3)?;
         machines.make_leader(3)?;
-        await_status(machines, 0, "tftp is healthy")?;
+        await_status(
+            machines,
+            0,
+            "10.0.0.3: this machine's files have another service.names",
+        )?;
         await_file(machines, &ALL, "default", b"new")?;
         edit(machines, 3, Setup::tftp().options(json!({"nmes": []})))?;
         await_status(machines, 4, "the configuration cannot be reloaded")?;

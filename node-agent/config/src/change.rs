@@ -72,7 +72,22 @@ impl LiveConfig {
     }
 
     /// Changes the options of one writer. Only the leader can call this, unless it is a dry run.
-    pub async fn edit(&self, edit: EditConfig) -> Result<ConfigEdited, ChangeError> {
+    pub async fn edit(&self, mut edit: EditConfig) -> Result<ConfigEdited, ChangeError> {
+        if edit.is_member_file {
+            // The file also states what the members' files have dropped, whoever set it last.
+            let files = self.compared();
+            let differing = files
+                .found
+                .edits
+                .iter()
+                .flat_map(|edit| &edit.options)
+                .chain(files.found.stale.keys());
+            edit.named.extend(
+                differing
+                    .filter(|option| !files.config.options.contains_key(*option))
+                    .cloned(),
+            );
+        }
         if edit.dry_run {
             let (live, version) = (self.clone(), self.node().config().borrow().version());
             let mut edited =

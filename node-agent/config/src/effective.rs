@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use base::TextInput;
 use operator_api::MemberConfig;
-use operator_api::config::group::{GroupConfig, STORED, Scope, placeholder};
+use operator_api::config::group::{GroupConfig, MAP_FILE, STORED, Scope, placeholder};
 use operator_api::config::read_rules::ReadRules;
 use operator_api::config::{Declaration, Deployment, ServiceKind};
 use serde_json::Value;
 
-use crate::effects::READ_RULES;
+use crate::effects::{CLIENT_HOSTS, READ_RULES, USERS};
 use crate::writers::{KIND, SOURCES, Writers};
 
 /// Maximum size of a file that an option names, in bytes. The group stores less; this keeps a wrong file out of memory.
@@ -52,6 +52,8 @@ pub struct Effective {
     files: BTreeMap<String, Arc<str>>,
     /// See [`Effective::guards()`].
     pub(super) guards: Vec<ReadRules>,
+    /// The options in an edge cache's file that a command has replaced.
+    pub(super) ignored: Vec<String>,
 }
 
 impl Effective {
@@ -61,6 +63,7 @@ impl Effective {
             config,
             files: BTreeMap::new(),
             guards: Vec::new(),
+            ignored: Vec::new(),
         }
     }
 
@@ -75,19 +78,35 @@ impl Effective {
             return Ok(Self::own(own.clone()));
         };
         let named = GroupConfig::of_member(own, false);
-        let is_replaced =
-            |option: &&str| named.options.contains_key(*option) && writers.leave_to_files(option);
-        let has_own_rules = part == Part::Cache && ReadRules::OPTIONS.iter().any(is_replaced);
-        let guards = Vec::from_iter(ReadRules::of(&group).filter(|_| has_own_rules));
+        // The operator writes a cache's file from the same resource as the group's options.
+        let is_cache = part == Part::Cache && !group.is_managed;
+        let stays = |option: &str| {
+            let refuses = option == USERS || ReadRules::of(&named.only(option)).is_some();
+            is_cache
+                && option != CLIENT_HOSTS
+                && named.options.contains_key(option)
+                && (refuses || writers.leave_to_files(option))
+        };
+        let (mut guards, mut ignored) = (Vec::new(), Vec::new());
+        if is_cache {
+            guards = cache_guards(&named, &group, &stays);
+            narrow_hosts(&mut group, &named)?;
+            ignored = named.changes(&group);
+            ignored.retain(|option| {
+                writers.began_with_files
+                    && named.options.contains_key(option)
+                    && option != CLIENT_HOSTS
+                    && !stays(option)
+                    && part.takes(own.service.kind(), option, false)
+            });
+        }
         if writers.leave_to_files(SOURCES) {
             use_own_directories(&mut group, &named);
         }
         let config = group.overlay_on(own, |option, scope| {
             // An edited option that needs a restart must take effect with that restart, before the log has it.
-            let is_own = scope == Scope::Restart
-                || part == Part::Cache
-                    && (named.options.contains_key(option) || !READ_RULES.contains(&option));
-            !(is_own && writers.leave_to_files(option))
+            let is_own = scope == Scope::Restart || part == Part::Cache && !READ_RULES.contains(&option);
+            !(stays(option) || is_own && writers.leave_to_files(option))
                 && part.takes(own.service.kind(), option, group.is_managed)
         });
         let config = config.map_err(|why| anyhow!(why))?;
@@ -100,6 +119,7 @@ impl Effective {
             config,
             files: files.collect(),
             guards,
+            ignored,
         })
     }
 
@@ -122,13 +142,13 @@ impl Effective {
     }
 
     /// The further rules that must allow each download from a boot server: the group's former rules, and on an edge cache
-    /// with rules of its own, the group's. Each set has the prefix of its files, and a configuration with only its rules.
+    /// with rules of its own, these and the group's. Each set has the prefix of its files, and a configuration with only its rules.
     pub fn guards(&self) -> anyhow::Result<Vec<(&str, Self)>> {
         let blank: MemberConfig = serde_json::from_value(placeholder(ServiceKind::Tftp))?;
         let guards = self.guards.iter().map(|set| {
-            let config = set
-                .config
-                .overlay_on(&blank, |option, _| ReadRules::OPTIONS.contains(&option));
+            let config = set.config.overlay_on(&blank, |option, _| {
+                ReadRules::OPTIONS.contains(&option) || option == USERS
+            });
             let mut guard = Self::own(config.map_err(|why| anyhow!(why))?);
             let files = set.config.files.iter();
             guard
@@ -163,12 +183,45 @@ impl Effective {
     }
 }
 
+/// The sets of rules that an edge cache enforces besides the mixture that it runs: its `own`, and the group's with the
+/// group's users. `stays` says whether the mixture has the cache's value of an option.
+fn cache_guards(own: &GroupConfig, group: &GroupConfig, stays: &dyn Fn(&str) -> bool) -> Vec<ReadRules> {
+    let with = |config: &GroupConfig, option| {
+        let mut set = ReadRules::of(config)?;
+        set.config.copy(option, config);
+        Some(set)
+    };
+    let inherits = |option: &&str| group.options.contains_key(*option) && !stays(option);
+    let of_group = with(group, USERS).filter(|_| READ_RULES.into_iter().any(stays));
+    let own =
+        with(own, MAP_FILE).filter(|_| READ_RULES.iter().filter(|option| **option != USERS).any(inherits));
+    of_group.into_iter().chain(own).collect()
+}
+
+/// Leaves only the clients' host names that an edge cache's `own` file allows too.
+fn narrow_hosts(group: &mut GroupConfig, own: &GroupConfig) -> anyhow::Result<()> {
+    if own.options.contains_key(CLIENT_HOSTS) {
+        let allowed = Vec::from_iter(group.items(CLIENT_HOSTS));
+        let both = Vec::from_iter(
+            own.items(CLIENT_HOSTS)
+                .filter(|host| allowed.is_empty() || allowed.contains(host))
+                .cloned(),
+        );
+        ensure!(
+            !both.is_empty(),
+            "the group allows none of this edge cache's {CLIENT_HOSTS}"
+        );
+        group.options.insert(CLIENT_HOSTS.to_owned(), both.into());
+    }
+    Ok(())
+}
+
 /// Reads the file of `option` as the text that the group stores.
 pub(super) fn stored_text(option: &str, input: &TextInput) -> anyhow::Result<String> {
     let bytes = input
         .read(FILE_BYTES_MAX)
         .with_context(|| format!("{option}: reading {input}"))?;
-    if option == operator_api::config::group::MAP_FILE {
+    if option == MAP_FILE {
         return Ok(base::bytes::escape(&bytes).into_owned());
     }
     String::from_utf8(bytes).map_err(|_| anyhow!("{option}: {input} is not text in UTF-8"))

@@ -1,5 +1,6 @@
 //! What a change of the configuration takes away from clients, or opens to them. Pure.
 
+use operator_api::config::Lapse;
 use operator_api::config::group::{GroupConfig, MAP_FILE};
 use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
@@ -12,27 +13,12 @@ pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignor
 const NAMES: &str = "service.names";
 const UPLOADS: &str = "service.uploads";
 const TOKENS: &str = "service.tokensFile";
-const USERS: &str = "service.usersFile";
+pub(super) const USERS: &str = "service.usersFile";
 pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
 
-/// What happens when an option is no longer set.
-const WHEN_UNSET: [(&str, &str); 11] = [
-    ("continuousBackup", "turns continuous backup off"),
-    (CLIENT_HOSTS, "admits every certificate of the client CA"),
-    (
-        "service.userTokenSeconds",
-        "makes users' tokens without an expiry valid again",
-    ),
-    (TOKENS, "turns authentication by tokens off"),
-    (REGISTERED_ONLY, "opens the hub to guests"),
-    (MAP_FILE, "removes the map file, with any access rules in it"),
-    (USERS, "removes the users file"),
-    ("service.tlsClassMin", "admits all users without TLS"),
-    ("service.tls", "changes the hub's certificate and keyprint"),
-    ("service.http", "turns HTTP off"),
-    ("service.proxyDhcp", "turns ProxyDHCP off"),
-];
+/// The options that list who is admitted.
+pub(super) const CREDENTIALS: [&str; 3] = [TOKENS, USERS, CLIENT_HOSTS];
 
 /// Whether a configuration keeps some clients from some data.
 pub(super) fn restricts_access(config: &GroupConfig) -> bool {
@@ -72,14 +58,12 @@ pub fn effects(
     next: &GroupConfig,
     files_of: &dyn Fn(&str) -> Option<usize>,
 ) -> Vec<String> {
-    let unsets = |from: &GroupConfig, to: &GroupConfig, option: &str| {
-        from.options.contains_key(option) && !to.options.contains_key(option)
-    };
-    let unset = WHEN_UNSET
-        .iter()
-        .filter(|(option, _)| unsets(current, next, option));
-    let mut effects = Vec::from_iter(unset.map(|(_, effect)| (*effect).to_owned()));
-    if unsets(next, current, TOKENS) {
+    // The items of these lists are named one by one below.
+    let lapses = Lapse::between(current, next)
+        .into_iter()
+        .filter(|lapse| ![NAMES, UPLOADS, SOURCES].contains(&lapse.field.as_str()));
+    let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
+    if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
     }
     for address in gone(current.items("addresses"), next.items("addresses")) {

@@ -60,7 +60,7 @@ impl LiveConfig {
     pub(super) fn keep_rules(&self, next: &mut Version, mut sets: Vec<ReadRules>) -> anyhow::Result<()> {
         ensure!(
             sets.is_empty() || self.node().supports(Feature::FormerRules),
-            "keeping former rules needs all members upgraded"
+            "keeping former rules needs all members and edge caches upgraded"
         );
         ReadRules::retain_distinct(&mut sets, next.config.as_ref().unwrap_or(&GroupConfig::default()));
         next.former_rules.extend(sets);

@@ -9,14 +9,14 @@
 //! | `live.rs` | puts each change into force in the running member |
 //! | `writers.rs`, `effects.rs` | merge one writer's change, and say what it takes away |
 //! | `change.rs`, `rollback.rs` | on the leader: validate and commit a change, and take it back |
-//! | `own_files.rs`, `baseline.rs` | find the edits in the member's files |
+//! | `own_files.rs`, `merge.rs` | read the member's files, and decide what they ask of the group |
+//! | `protections.rs` | keeps a machine from dropping its own restrictions by a slip |
 //! | `history.rs`, `restore.rs` | read earlier versions, and the one in a backup |
 //! | `former_rules.rs` | the rules that protected a boot server's restored files |
 //! | `tokens.rs` | the admin tokens with a scope |
 //! | `startup.rs` | what a member must know before it can read its log |
 //! | `document.rs`, `lines.rs` | validate a file for `quorate-agent config`, and find the line of a mistake |
 
-mod baseline;
 mod change;
 mod check;
 pub mod document;
@@ -28,7 +28,9 @@ mod history;
 mod lines;
 mod live;
 pub mod machine;
+mod merge;
 mod own_files;
+pub mod protections;
 mod restore;
 mod rollback;
 pub mod service;
@@ -38,11 +40,12 @@ mod tokens;
 mod version;
 mod writers;
 
-pub use baseline::Digests;
 pub use change::ChangeError;
 pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
 pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
+pub use merge::{Comparison, Digests, Edit, Tally};
+pub use own_files::OwnFiles;
 pub use restore::options_in_backup;
 pub use startup::timing;

@@ -13,16 +13,18 @@ use operator_api::config::group::differing_options;
 use operator_api::config::{Deployment, ServiceSettings};
 use operator_api::{MemberConfig, ServiceKind};
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
+use serde_json::Value;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::baseline::OwnFiles;
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part, Reading};
 use super::effects::CLIENT_HOSTS;
+use super::own_files::OwnFiles;
 use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
 use super::version::Version;
+use super::writers::SOURCES;
 
 /// Puts a configuration into force in the service. On an error, nothing has changed.
 pub type Reconfigure = Arc<dyn Fn(&Effective) -> anyhow::Result<()> + Send + Sync>;
@@ -34,12 +36,15 @@ type CountFiles = Box<dyn Fn(&str) -> usize + Send + Sync>;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const HEALTH_PART: &str = "configuration";
+const IGNORED_HEALTH_PART: &str = "own configuration file";
 
 /// What [`LiveConfig::start`] needs besides the node.
 #[derive(Clone)]
 pub struct Setup {
     /// The member's own configuration.
     pub own: MemberConfig,
+    /// Its file as the author wrote it; null if it has none.
+    pub written: Arc<Value>,
     /// The group's options that come from the command line.
     pub flags: BTreeSet<String>,
     /// Decrypt the group's configuration.
@@ -84,7 +89,9 @@ pub(super) struct State {
     pub(super) no_rules: Option<NoRules>,
     /// The version in force.
     version: Arc<Version>,
-    pub(super) own_files: OwnFiles,
+    pub(super) own_files: Arc<OwnFiles>,
+    /// See [`Setup::written`].
+    pub(super) written: Arc<Value>,
     pub(super) has_outage: bool,
     /// Whether the member serves no client until its files, as they were at its start, are committed.
     awaits_edits: bool,
@@ -115,7 +122,10 @@ impl LiveConfig {
             effective: watch::Sender::new(Arc::new(Effective::own(setup.own.clone()))),
             own: watch::Sender::new(Arc::new(setup.own.clone())),
             polled: Mutex::default(),
-            state: watch::Sender::default(),
+            state: watch::Sender::new(State {
+                written: setup.written.clone(),
+                ..State::default()
+            }),
             started_ms: unix_ms(),
             inherits_sockets: setup.inherits_sockets,
             restart: Shutdown::new(),
@@ -243,8 +253,9 @@ impl LiveConfig {
     }
 
     /// Replaces the member's own configuration after its file was read again.
-    pub fn reload(&self, own: MemberConfig, has_new_machine_settings: bool) {
+    pub fn reload(&self, own: MemberConfig, written: Value, has_new_machine_settings: bool) {
         self.0.state.send_modify(|state| {
+            state.written = Arc::new(written);
             (state.has_new_machine_settings, state.is_reloaded) = (has_new_machine_settings, true)
         });
         self.0.own.send_replace(Arc::new(own));
@@ -265,9 +276,12 @@ impl LiveConfig {
             is_due |= std::mem::replace(&mut seen, newest.clone()) != newest;
             let (live, reconfigure) = (self.clone(), reconfigure.clone());
             let step = blocking(move || {
-                let has_failed = is_due && !live.try_apply(newest.as_ref(), &reconfigure);
-                live.compare_own_files();
-                has_failed
+                if is_due {
+                    return !live.try_apply(newest.as_ref(), &reconfigure);
+                }
+                let (number, version) = live.in_force();
+                live.compare_own_files(number, &version);
+                false
             });
             is_due = step.await.unwrap_or(true);
             tokio::select! {
@@ -287,7 +301,6 @@ impl LiveConfig {
                 return false;
             }
             if self.0.state.borrow().awaits_edits {
-                self.compare_own_files();
                 if self.has_urgent_edits() || self.is_new() && !self.is_of_group() {
                     return false;
                 }
@@ -379,6 +392,11 @@ impl LiveConfig {
         if version != self.0.state.borrow().status.version || !needs_restart.is_empty() {
             info!(version, ?needs_restart, "the configuration is in force");
         }
+        match next.ignored.as_slice() {
+            [] => self.node().health().well(IGNORED_HEALTH_PART),
+            ignored => self.node().health().trouble(IGNORED_HEALTH_PART, format!(
+                "this machine's {} is ignored, because a command has set it for the group: remove it from the file", ignored.join(", "))),
+        }
         self.0.effective.send_replace(Arc::new(next));
         self.report_former_rules(&stored);
         self.0.state.send_modify(|state| {
@@ -397,12 +415,21 @@ impl LiveConfig {
             .map(|newest| self.open(newest))
             .transpose()?
             .unwrap_or_default();
-        let mut wanted = Effective::of(
-            &self.own(),
-            version.config.as_ref(),
-            &version.writers,
-            self.0.part,
-        )?;
+        self.compare_own_files(newest.map_or(0, |newest| newest.version), &version);
+        let (mut writers, files) = (version.writers.clone(), self.compared());
+        // A source's new directory waits for the rest of its edit, which may have the rule that protects the files.
+        let is_moved =
+            |edit: &&crate::Edit| edit.options.contains(SOURCES) && !edit.votes.contains_key(SOURCES);
+        if files
+            .found
+            .edits
+            .iter()
+            .find(is_moved)
+            .is_some_and(|edit| !edit.votes.is_empty())
+        {
+            writers.replace(vec![SOURCES.to_owned()]);
+        }
+        let mut wanted = Effective::of(&self.own(), version.config.as_ref(), &writers, self.0.part)?;
         wanted.guards.extend(version.former_rules.iter().cloned());
         Ok((wanted, version))
     }

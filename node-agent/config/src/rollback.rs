@@ -58,7 +58,7 @@ impl LiveConfig {
         if let Some(seconds) = try_seconds {
             ensure!(
                 self.node().supports(Feature::ConfigWriters),
-                "--try needs all members upgraded"
+                "--try needs all members and edge caches upgraded"
             );
             return Ok(Rollback::UnlessConfirmed {
                 to,
@@ -100,6 +100,14 @@ impl LiveConfig {
             Ok(())
         });
         Ok(confirmed.await?.0.version)
+    }
+
+    /// The version that is being tried, and the seconds until its rollback.
+    pub fn trial(&self) -> Option<(u64, u64)> {
+        let Rollback::UnlessConfirmed { to, at_ms } = self.in_force().1.rollback else {
+            return None;
+        };
+        Some((to + 1, at_ms.saturating_sub(self.node().wall_ms()) / 1000))
     }
 
     /// Notes whether clients are locked out now. A change that is made then is not blamed for it.

@@ -79,7 +79,7 @@ impl LiveConfig {
             change(&mut listed)?;
             ensure!(
                 listed.len() <= before.len() || live.node().supports(Feature::ConfigWriters),
-                "tokens need all members upgraded"
+                "tokens need all members and edge caches upgraded"
             );
             if listed != before {
                 next.tokens = Tokens { group, listed };

@@ -14,7 +14,7 @@ pub(super) const SOURCES: &str = "service.sources";
 #[serde(rename_all = "camelCase")]
 pub(super) struct Writers {
     origins: Origins,
-    /// Whether the first version came from the members' files. They may then set any option that has no writer.
+    /// Whether the first version came from the members' files. Otherwise an option without a writer counts as applied.
     pub(super) began_with_files: bool,
 }
 
@@ -55,12 +55,6 @@ impl Writers {
         options
             .map(|option| (option.clone(), of(option.as_str())))
             .collect()
-    }
-
-    /// Whether an edit of the members' files may change an option.
-    pub(super) fn admit_files(&self, option: &str) -> bool {
-        let writers = self.of(option);
-        writers.is_empty() || writers.iter().copied().any(is_of_members)
     }
 
     /// Whether no command has set an option.

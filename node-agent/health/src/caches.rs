@@ -13,6 +13,7 @@ use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use operator_api::verdict::Finding;
 use replication::edge::UpstreamLink;
+use replication::{Feature, LOG_FORMAT, Node};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +23,12 @@ use super::{Lacks, lock};
 const CHECK_IN_INTERVAL: Duration = Duration::from_secs(5);
 /// A cache counts as missing after this long. It allows for a lost report and a failover on a slow WAN link.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// How long a restarted member listens for older caches before the group may use a new format. They retry each second.
+const LISTENS_FOR: Duration = Duration::from_secs(10);
+/// The format of a cache that sends no reports, as those of 693aa96 do.
+const UNREPORTED_FORMAT: u32 = Feature::AtomicSourceChanges.format();
+/// The format of a cache whose reports state none, as those of cdc92fe8 do.
+const UNSTATED_FORMAT: u32 = Feature::DeclaredRecords.format();
 /// Maximum number of caches that the verdict covers.
 const CACHES_MAX: usize = 256;
 /// Maximum length of a cache's name, and of its problems, in bytes.
@@ -38,6 +45,8 @@ pub(super) struct CheckIn {
     problems: String,
     /// The time since a member received this.
     age: Duration,
+    /// The newest log format of its version.
+    format: Option<u32>,
 }
 
 /// On an edge cache: reports its health to the group, and raises an alarm while no member responds. Never returns.
@@ -54,6 +63,7 @@ pub async fn check_in(config: LiveConfig, lacks: Lacks, upstream: UpstreamLink) 
                 name: config.own().name.clone(),
                 problems: Vec::from_iter(problems).join("; "),
                 age: Duration::ZERO,
+                format: Some(LOG_FORMAT),
             };
             if upstream
                 .check_in(serde_json::to_vec(&report).unwrap_or_default().into())
@@ -86,6 +96,8 @@ struct Heard {
     at: Option<Instant>,
     problems: String,
     is_direct: bool,
+    /// 0 if it is unknown.
+    format: u32,
 }
 
 impl Heard {
@@ -114,8 +126,12 @@ impl Caches {
             *text = base::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
         }
         let (mut known, at) = (lock(&self.known), Instant::now().checked_sub(report.age));
-        known.retain(|_, heard| self.file.is_some() || heard.age().is_some());
         if known.get(&report.name).map_or(known.len() < CACHES_MAX, |heard| {
+            // A cache's own report counts for more than the fact that it has made a request.
+            let is_reported = report.format != Some(UNREPORTED_FORMAT);
+            if is_reported != (heard.format > UNREPORTED_FORMAT) {
+                return is_reported;
+            }
             is_direct
                 || heard
                     .at
@@ -126,6 +142,7 @@ impl Caches {
                 Heard {
                     at,
                     problems: report.problems,
+                    format: report.format.unwrap_or(UNSTATED_FORMAT),
                     is_direct,
                 },
             );
@@ -142,15 +159,51 @@ impl Caches {
                     age: heard.age().filter(|age| *age < SILENCE_MAX / 2)?,
                     name: name.clone(),
                     problems: heard.problems.clone(),
+                    format: Some(heard.format),
                 })
             })
             .collect()
     }
 
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    /// Tells `node` the newest format that all known caches read. Never returns.
+    pub(super) async fn limit_format(&self, node: &Node) {
+        let mut listened = Duration::ZERO;
+        loop {
+            base::next_tick(super::REPORT_INTERVAL).await;
+            for (cache, _) in node.edge_caches().into_iter().filter(|(_, idle)| idle.is_zero()) {
+                self.hear(
+                    CheckIn {
+                        name: cache.name,
+                        format: Some(UNREPORTED_FORMAT),
+                        ..CheckIn::default()
+                    },
+                    true,
+                );
+            }
+            if listened < LISTENS_FOR && node.status().ready {
+                listened += super::REPORT_INTERVAL;
+            }
+            let mut known = lock(&self.known);
+            known.retain(|_, heard| self.file.is_some() || heard.age().is_some());
+            let oldest = known
+                .values()
+                .map(|heard| heard.format.max(UNREPORTED_FORMAT))
+                .fold(LOG_FORMAT, u32::min);
+            if oldest < LOG_FORMAT || listened >= LISTENS_FOR {
+                node.set_caches_format(oldest);
+            }
+        }
+    }
+
+    /// The findings of a group that uses the log format `format`.
+    pub(super) fn findings(&self, format: u32) -> Vec<Finding> {
         let known = lock(&self.known);
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
-            Some(_) if heard.problems.is_empty() => None,
+            Some(_) if heard.problems.is_empty() => (format.max(heard.format) < LOG_FORMAT).then(|| Finding::new(
+                "OlderCache",
+                format!("the edge cache {name} runs an older version, so the features after log format {format} wait"),
+                "upgrade it",
+            )),
             Some(_) => Some(Finding::new("CacheAlarm", format!("the edge cache {name} needs help: {}", heard.problems), "")),
             None => self.file.is_some().then(|| Finding::new(
                 "CacheUnreachable",

@@ -54,7 +54,12 @@ impl Monitor {
     pub(super) async fn probe_client_port(&self) {
         let (mut blocked, mut former) = (None, Vec::new());
         loop {
-            let ports = client_ports(&self.0.observed.config);
+            let mut ports = client_ports(&self.0.observed.config);
+            // The HTTP port changes with each member's restart, so the leader's may be another than this member's.
+            let served = self.of_peers(|report| report.http_port.filter(|_| report.member.leads));
+            ports.retain(|port| {
+                port.protocol != Protocol::Http || served.iter().all(|own| *own == port.address.port())
+            });
             if std::mem::replace(&mut former, ports.clone()) != ports {
                 let mut recent = lock(&self.0.recent);
                 (recent.failed_probes.count, recent.has_reached_client_port) = (0, false);
@@ -118,6 +123,14 @@ impl Monitor {
         // One whose own port is blocked still reaches those of others.
         (node.is_eligible() || is_blocked) && (is_alone || others.iter().any(|report| report.serves))
     }
+}
+
+/// The HTTP port that this member serves; 0 if it has none.
+pub(super) fn http_port(live: &LiveConfig) -> u16 {
+    let mut ports = probe::of_leader(&live.effective().config).into_iter();
+    ports
+        .find(|port| port.protocol == Protocol::Http)
+        .map_or(0, |port| port.address.port())
 }
 
 /// Each client port at each virtual IP. Pods probe none, because network policies may keep them from these ports.

@@ -1,4 +1,4 @@
-//! Compares the options that members take from their own files.
+//! Compares the options that members take from their own files while their group stores none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

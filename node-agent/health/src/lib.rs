@@ -5,6 +5,7 @@ mod caches;
 mod client_port;
 mod differences;
 pub mod discovery;
+mod files;
 mod metrics;
 mod origin;
 mod own;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use keys::{KeyReport, PeerKeys};
-use member_config::{Digests, LiveConfig};
+use member_config::{LiveConfig, Tally};
 use operator_api::config::Deployment;
 use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Verdict};
 use replication::{Node, NodeId, ReportError, Slowness};
@@ -28,6 +29,7 @@ use crate::discovery::Discovery;
 pub use backups::Backups;
 pub use caches::{Caches, check_in};
 pub use client_port::HEALTH_PART as CLIENT_PORT_HEALTH_PART;
+pub use files::FilesReport;
 pub use origin::{Origin, RestoreRequest};
 
 /// How often a member publishes its report, and fetches the others'.
@@ -76,14 +78,13 @@ struct Report {
     #[serde(flatten)]
     member: MemberReport,
     keys: Option<KeyReport>,
-    #[serde(default)]
-    edits: Digests,
-    #[serde(default)]
-    stale: Digests,
+    #[serde(flatten)]
+    files: FilesReport,
     #[serde(default)]
     caches: Vec<caches::CheckIn>,
     continuous: Option<ContinuousStatus>,
     origin: Option<origin::Record>,
+    http_port: Option<u16>,
     #[serde(default)]
     ignores_restore: bool,
 }
@@ -144,8 +145,9 @@ impl Monitor {
             }
             let continuous = self.backups().continuous().borrow().clone();
             self.caches()
-                .findings()
+                .findings(self.0.observed.node.group_format())
                 .into_iter()
+                .chain(self.config_notices(&own.name))
                 .chain(origin::ignored(&self.ignoring_restore(own)))
                 .chain(
                     continuous
@@ -196,29 +198,25 @@ impl Monitor {
         self.of_peers(|report| Some(report.member.clone()))
     }
 
-    /// Whether this member and those that `agree` are most of the members. Witnesses do not count. `agree` gets a
-    /// member's report and the edits in its files. The group counts as having at least `size` members.
-    pub fn has_majority(&self, size: usize, agree: impl Fn(&MemberReport, &Digests) -> bool) -> bool {
-        self.are_most(size, |report| agree(&report.member, &report.edits))
-    }
-
-    /// The options in which most members' files agree with this one's, and differ from the group's configuration.
-    pub fn overruled_options(&self) -> Vec<String> {
-        let mut stale = self.0.observed.config.stale_options();
-        stale.retain(|option, digest| self.are_most(0, |report| report.stale.get(option) == Some(digest)));
-        stale.into_keys().collect()
-    }
-
-    fn are_most(&self, size: usize, agree: impl Fn(&Report) -> bool) -> bool {
-        let (mut members, mut agreeing) = (self.0.observed.node.status().members.len().max(size), 1);
+    /// Counts the members that `agree` with this one. The group counts as having at least `size` members.
+    pub fn tally(&self, size: usize, agree: impl Fn(&MemberReport, &FilesReport) -> bool) -> Tally {
+        let members = self.0.observed.node.status().members.len().max(size);
+        let mut tally = Tally {
+            members,
+            agreeing: 1,
+            ..Tally::default()
+        };
         for peer in lock(&self.0.peers).values() {
             match peer {
-                Peer::Reported(report, _) if report.member.is_witness => members = members.saturating_sub(1),
-                Peer::Reported(report, _) => agreeing += usize::from(agree(report)),
-                Peer::Older | Peer::Unreachable(_) => {}
+                Peer::Reported(report, _) if report.member.is_witness => tally.witnesses += 1,
+                Peer::Reported(report, _) => {
+                    tally.agreeing += usize::from(agree(&report.member, &report.files))
+                }
+                Peer::Unreachable(_) => tally.absent += 1,
+                Peer::Older => {}
             }
         }
-        2 * agreeing > members
+        tally
     }
 
     /// The credentials of the other members.
@@ -261,6 +259,7 @@ impl Monitor {
         };
         tokio::join!(
             self.caches().store(),
+            self.caches().limit_format(&observed.node),
             probing,
             self.publish(&are_sources_agreed),
             self.fetch(),
@@ -293,8 +292,8 @@ impl Monitor {
             let report = Report {
                 member: own,
                 keys: observed.config.keys().report(),
-                edits: observed.config.edits(),
-                stale: observed.config.stale_options(),
+                files: self.files_report(),
+                http_port: Some(client_port::http_port(&observed.config)),
                 caches: self.caches().direct(),
                 continuous: self.backups().continuous().borrow().clone(),
                 origin: observed.origin.record(&status),

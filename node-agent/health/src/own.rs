@@ -31,6 +31,8 @@ pub(super) struct Recent {
     leaderless_since: Option<Instant>,
     pub(super) failed_probes: FailedProbes,
     pub(super) has_reached_client_port: bool,
+    /// See [`Monitor::notice_files`].
+    pub(super) notices: Vec<String>,
 }
 
 impl Monitor {
@@ -119,7 +121,7 @@ impl Monitor {
             troubles: neighbours.troubles.clone(),
             misses_client_port: recent.failed_probes.is_blocked_in(status.term),
             has_reached_client_port: recent.has_reached_client_port,
-            options: observed.config.digests(),
+            options: observed.config.compared().running.clone(),
             needs_restart: observed.config.status().needs_restart,
             backup: observed.backups.record(),
             verdict: None,

@@ -150,6 +150,8 @@ pub(crate) struct Hooks {
     pub(crate) restore_config: OnceLock<RestoreConfig>,
     pub(crate) note_restore: OnceLock<crate::storage::backup::NoteRestore>,
     pub(crate) check_in: OnceLock<HearCheckIn>,
+    /// The newest format that all edge caches read: 0 while that is unknown, and `None` if they do not count.
+    pub(crate) caches_format: watch::Sender<Option<u32>>,
     pub(crate) export_config: OnceLock<ExportConfig>,
     /// `None` in a program that gives its service fixed options, and uses no configuration in the log.
     pub(crate) rules: watch::Sender<Option<RulesState>>,

@@ -1,18 +1,22 @@
 //! The changes of the configuration that no command asks for: its first version, edits of the members' files, and
 //! automatic rollbacks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_client::{AdminClient, ClientError};
 use health::Monitor;
 use member_config::{ChangeError, LiveConfig};
+use operator_api::admin::config::EditConfig;
 use operator_api::config::Deployment;
 use replication::{ConfigError, Feature};
 use tokio::time::{Instant, sleep};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long an edit may wait without an alarm, and how long probes must fail before a rollback.
+/// How long the files may differ from the group without a finding, and how long probes must fail before a rollback.
 const GRACE: Duration = Duration::from_secs(3);
+/// How long an edit may take to reach all machines before that finding degrades the group.
+const ROLLOUT: Duration = Duration::from_secs(300);
 /// The pause after the leader has refused an edit.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
@@ -22,6 +26,10 @@ const START_WAIT: Duration = Duration::from_secs(5);
 const SEEDS_WAIT: Duration = Duration::from_secs(60);
 
 const HEALTH_PART: &str = "edited files";
+const OR_APPLY: &str = "or run `quorate-agent config apply` with the file";
+
+/// Why the files are not in force, by how long that may last without an alarm.
+type Problems = BTreeMap<Duration, Vec<String>>;
 
 /// Returns at once in a pod, where the operator is the only writer. `seeds` is how many this machine names.
 pub(super) async fn follow(live: LiveConfig, monitor: Monitor, seeds: usize) {
@@ -31,7 +39,7 @@ pub(super) async fn follow(live: LiveConfig, monitor: Monitor, seeds: usize) {
 }
 
 async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
-    let (health, mut settled_at) = (live.node().health(), Instant::now());
+    let mut since = BTreeMap::new();
     // All members of `local` have the same files.
     let is_local = live.effective().config.deployment() == Deployment::Local;
     let mut unready_at = Instant::now();
@@ -48,17 +56,27 @@ async fn write_files(live: &LiveConfig, monitor: &Monitor, seeds: usize) {
             live.stop_awaiting_edits();
         }
         let size = awaited.unwrap_or(0);
-        let problem = match live.is_of_group() {
-            true => submit_edits(live, monitor, is_local, size).await,
-            false => store_first(live, monitor, is_local, size).await,
-        };
-        match problem {
-            None => {
-                settled_at = Instant::now();
-                health.well(HEALTH_PART);
+        let mut problems = submit_edits(live, monitor, is_local, size).await;
+        if !live.is_of_group() {
+            problems.extend(
+                store_first(live, monitor, is_local, size)
+                    .await
+                    .map(|why| (GRACE, vec![why])),
+            );
+        }
+        since.retain(|patience, _| problems.contains_key(patience));
+        let (mut alarms, mut notices) = (Vec::new(), Vec::new());
+        for (patience, texts) in problems {
+            match since.entry(patience).or_insert_with(Instant::now).elapsed() {
+                lasts if lasts >= patience => alarms.extend(texts),
+                lasts if lasts >= GRACE => notices.extend(texts),
+                _ => {}
             }
-            Some(problem) if settled_at.elapsed() >= GRACE => health.trouble(HEALTH_PART, problem),
-            Some(_) => {}
+        }
+        monitor.notice_files(notices);
+        match alarms.is_empty() {
+            true => live.node().health().well(HEALTH_PART),
+            false => live.node().health().trouble(HEALTH_PART, alarms.join("; ")),
         }
     }
 }
@@ -80,10 +98,13 @@ fn have_joined(seeds: usize, live: &LiveConfig, monitor: &Monitor) -> bool {
 
 /// Returns why the members' files cannot be stored. The group counts as having at least `size` members.
 async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Option<String> {
-    let (node, own) = (live.node(), live.digests());
+    let (node, own) = (live.node(), live.compared().running.clone());
     let is_agreed = is_local
         || live.has_checked_files()
-        || own.is_some() && monitor.has_majority(size, |other, _| other.options == own);
+        || own.is_some()
+            && monitor
+                .tally(size, |other, _| other.options == own)
+                .is_majority(false);
     if !(is_agreed && node.supports(Feature::ConfigWriters)) {
         return None;
     }
@@ -96,34 +117,63 @@ async fn store_first(live: &LiveConfig, monitor: &Monitor, is_local: bool, size:
     Some(format!("the group cannot store the members' options: {error}"))
 }
 
-/// Returns why edits of this member's files are not in force. The group counts as having at least `size` members.
-async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Option<String> {
-    let options = Vec::from_iter(live.edits().into_keys());
-    if options.is_empty() {
-        let overruled = monitor.overruled_options().join(", ");
-        return (!overruled.is_empty()).then(|| format!("most members' files have another {overruled} than the group: correct them, or run `quorate-agent config apply` with one"));
+/// Submits the edits of this member's files that have a majority. The group counts as having at least `size` members.
+async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size: usize) -> Problems {
+    let (files, mut problems) = (live.compared(), Problems::new());
+    for edit in &files.found.edits {
+        let tally = monitor.tally(size, |_, other| other.has(&edit.votes));
+        let (patience, why) = match &edit.held {
+            Some(why) => (GRACE, why.clone()),
+            None if is_local || edit.votes.is_empty() || tally.is_majority(edit.is_urgent) => {
+                match submit(live, live.request_for(&files, edit)).await {
+                    Some(why) => (GRACE, why),
+                    None => continue,
+                }
+            }
+            None => (
+                ROLLOUT,
+                format!("make the same edit on most members and reload them, {OR_APPLY}"),
+            ),
+        };
+        let options = Vec::from_iter(edit.options.iter().cloned()).join(", ");
+        problems
+            .entry(patience)
+            .or_default()
+            .push(format!("this machine's edit of {options} is not in force: {why}"));
     }
-    let problem = |why: &dyn std::fmt::Display| {
-        Some(format!(
-            "this machine's edit of {} is not in force: {why}",
-            options.join(", ")
-        ))
-    };
-    let agreed = live.agreed_edit(|option, digest| {
-        is_local || monitor.has_majority(size, |_, edits| edits.get(option) == Some(digest))
+    let stale = files.found.stale.iter().map(|(option, digest)| {
+        // If most members are stale, no edit is on its way: a rollback or a restore has overruled the files.
+        let tally = monitor.tally(0, |_, other| other.stale.get(option) == Some(digest));
+        (if tally.is_majority(false) { GRACE } else { ROLLOUT }, option)
     });
-    let Some(edit) = agreed else {
-        return problem(
-            &"make the same edit on most members and reload them, or run `quorate-agent config apply` with the file",
-        );
-    };
+    let mut differing = Problems::new();
+    for (patience, option) in stale.chain(
+        files
+            .found
+            .overridden
+            .iter()
+            .map(|option| (Duration::MAX, option)),
+    ) {
+        differing.entry(patience).or_default().push(option.clone());
+    }
+    for (patience, options) in differing {
+        problems.entry(patience).or_default().push(format!(
+            "this machine's files have another {} than the group: update them from `quorate-agent config show`, {OR_APPLY}",
+            options.join(", ")
+        ));
+    }
+    problems
+}
+
+/// Returns why the leader has not committed the edit.
+async fn submit(live: &LiveConfig, edit: EditConfig) -> Option<String> {
     let status = live.node().status();
     let Some(leader) = status
         .members
         .iter()
         .find(|member| Some(member.id) == status.leader)
     else {
-        return problem(&"the group has no leader");
+        return Some("the group has no leader".to_owned());
     };
     let (is_invalid, why) = if status.leader == status.node_id {
         let error = live.edit(edit).await.err()?;
@@ -146,7 +196,7 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size
         live.stop_awaiting_edits();
         sleep(RETRY_AFTER).await;
     }
-    problem(&why)
+    Some(why)
 }
 
 async fn roll_back(live: &LiveConfig, monitor: &Monitor) {

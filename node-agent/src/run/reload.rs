@@ -38,14 +38,14 @@ pub(super) fn follow(
             tracing::info!("SIGHUP: reading the configuration again");
             let args = args.clone();
             match blocking(move || read(&args)).await.context("reading").flatten() {
-                Ok((own, machine)) => {
+                Ok((own, written, machine)) => {
                     node.health().well(HEALTH_PART);
                     node.health().well(health::CLIENT_PORT_HEALTH_PART);
                     let has_changed = machine.as_ref().map(Machine::fixed_settings) != at_start;
                     if let Some(machine) = machine.filter(|_| !has_changed) {
                         node.set_candidacy(machine.candidacy());
                     }
-                    live.reload(own, has_changed);
+                    live.reload(own, written, has_changed);
                 }
                 Err(error) => {
                     let alarm = format!(
@@ -59,7 +59,7 @@ pub(super) fn follow(
 }
 
 /// Reads the file. Unlike a start, this refuses flawed options, because the member can keep its previous ones.
-fn read(args: &Args) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
+fn read(args: &Args) -> anyhow::Result<(MemberConfig, serde_json::Value, Option<Machine>)> {
     let (own, machine) = args.read()?;
     if let Some(repeated) = repeated_key(args) {
         return Err(anyhow!(repeated));
@@ -67,7 +67,8 @@ fn read(args: &Args) -> anyhow::Result<(MemberConfig, Option<Machine>)> {
     own.service
         .validate()
         .map_err(|why| anyhow!("field service: {why}"))?;
-    Ok((own, machine))
+    let written = args.written(&own, machine.as_ref())?;
+    Ok((own, written, machine))
 }
 
 fn repeated_key(args: &Args) -> Option<String> {

@@ -68,5 +68,8 @@ pub(super) fn healthy(verdict: &Verdict) -> ConditionValue {
 pub(super) fn lasting<'a>(report: &Report<'_>, verdict: &'a Verdict) -> Option<&'a Finding> {
     let is_at_rest = matches!(report.plan.progress, Progress::Complete | Progress::Deferred(..));
     let lasts = is_at_rest && !report.plan.is_hibernation() && report.unchanged_seconds >= SETTLING_SECONDS;
-    verdict.findings.first().filter(|_| lasts)
+    verdict
+        .findings
+        .first()
+        .filter(|finding| lasts && !finding.is_notice())
 }

@@ -19,9 +19,10 @@ pub struct UploadRule {
     pub prefix: String,
     /// Whether files may be replaced.
     pub overwrite: bool,
-    /// Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. Default: all clients. With
+    /// Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. An empty list admits no client. Default: all
+    /// clients. With
     /// `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "stated_networks")]
     #[cfg_attr(
         feature = "resources",
         schemars(length(max = 16), inner(length(min = 1, max = 64)), extend(
@@ -44,6 +45,16 @@ pub struct UploadRule {
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
     pub unknown: Unknown,
+}
+
+/// Reads `from`. The field's empty vector stands for all clients, so a list that is written empty becomes an address that
+/// no client can have.
+fn stated_networks<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let stated = Vec::<String>::deserialize(deserializer)?;
+    Ok(match stated.is_empty() {
+        true => vec!["255.255.255.255/32".to_owned()],
+        false => stated,
+    })
 }
 
 /// Checks the rules; the error names the rule and the field.

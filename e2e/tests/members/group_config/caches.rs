@@ -30,3 +30,36 @@ fn dead_cache_degrades_the_group_across_restarts_until_it_is_forgotten() -> anyh
         await_status(machines, 0, "tftp is healthy")
     })
 }
+
+#[test]
+fn cache_refuses_what_its_own_rules_or_the_groups_refuse() -> anyhow::Result<()> {
+    on_three(with_http(), |machines| {
+        for name in ["office", "phone", "public"] {
+            machines.put(1, name, name.as_bytes())?;
+        }
+        let users = machines.write_file(CACHE, "users", "ann:a\nbob:b\n")?;
+        start_cache(
+            machines,
+            with_http()
+                .options(json!({"usersFile": users, "names": [{"pattern": "^office", "refuse": true}]})),
+        )?;
+        machines.await_served(CACHE, "phone", b"phone")?;
+        machines.write_file(1, "users", "ann:a\n")?;
+        apply(
+            machines,
+            with_http()
+                .options(json!({"usersFile": users, "names": [{"pattern": "^phone", "users": ["*"]}]})),
+        )?;
+        let get = |login: &str, name: &str| curl(format!("http://{login}@10.0.0.4/{name}"));
+        eventually("the cache refuses the revoked user", DEADLINE, || {
+            responds(get("bob:b", "phone"), 403)
+        })?;
+        responds(get("ann:a", "phone"), 200)?;
+        responds(get("bob:b", "public"), 200)?;
+
+        machines.edit(CACHE, |file| file["service"]["names"] = json!([]))?;
+        machines.reload(CACHE)?;
+        await_status(machines, 4, "service.names is missing or empty")?;
+        responds(get("ann:a", "office"), 403)
+    })
+}

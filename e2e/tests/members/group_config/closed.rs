@@ -99,7 +99,7 @@ fn store_that_restarts_with_a_new_tokens_file_is_never_open() -> anyhow::Result<
         machines.await_whole()?;
         await_history(machines, "the files of")?;
         machines.cli("config rollback")?;
-        await_status(machines, 4, "most members' files have another service.tokensFile")
+        await_status(machines, 4, "files have another service.tokensFile")
     })
 }
 

@@ -38,8 +38,7 @@ fn apply_keeps_other_writers_options_and_warns_before_it_removes_one() -> anyhow
 
         machines.configure(2, &file(Setup::tftp().options(json!({"filesMax": 99}))))?;
         machines.reload(2)?;
-        let ignored = "service.filesMax is ignored, because the group has another value from config edit";
-        await_status(machines, 4, ignored)
+        await_status(machines, 4, "service.names is missing or empty")
     })
 }
 
@@ -61,6 +60,7 @@ fn taken_address_is_refused_and_blocked_or_unconfirmed_change_is_rolled_back() -
         ensure!(machines.cli_outcome("config confirm")?.1.contains("too late"));
 
         try_for(machines, "1h", names("tried"))?;
+        await_status(machines, 0, "is being tried for another")?;
         let next = || apply_input(machines, json!({"service": names("next")}));
         ensure!(next()?.1.contains("is being tried"));
         machines.cli("config confirm")?;

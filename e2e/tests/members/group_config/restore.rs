@@ -120,7 +120,7 @@ fn first_seed_commits_only_the_edits_that_most_seeds_have() -> anyhow::Result<()
         await_file(machines, &ALL, "FILE", b"file")?;
         let history = machines.cli("config history")?;
         ensure!(!history.contains("service.uploads"), "{history}");
-        await_status(machines, 4, "edit of service.uploads is not in force")
+        await_status(machines, 0, "edit of service.uploads is not in force")
     })
 }
 

@@ -118,6 +118,7 @@ async fn start(
         raft,
         peers,
         capabilities,
+        caches_format: member.hooks.caches_format.subscribe(),
         wal,
         snapshots,
         damage,

@@ -61,12 +61,24 @@ impl Node {
         self.member.await_rules().await
     }
 
-    /// Whether every member reads the log format of `feature`.
+    /// Whether every member and known edge cache reads the log format of `feature`.
     #[must_use]
     pub fn supports(&self, feature: Feature) -> bool {
+        self.group_format() >= feature.format()
+    }
+
+    /// The log format that the group uses; 0 outside a group.
+    #[must_use]
+    pub fn group_format(&self) -> u32 {
+        self.member.running().map_or(0, |running| running.group_format())
+    }
+
+    /// States the newest log format that all edge caches read; see [`Node::start_with_caches`].
+    pub fn set_caches_format(&self, format: u32) {
         self.member
-            .running()
-            .is_some_and(|running| running.group_format() >= feature.format())
+            .hooks
+            .caches_format
+            .send_modify(|known| *known = known.and(Some(format)));
     }
 
     /// Commits `bytes` as the next version of the group's configuration, if the version in force is still `follows`

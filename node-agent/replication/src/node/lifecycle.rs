@@ -47,6 +47,7 @@ pub(crate) async fn start(
     options: NodeOptions,
     service: &'static str,
     applied: Arc<dyn Machine>,
+    awaits_caches: bool,
 ) -> Result<(Arc<Member>, RaftRuntime), StartError> {
     let data = DataDir::open(&options.data_dir).map_err(start_error(&format!(
         "cannot use the data directory {}",
@@ -56,6 +57,10 @@ pub(crate) async fn start(
     let runtime = RaftRuntime::start().map_err(start_error("cannot start Raft's threads"))?;
     let (certificates, follow) = options.tls.as_ref().map(Certificates::open).transpose()?.unzip();
     let member = Member::new(options, data, service, applied, runtime.handle(), certificates);
+    member
+        .hooks
+        .caches_format
+        .send_replace(awaits_caches.then_some(0));
     let member = Arc::new(member);
     if let Some(follow) = follow {
         let follow = member.stop.clone().run_until_cancelled_owned(follow);

@@ -65,11 +65,13 @@ pub(super) fn live(inputs: Inputs<'_>) -> anyhow::Result<LiveSettings> {
     )?;
     for (prefix, guard) in inputs.effective.guards()? {
         let rules = of(&guard)?;
-        let map_file = rules
-            .map_file
-            .as_ref()
-            .map(|path| guard.input("service.mapFile", path));
-        naming = naming.with_guard(prefix, naming::naming(rules, map_file, None)?);
+        let input =
+            |option, path: &Option<std::path::PathBuf>| path.as_ref().map(|path| guard.input(option, path));
+        let (map_file, users) = (
+            input("service.mapFile", &rules.map_file),
+            input("service.usersFile", &rules.users_file),
+        );
+        naming = naming.with_guard(prefix, naming::naming(rules, map_file, users)?);
     }
     Ok(LiveSettings {
         sessions_max: limits.sessions_max,

@@ -55,16 +55,11 @@ impl HttpServer {
     }
 }
 
-/// Verifies the request's credentials. Wrong ones count as none, because phones send theirs for public files too.
+/// Verifies the request's credentials.
 pub(super) fn authenticate(naming: &Naming, request: &Request) -> Login {
-    match (&request.credentials, &naming.users) {
-        (Some(sent), Some(users))
-            if users.read(|users| users.verify(&sent.user, sent.password.as_bytes())) =>
-        {
-            Login::of(&sent.user)
-        }
-        _ => Login::default(),
-    }
+    let sent = request.credentials.as_ref();
+    sent.map(|sent| naming.log_in(&sent.user, sent.password.as_bytes()))
+        .unwrap_or_default()
 }
 
 /// Fails with the response if a rule has refused the request because of its user (RFC 9110 §15.5.2 and §15.5.4).

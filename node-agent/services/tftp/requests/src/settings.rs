@@ -67,6 +67,9 @@ impl Controls {
         let health = replica.health();
         loop {
             let naming = self.settings.borrow_and_update().naming.clone();
+            // An edge cache's own map file may guard too. The watch below reports its errors.
+            let _guarding =
+                tokio::task::JoinSet::from_iter(naming.guarding_map_files().map(|file| file.watch(|_| {})));
             tokio::select! {
                 Ok(()) = self.settings.changed() => {}
                 () = reload("map file", naming.map_file.as_ref(), &health) => {}

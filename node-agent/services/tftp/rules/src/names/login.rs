@@ -9,7 +9,9 @@ const ANY_USER: &str = "*";
 #[derive(Debug, Default)]
 pub struct Login {
     user: Option<String>,
-    is_insufficient: Cell<bool>,
+    /// Whether only an edge cache's own users file has the password, and the group's does not.
+    pub(crate) is_local: bool,
+    pub(crate) is_insufficient: Cell<bool>,
 }
 
 impl Login {

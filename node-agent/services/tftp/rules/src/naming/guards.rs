@@ -18,6 +18,27 @@ impl Naming {
         self
     }
 
+    /// Verifies a password. A wrong one counts as none, because phones send theirs for public files too.
+    #[must_use]
+    pub fn log_in(&self, user: &str, password: &[u8]) -> Login {
+        let knows = |rules: &Self| Some(rules.users.as_ref()?.read(|users| users.verify(user, password)));
+        if knows(self) != Some(true) {
+            return Login::default();
+        }
+        let mut login = Login::of(user);
+        login.is_local = self.guards.iter().any(|(_, guard)| knows(guard) == Some(false));
+        login
+    }
+
+    /// The map files of the further sets of rules.
+    pub fn guarding_map_files(
+        &self,
+    ) -> impl Iterator<Item = &base::Reloadable<crate::names::map_file::MapFile>> {
+        self.guards
+            .iter()
+            .filter_map(|(_, guard)| guard.map_file.as_ref())
+    }
+
     pub(super) fn guards_of<'a>(&'a self, path: &'a FilePath) -> impl Iterator<Item = &'a Self> {
         let guards = self.guards.iter();
         guards.filter_map(|(prefix, rules)| path.as_str().starts_with(prefix).then_some(rules))
@@ -32,6 +53,14 @@ impl Naming {
         path: &FilePath,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> bool {
+        if login.is_local && self.users.is_some() {
+            let anonymous = Login::default();
+            let is_allowed = self.allows(state, (asked, &anonymous), path, note);
+            login
+                .is_insufficient
+                .set(login.is_insufficient() || anonymous.is_insufficient());
+            return is_allowed;
+        }
         note(format_args!(
             "the former rules, or those of an edge cache's group, also apply"
         ));

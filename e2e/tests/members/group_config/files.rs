@@ -1,0 +1,114 @@
+//! An edit of the members' files applies whole, opens nothing by absence, and holds up no revocation.
+
+use super::*;
+
+fn deploy(machines: &Machines, setup: &Setup) -> anyhow::Result<()> {
+    ALL.into_iter().try_for_each(|number| {
+        machines.configure(number, &file(setup.clone()))?;
+        machines.reload(number)
+    })
+}
+
+#[test]
+fn option_that_a_command_has_set_goes_when_the_files_drop_it() -> anyhow::Result<()> {
+    let uploads = |from: Value| {
+        with_http().options(json!({"uploads": [{"prefix": "a/", "overwrite": true, "from": from}]}))
+    };
+    on_three(uploads(json!([])), |machines| {
+        let await_upload = |is_taken: bool| {
+            eventually("an upload is decided", DEADLINE, || {
+                let (status, _) = curl("http://10.0.0.100/a/file").put("text").response()?;
+                ensure!(status < 500 && (status < 300) == is_taken, "{status}");
+                Ok(())
+            })
+        };
+        await_upload(false)?;
+        machines.run(
+            1,
+            &[
+                "config",
+                "edit",
+                "--yaml",
+                "--editor",
+                "sed -i s,255.255.255.255/32,10.0.0.0/24,",
+            ],
+        )?;
+        await_upload(true)?;
+        await_status(machines, 0, "files have another service.uploads")?;
+        deploy(machines, &with_http())?;
+        await_upload(false)
+    })
+}
+
+#[test]
+fn hub_opens_by_an_explicit_value_or_a_command_and_not_by_absence() -> anyhow::Result<()> {
+    let hub = |options| Setup::adc().options(options);
+    on_three(
+        hub(json!({"registeredOnly": true, "chatClassMin": "operator"})),
+        |machines| {
+            deploy(
+                machines,
+                &hub(json!({"motd": "news", "chatClassMin": "operator"})),
+            )?;
+            await_status(machines, 4, "service.registeredOnly is missing or empty")?;
+            ensure!(
+                !machines
+                    .cli_says("config show", 0, "registeredOnly")?
+                    .contains("news")
+            );
+            deploy(
+                machines,
+                &hub(json!({"motd": "news", "chatClassMin": "operator", "registeredOnly": false})),
+            )?;
+            ensure!(
+                !machines
+                    .await_cli("config show", 0, "news")?
+                    .contains("registeredOnly")
+            );
+
+            machines.run(1, &["config", "edit", "--editor", "sed -i s/[Oo]perator/owner/"])?;
+            deploy(machines, &Setup::adc())?;
+            await_status(
+                machines,
+                4,
+                "10.0.0.1, 10.0.0.2, 10.0.0.3 need help: this machine's edit",
+            )?;
+            machines.cli_says(&format!("config apply {CONFIG_FILE}"), 0, "lets guests chat")?;
+            await_status(machines, 0, "adc is healthy")
+        },
+    )
+}
+
+#[test]
+fn server_and_witness_revoke_a_token_beside_a_refused_edit() -> anyhow::Result<()> {
+    let setup = Setup::kv()
+        .witness()
+        .virtual_ip()
+        .spares(1)
+        .options(json!({"tokensFile": "/var/lib/quorate/tokens"}));
+    setup.on_idle_machines(|machines| {
+        let tokens = |name: &str| {
+            json!({"tokens": [{"name": "app", "token": name.repeat(8), "access": "read"}]}).to_string()
+        };
+        for number in ALL {
+            machines.write_file(number, "tokens", tokens("old"))?;
+            machines.start_configured(number)?;
+        }
+        machines.await_whole()?;
+        await_history(machines, "the members' files")?;
+        await_status(machines, 0, "kv is healthy")?;
+        for number in [1, 2] {
+            machines.edit(number, |file| file["addresses"] = json!(["10.0.0.4/24"]))?;
+            machines.reload(number)?;
+        }
+        await_status(machines, 4, "another host already has")?;
+        machines.kill(2);
+        machines.write_file(1, "tokens", tokens("new"))?;
+        eventually("the token is revoked", DEADLINE, || {
+            responds(
+                curl("http://10.0.0.100:2390/v1/kv/a").token(&"old".repeat(8)),
+                401,
+            )
+        })
+    })
+}

@@ -1,0 +1,84 @@
+//! What members tell each other about their own files, and the notices about a change of the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use member_config::Digests;
+use operator_api::verdict::Finding;
+use serde::{Deserialize, Serialize};
+
+use crate::{Monitor, lock};
+
+/// How a member's files differ from the group's configuration.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FilesReport {
+    /// The votes of each edit. Members of cdc92fe8 state only `edits`, which has all of them together.
+    whole_edits: Vec<Digests>,
+    edits: Digests,
+    /// See [`member_config::Comparison::stale`].
+    pub stale: Digests,
+    notices: Vec<String>,
+}
+
+impl FilesReport {
+    /// Whether the member has an edit with exactly these votes.
+    pub fn has(&self, votes: &Digests) -> bool {
+        self.whole_edits.contains(votes) || self.edits == *votes
+    }
+}
+
+impl Monitor {
+    /// Replaces the reasons for which this member's files are not in force, as far as they need no alarm.
+    pub fn notice_files(&self, notices: Vec<String>) {
+        let mut recent = lock(&self.0.recent);
+        for notice in notices.iter().filter(|notice| !recent.notices.contains(notice)) {
+            tracing::info!("{notice}");
+        }
+        recent.notices = notices;
+    }
+
+    pub(super) fn files_report(&self) -> FilesReport {
+        let found = &self.0.observed.config.compared().found;
+        let votes = found
+            .edits
+            .iter()
+            .filter(|edit| edit.held.is_none())
+            .map(|edit| edit.votes.clone());
+        FilesReport {
+            whole_edits: votes.clone().collect(),
+            edits: votes.flatten().collect(),
+            stale: found.stale.clone(),
+            notices: lock(&self.0.recent).notices.clone(),
+        }
+    }
+
+    /// The notices of all members, of which this one is named `own`.
+    pub(super) fn config_notices(&self, own: &str) -> Vec<Finding> {
+        let mut reports =
+            self.of_peers(|report| Some((report.member.name.clone(), report.files.notices.clone())));
+        reports.push((own.to_owned(), lock(&self.0.recent).notices.clone()));
+        let mut names = BTreeMap::<_, BTreeSet<_>>::new();
+        for (name, notices) in reports {
+            for notice in notices {
+                names.entry(notice).or_default().insert(name.clone());
+            }
+        }
+        let files = names.into_iter().map(|(notice, names)| {
+            Finding::new(
+                "FilesDiffer",
+                format!("{}: {notice}", Vec::from_iter(names).join(", ")),
+                "",
+            )
+        });
+        let trial = self.0.observed.config.trial().map(|(version, seconds)| {
+            let problem =
+                format!("version {version} of the configuration is being tried for another {seconds} s");
+            Finding::new(
+                "ChangeOnTrial",
+                problem,
+                "run `quorate-agent config confirm` to keep it",
+            )
+        });
+        files.chain(trial).collect()
+    }
+}
