@@ -4,6 +4,7 @@ mod archive;
 mod causes;
 mod history;
 mod installations;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -73,6 +74,14 @@ pub(super) struct Rack<'a> {
 
 impl<'a> Rack<'a> {
     pub(super) fn start(campaign: &'a Campaign) -> anyhow::Result<Self> {
+        let mut rack = Self::connect(campaign)?;
+        rack.setup = rack.setup.clone().archive(&rack.archive);
+        let filled = rack.fill().and_then(|()| rack.await_archived());
+        filled.inspect_err(|_| eprintln!("{}", rack.logs()))?;
+        Ok(rack)
+    }
+
+    fn connect(campaign: &'a Campaign) -> anyhow::Result<Self> {
         let service = campaign.service;
         for fault in campaign.rounds.iter().flat_map(|round| &round.faults) {
             ensure!(
@@ -92,9 +101,7 @@ impl<'a> Rack<'a> {
             .cache()
             .spares(1)
             .virtual_ip();
-        setup = setup
-            .archive(&archive)
-            .fields(json!({"logLevel": "info,tftp=warn"}));
+        setup = setup.fields(json!({"logLevel": "info,tftp=warn"}));
         if campaign.is_edge_site {
             setup = setup.witness().fields(json!({"timing": "edge"}));
         }
@@ -103,7 +110,7 @@ impl<'a> Rack<'a> {
         }
         let machines = setup.connect()?;
         let small = (1..=campaign.members).filter(|_| campaign.causes(Fault::FullDisk));
-        let mut rack = Self {
+        Ok(Self {
             campaign,
             stalls: BTreeMap::new(),
             throttles: BTreeMap::new(),
@@ -127,9 +134,7 @@ impl<'a> Rack<'a> {
             moment: None,
             may_lose_writes: false,
             round: 0,
-        };
-        rack.fill().inspect_err(|_| eprintln!("{}", rack.logs()))?;
-        Ok(rack)
+        })
     }
 
     /// Starts the group, and gives it its first data. A boot server gets [`FIRST`] from a source.
@@ -144,7 +149,7 @@ impl<'a> Rack<'a> {
             self.write(FIRST)?;
             self.write(PROTECTED)?;
         }
-        self.await_archived().map(drop)
+        Ok(())
     }
 
     pub(super) fn logs(&self) -> String {
@@ -262,7 +267,7 @@ impl<'a> Rack<'a> {
         let mut file = setup
             .options(if is_whole { protection } else { json!({}) })
             .file(number);
-        if Some(number) != self.cache() {
+        if file.get("continuousBackup").is_some() && Some(number) != self.cache() {
             // `Fault::Restore` uses another archive.
             file["continuousBackup"]["adoptArchive"] = true.into();
         }

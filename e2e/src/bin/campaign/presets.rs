@@ -50,6 +50,8 @@ pub(crate) enum Preset {
         #[command(flatten)]
         seed: Seed,
     },
+    /// Upgrades two members, a witness and an edge cache from an earlier release, one after the other.
+    SiteUpgrade(SiteUpgrade),
     /// Kills, pauses and wipes the members of one key-value group after the other, under load.
     Kv {
         /// Number of groups. Each has the next seed, and three members if that is even, else five.
@@ -64,6 +66,31 @@ pub(crate) enum Preset {
         #[command(flatten)]
         seed: Seed,
     },
+}
+
+#[derive(Args)]
+pub(crate) struct SiteUpgrade {
+    /// The group's service: tftp, kv or adc.
+    #[arg(value_parser = service)]
+    service: ServiceKind,
+    /// The binary of the earlier release.
+    older_agent: PathBuf,
+    /// Upgrade the edge cache and the witness before the members.
+    #[arg(long)]
+    cache_first: bool,
+}
+
+impl SiteUpgrade {
+    fn run(self) -> anyhow::Result<()> {
+        let campaign = Campaign {
+            is_edge_site: true,
+            older_agent: Some(self.older_agent),
+            ..Campaign::new(self.service, 3, 0, Vec::new())
+        };
+        run_isolated(&Vec::from_iter(std::env::args_os().skip(1)), || {
+            campaign.upgrade(self.cache_first, |line| println!("{line}"))
+        })
+    }
 }
 
 #[derive(Args)]
@@ -111,6 +138,7 @@ pub(crate) fn run(preset: Preset) -> anyhow::Result<()> {
                 ..Campaign::any(service, &only, rounds.get(), seed.get())
             }
         }
+        Preset::SiteUpgrade(upgrade) => return upgrade.run(),
         Preset::Mishaps {
             machines,
             rounds,

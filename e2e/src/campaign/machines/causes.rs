@@ -211,7 +211,7 @@ impl Rack<'_> {
         self.signal(number, Signal::HUP)
     }
 
-    fn stop(&mut self, number: usize) -> anyhow::Result<()> {
+    pub(super) fn stop(&mut self, number: usize) -> anyhow::Result<()> {
         self.history.restarts(number);
         self.signal(number, Signal::TERM)?;
         crate::eventually("the agent exits", DEADLINE, || {
