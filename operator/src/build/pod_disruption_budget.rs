@@ -11,7 +11,11 @@ use crate::validate::Validated;
 pub(super) fn pod_disruption_budget(group: &Validated, unsound_members: i32) -> PodDisruptionBudget {
     // A sole member has no quorum to keep, and must not block its node for ever.
     let spare = ((group.replicas - 1) / 2).max(1);
-    let max_unavailable = (group.max_unavailable.min(spare) - unsound_members).max(0);
+    let max_unavailable = match group.max_unavailable {
+        // A number that covers all members states that the group may stop, as to drain a cluster of one node.
+        all if all >= group.replicas.max(2) => all,
+        some => (some.min(spare) - unsound_members).max(0),
+    };
     PodDisruptionBudget {
         metadata: metadata(group, group.names.resource.clone()),
         spec: Some(PodDisruptionBudgetSpec {
