@@ -6,6 +6,8 @@ metadata:
 spec:
   group: quorate.dev
   names:
+    categories:
+    - quorate
     kind: BootProfile
     plural: bootprofiles
     singular: bootprofile

@@ -1480,6 +1480,30 @@ spec:
               tokens:
                 description: Token authentication and authorization. With `{}`, only `KvUser` resources have access. If unset, every client that reaches the store has full access.
                 properties:
+                  allowedGrants:
+                    description: 'The most that a `KvUser` may get, 1 to 32 entries. Each of its grants must lie within one of these. Default: any grant.'
+                    items:
+                      description: A right on the keys with one prefix.
+                      properties:
+                        access:
+                          description: '`Read`: read and watch. `Write`: also write. `Admin`: with the empty prefix, also maintenance and all leases.'
+                          enum:
+                          - Read
+                          - Write
+                          - Admin
+                          type: string
+                        prefix:
+                          description: The prefix of the keys, such as `/app/`. An empty one stands for all keys.
+                          maxLength: 500
+                          type: string
+                      required:
+                      - access
+                      - prefix
+                      type: object
+                    maxItems: 32
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: atomic
                   secretRef:
                     description: 'A Secret with the key `tokens.json`: `{"tokens": [{"name": ..., "token": ..., "access": "read" | "write" | "admin", "prefix": ...}]}`. Members reload it without a restart. Default: no tokens besides those of `KvUser` resources.'
                     properties:
@@ -1498,6 +1522,7 @@ spec:
                     - name
                     type: object
                 type: object
+                x-kubernetes-map-type: atomic
               upgrade:
                 default:
                   minReadySeconds: 0

@@ -6,6 +6,8 @@ metadata:
 spec:
   group: quorate.dev
   names:
+    categories:
+    - quorate
     kind: KvUser
     plural: kvusers
     singular: kvuser
@@ -85,7 +87,7 @@ spec:
                 type: integer
               rotation:
                 default: 0
-                description: 'Change this number to get a new password. Default: 0.'
+                description: 'Change this number to get a new password. Reverting it to the number before keeps the passwords. Default: 0.'
                 format: int32
                 maximum: 2147483647
                 minimum: 0

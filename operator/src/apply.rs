@@ -71,6 +71,8 @@ pub(crate) enum Apply {
     /// The Secret with a store's tokens holds something else.
     #[error("the tokens file is not of the form {{\"tokens\": [...]}}: the members keep its last content")]
     InvalidTokens,
+    #[error("the group keeps a restriction: {0}")]
+    Held(String),
     /// The storage class does not let volumes grow.
     #[error(
         "the volume claim {claim} cannot grow to {size}: {why}; its storage class must have `allowVolumeExpansion`, or set \

@@ -163,7 +163,7 @@ async fn tidy<K: Group>(context: &Context, resources: &Store<Decoded<K>>) {
 fn has<K: Group>(resources: &Store<Decoded<K>>, key: &GroupKey) -> bool {
     resources
         .get(&ObjectRef::new(&key.name).within(&key.namespace))
-        .is_some()
+        .is_some_and(|group| group.meta().deletion_timestamp.is_none())
 }
 
 /// A failed reconcile. It is retried with exponential backoff.

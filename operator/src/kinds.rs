@@ -70,6 +70,11 @@ pub(crate) trait Group:
         false
     }
 
+    /// The most that a store's `KvUser` may get; empty if there is no limit.
+    fn allowed_grants(&self) -> &[operator_api::resources::KvGrant] {
+        &[]
+    }
+
     /// The service's part of the members' configuration.
     fn service_config(&self, listen: IpAddr) -> Result<ServiceSettings, Invalid>;
 

@@ -12,6 +12,7 @@ mod decoded;
 mod election;
 mod ip_family;
 mod kinds;
+mod lapses;
 mod members;
 mod memory;
 mod metrics;

@@ -49,7 +49,7 @@ pub(crate) struct ResourceState {
     pub secret_read: Option<Instant>,
     /// The object of the spec that the API server refuses.
     pub refusal: Option<Refusal>,
-    /// The record of the last valid spec, while the resource's own spec is held back.
+    /// The record of the last valid spec.
     pub accepted: Option<ConfigMap>,
     /// The CA bundle for a store's clients, if there is one, and when its Secret was last read.
     pub server_ca: Option<(Option<String>, Instant)>,

@@ -113,6 +113,15 @@ impl Metrics {
         self.conditions.show(resources);
     }
 
+    /// Exports the states of a kind of record. At each scrape, `each` passes the namespace, group and state of each resource.
+    pub(crate) fn show_records(
+        &self,
+        kind: String,
+        each: impl Fn(&mut dyn FnMut(&str, &str, &str)) + Send + Sync + 'static,
+    ) {
+        self.conditions.show_records(kind, each);
+    }
+
     /// Records one reconcile.
     pub(crate) fn reconciled(&self, kind: &str, took: Duration, is_ok: bool) {
         let result = if is_ok { "ok" } else { "error" };

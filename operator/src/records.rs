@@ -2,6 +2,7 @@
 //! them, finds those of one group, and writes their statuses. Does I/O.
 
 pub(crate) mod boot;
+mod finalizer;
 mod index;
 
 use std::fmt::Debug;
@@ -21,7 +22,8 @@ use crate::apply;
 use crate::decoded::Decoded;
 use crate::observe::now;
 use crate::status::records::{Standing, update};
-pub(crate) use index::{GroupKey, Index};
+pub(crate) use finalizer::{add_finalizers, finish_deletions};
+pub(crate) use index::{GroupKey, Index, Listed};
 
 /// Status writes that run at a time for one group.
 const WRITES_MAX: usize = 8;
@@ -105,7 +107,8 @@ impl<R: Record> Update<R> {
             &now(),
         );
         change(&mut status);
-        (status != former).then(|| Self {
+        let is_gone = resource.meta().deletion_timestamp.is_some() && !finalizer::has(resource);
+        (status != former && !is_gone).then(|| Self {
             resource: Arc::clone(resource),
             status,
         })
@@ -145,7 +148,8 @@ pub(crate) async fn write<R: Record>(client: &Client, updates: Vec<Update<R>>) -
         .contains(&false)
 }
 
-/// Says in the status of each record whose group has not been observed that its state is unknown. Never returns.
+/// Says in the status of each record whose group has not been observed that its state is unknown. Deleted records do
+/// not wait for a group that is gone, so that no namespace hangs on them. Never returns.
 pub(crate) async fn report_unobserved<R: Record>(
     client: &Client,
     index: &Index<R>,
@@ -166,12 +170,21 @@ pub(crate) async fn report_unobserved<R: Record>(
             };
             let is_due = |resource: &&Arc<Decoded<R>>| {
                 let is_new = R::conditions(&mut status_of(resource)).conditions.is_empty();
-                is_gone || is_new || silence.lasts >= UNKNOWN_AFTER
+                is_gone
+                    || is_new
+                    || resource.meta().deletion_timestamp.is_some()
+                    || silence.lasts >= UNKNOWN_AFTER
             };
             let unknown = Standing::Unknown(format!("the operator cannot use the {kind} {name}: {why}"));
-            let resources = index.of(&key).unwrap_or_default();
-            let updates = resources
+            let Some(Listed { wanted, mut deleted }) = index.of(&key) else {
+                continue;
+            };
+            if is_gone {
+                finish_deletions(client, index, std::mem::take(&mut deleted)).await;
+            }
+            let updates = deleted
                 .iter()
+                .chain(&wanted)
                 .filter(is_due)
                 .filter_map(|resource| Update::of(resource, unknown.clone(), |_| {}));
             let updates = Vec::from_iter(updates.take(SWEPT_MAX));

@@ -16,6 +16,7 @@ use super::record::{RecordStatus, cluster_stays, name_fits};
     version = "v1alpha1",
     kind = "KvUser",
     plural = "kvusers",
+    category = "quorate",
     namespaced,
     status = "RecordStatus",
     derive = "PartialEq",
@@ -35,7 +36,7 @@ pub struct KvUserSpec {
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["prefix".into()]))]
     pub grants: Vec<KvGrant>,
-    /// Change this number to get a new password. Default: 0.
+    /// Change this number to get a new password. Reverting it to the number before keeps the passwords. Default: 0.
     #[serde(default)]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub rotation: i32,

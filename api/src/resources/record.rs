@@ -31,3 +31,24 @@ pub(super) fn name_fits() -> Rule {
     Rule::new("self.metadata.name.size() <= 63")
         .message("the name may have at most 63 characters: the group uses it too")
 }
+
+impl RecordStatus {
+    /// The state of the resource with this `metadata` in one word: `ready`, `pending`, `stalled`, `unknown` or `deleting`.
+    #[must_use]
+    pub fn state(&self, metadata: &kube::core::ObjectMeta) -> &'static str {
+        let of = |type_: &str| {
+            self.conditions
+                .iter()
+                .find(|condition| condition.type_ == type_)
+                .map(|found| found.status.as_str())
+        };
+        match (of("Ready"), of("Stalled")) {
+            _ if metadata.deletion_timestamp.is_some() => "deleting",
+            _ if self.observed_generation != metadata.generation => "pending",
+            (_, Some("True")) => "stalled",
+            (Some("True"), _) => "ready",
+            (Some("False"), _) => "pending",
+            _ => "unknown",
+        }
+    }
+}

@@ -94,6 +94,10 @@ yes
 - apiGroups: [quorate.dev]
   resources: [{{ include "quorate.resources" (dict "root" . "of" "/status") }}]
   verbs: [get, patch, update]
+# The finalizer that keeps a deleted record visible until its group has dropped it.
+- apiGroups: [quorate.dev]
+  resources: [bootdevices, bootprofiles, kvusers]
+  verbs: [patch]
 # Scheduled backups and their Jobs.
 - apiGroups: [quorate.dev]
   resources: [quoratebackups]

@@ -281,6 +281,15 @@ impl<'a> Namespace<'a> {
         // of the pods' grace period before it looks again.
         let slow = "pods,persistentvolumeclaims";
         self.kubectl(&["delete", slow, "--all", "--now", "--wait=false"])?;
+        // The test's operator has ended, so it cannot remove its finalizers. Some tests have no such CRDs.
+        let records = self
+            .kubectl(&["get", "kvusers,bootdevices,bootprofiles", "-o=name"])
+            .unwrap_or_default();
+        if !records.trim().is_empty() {
+            let patch = ["patch", "--type=merge", r#"-p={"metadata":{"finalizers":null}}"#];
+            self.kubectl(&Vec::from_iter(patch.into_iter().chain(records.lines())))
+                .ok();
+        }
         self.await_gone("namespace", &self.name, END_WITHIN)
     }
 

@@ -175,3 +175,45 @@ fn commands_work_in_a_pod_and_resources_leave_their_records_alone() -> anyhow::R
         Ok(())
     })
 }
+
+#[test]
+fn device_is_ready_only_while_its_record_boots_what_the_resources_say() -> anyhow::Result<()> {
+    ClusterTest::shared("drift").run(|space, operator| {
+        let (_racks, _) = racks(space);
+        let agent = |line: &str| space.exec("racks-0", &Vec::from_iter(["quorate-agent"].into_iter().chain(line.split(' '))));
+        let files = json!([{"name": "answers.j2", "content": "{{ disk }}"}]);
+        space.apply(&manifest("BootProfile", "live", &json!({"cluster": {"name": "racks"}, "script": "#!ipxe\n", "files": files})))?;
+        let device = |variable: &str| {
+            let spec = json!({"cluster": {"name": "racks"}, "macs": ["52:54:00:12:34:56"], "profile": "live", "once": false, "variables": {variable: "sda"}});
+            manifest("BootDevice", "web1", &spec)
+        };
+        space.apply(&device("dsk"))?;
+        assert_eq!(space.await_status("bootdevice", "web1", ("Stalled", "True"), DEADLINE)?["reason"], "CannotBoot");
+        let doctor = space.plugin(&["doctor"])?.output()?.stdout;
+        assert!(String::from_utf8(doctor)?.contains("BootDevice web1 is stalled"));
+        apply(space, &device("disk"));
+
+        agent("profiles assign local web1")?;
+        eventually("the command is undone, and reported", DEADLINE, || {
+            ensure!(agent("profiles ls --json")?.contains(r#""profile":"live""#));
+            ensure!(space.kubectl(&["get", "events"])?.contains("DriftUndone"));
+            Ok(())
+        })?;
+
+        // The next operator sees the deletion of the device, but only the absence of the profile.
+        drop(operator);
+        space.patch("bootprofile", "live", &json!({"metadata": {"finalizers": null}}))?;
+        space.kubectl(&["delete", "bootprofile/live", "bootdevice/web1", "--wait=false"])?;
+        space.get("bootdevice", "web1")?;
+        let _operator = e2e::kubernetes::Operator::start(space)?;
+        space.await_gone("bootdevice", "web1", DEADLINE)?;
+        assert!(!agent("profiles ls --json")?.contains(r#""profile":"live""#));
+        space.apply(&device("disk"))?;
+        space.await_status("bootdevice", "web1", ("Ready", "False"), DEADLINE)?;
+        agent("profiles show live")?;
+
+        space.kubectl(&["delete", "tftpcluster/racks", "--cascade=foreground"])?;
+        space.kubectl(&["delete", "bootdevice/web1", "--wait=false"])?;
+        space.await_gone("bootdevice", "web1", DEADLINE)
+    })
+}

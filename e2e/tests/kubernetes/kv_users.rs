@@ -148,3 +148,56 @@ fn user_takes_over_no_secret_and_closes_no_open_store() -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn store_opens_only_by_the_annotation_also_after_its_resource_was_deleted() -> anyhow::Result<()> {
+    ClusterTest::shared("stays-closed").run(|space, _operator| {
+        let with = |tokens| {
+            e2e::kubernetes::manifest(
+                "KvCluster",
+                "store",
+                &json!({"replicas": 1, "drainSeconds": 0, "tokens": tokens}),
+            )
+        };
+        let store = KvCluster::apply(
+            space,
+            "store",
+            &with(json!({"allowedGrants": [{"prefix": "a/", "access": "Read"}]})),
+        )?;
+        let user = json!({"cluster": {"name": "store"}, "grants": [{"prefix": "", "access": "Admin"}]});
+        space.apply(&e2e::kubernetes::manifest("KvUser", "shop", &user))?;
+        assert_eq!(
+            space.await_status("kvuser", "shop", ("Stalled", "True"), DEADLINE)?["reason"],
+            "GrantNotAllowed"
+        );
+        let await_store = |part: &str, status: u16| {
+            eventually(
+                &format!("the store says `{part}`, and responds with {status}"),
+                DEADLINE,
+                || {
+                    let conditions = store.get()?["status"]["conditions"].to_string();
+                    ensure!(conditions.contains(part), "{conditions}");
+                    ensure!(
+                        e2e::curl(format!("http://{}:2391/v1/kv/a", store.address_of("store-0")?))
+                            .response()?
+                            .0
+                            == status
+                    );
+                    Ok(())
+                },
+            )
+        };
+        store.change(&json!({"tokens": null}))?;
+        await_store("add `tokens` to the annotation quorate.dev/open", 401)?;
+
+        space.kubectl(&["delete", "kvcluster", "store", "--cascade=foreground"])?;
+        space.apply(&e2e::kubernetes::manifest(
+            "KvCluster",
+            "store",
+            &json!({"replicas": 1}),
+        ))?;
+        await_store("the group keeps a restriction", 401)?;
+        space.kubectl(&["annotate", "kvcluster", "store", "quorate.dev/open=tokens"])?;
+        await_store("", 200)
+    })
+}

@@ -75,6 +75,7 @@ pub(crate) fn group() -> Group {
             })
             .collect(),
         unseen: Vec::new(),
+        unready_records: Vec::new(),
     }
 }
 

@@ -9,8 +9,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, Client, ResourceExt};
-use operator_api::MemberStatus;
 use operator_api::epoch::LEADER_EPOCH_ANNOTATION;
+use operator_api::resources::RecordStatus;
+use operator_api::{MemberStatus, ServiceKind};
 
 use crate::port_forward::Member;
 use crate::view::{Address, Budget, Group, KINDS, Kind, Pod, Route, Volume};
@@ -110,14 +111,52 @@ pub(crate) async fn group(client: &Client, kind: &'static Kind, resource: Dynami
         budget: None,
         volumes: BTreeMap::new(),
         unseen: Vec::new(),
+        unready_records: Vec::new(),
     };
     match serde_json::from_value(resource.data["spec"].clone()) {
         Ok(spec) => seen.spec = Some(spec),
         Err(error) => seen.unseen.push(format!("the specification: {error}")),
     }
     objects(client, kind, &mut seen, resource.metadata.uid.as_deref()).await;
+    records(client, kind.service, &mut seen).await;
     seen.answers = answers(client, &seen).await;
     seen
+}
+
+async fn records(client: &Client, service: ServiceKind, seen: &mut Group) {
+    let kinds: &[&str] = match service {
+        ServiceKind::Tftp => &["BootProfile", "BootDevice"],
+        ServiceKind::Kv => &["KvUser"],
+        ServiceKind::Adc => &[],
+    };
+    for kind in kinds {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("quorate.dev", "v1alpha1", kind));
+        let api = Api::<DynamicObject>::namespaced_with(client.clone(), &seen.namespace, &resource);
+        let records = match api.list(&ListParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => continue,
+            list => taken(&resource.plural, list, &mut seen.unseen).unwrap_or_default(),
+        };
+        for record in records
+            .iter()
+            .filter(|record| record.data["spec"]["cluster"]["name"] == seen.name)
+        {
+            let status: RecordStatus =
+                serde_json::from_value(record.data["status"].clone()).unwrap_or_default();
+            let why = status
+                .conditions
+                .first()
+                .filter(|ready| ready.status != "True")
+                .map(|ready| format!(": {}", ready.message));
+            let state = Some(status.state(&record.metadata)).filter(|state| *state != "ready");
+            seen.unready_records.extend(state.map(|state| {
+                format!(
+                    "{kind} {} is {state}{}",
+                    record.name_any(),
+                    why.unwrap_or_default()
+                )
+            }));
+        }
+    }
 }
 
 async fn objects(client: &Client, kind: &Kind, seen: &mut Group, uid: Option<&str>) {

@@ -50,6 +50,9 @@ pub(crate) struct Group {
     pub volumes: BTreeMap<String, Volume>,
     /// Objects that could not be read, with the errors.
     pub unseen: Vec<String>,
+    /// Its profiles, devices and users that are not ready, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unready_records: Vec<String>,
 }
 
 /// A pod.

@@ -25,6 +25,8 @@ const PREVIOUS: &str = "previous-token";
 
 /// The value of `spec.rotation` that the password was made for.
 const ROTATION_ANNOTATION: &str = "quorate.dev/rotation";
+/// Its value before that.
+const FORMER_ROTATION_ANNOTATION: &str = "quorate.dev/former-rotation";
 /// When the password took the place of the previous one, in Unix seconds.
 const ROTATED_ANNOTATION: &str = "quorate.dev/rotated-at";
 
@@ -44,6 +46,10 @@ pub(crate) fn secret(user: &KvUser, credentials: &Credentials, url: &str, ca: Op
         .filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?.into_bytes()))));
     let annotations = [
         (ROTATION_ANNOTATION.to_owned(), credentials.rotation.to_string()),
+        (
+            FORMER_ROTATION_ANNOTATION.to_owned(),
+            credentials.former_rotation.to_string(),
+        ),
         (ROTATED_ANNOTATION.to_owned(), credentials.rotated_at.to_string()),
     ];
     Secret {
@@ -80,10 +86,13 @@ pub(crate) fn credentials(secret: &Secret) -> Option<Credentials> {
         let text = String::from_utf8(secret.data.as_ref()?.get(key)?.0.clone()).ok()?;
         (text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(text)
     };
+    let number = |annotation| secret.annotations().get(annotation)?.parse::<i32>().ok();
+    let rotation = number(ROTATION_ANNOTATION)?;
     Some(Credentials {
         password: password(PASSWORD)?,
         previous: password(PREVIOUS),
-        rotation: secret.annotations().get(ROTATION_ANNOTATION)?.parse().ok()?,
+        rotation,
+        former_rotation: number(FORMER_ROTATION_ANNOTATION).unwrap_or(rotation.saturating_sub(1)),
         rotated_at: secret.annotations().get(ROTATED_ANNOTATION)?.parse().ok()?,
     })
 }

@@ -60,6 +60,7 @@ pub(super) async fn reconcile<K: Group>(
         resource,
         group,
         held_back,
+        losses,
     } = match spec {
         Ok(spec) => spec,
         Err(why) => {
@@ -72,12 +73,12 @@ pub(super) async fn reconcile<K: Group>(
         Preflight::Blocked(again_after) => return Ok(again_after),
     };
     let former = report::former(watched, memory);
-    if former
-        .as_ref()
-        .and_then(|former| former.group.observed_generation)
-        != watched.meta().generation
-    {
+    let observed_generation = former.as_ref().and_then(|own| own.group.observed_generation);
+    if observed_generation != watched.meta().generation {
         memory.restart_deadlines();
+        for loss in &losses {
+            publish(context, watched, &events::warning("FieldMissing", loss)).await;
+        }
     }
     let (initialization, offer) = (secret.initialization.clone(), memory.offer.clone());
     let mut observed =

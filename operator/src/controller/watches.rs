@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use crate::api_server::{api_in, watch_config};
 use crate::decoded::Decoded;
 use crate::kinds::Group;
+use crate::lapses::LAST_APPLIED;
 use crate::memory::ResourceStates;
 use crate::metrics::Metrics;
 use crate::names::{MANAGED_BY, PEER_TLS_VOLUME};
@@ -265,9 +266,6 @@ fn trim_stateful_set(stateful_set: &mut StatefulSet) {
         };
     }
 }
-
-/// Annotation in which client-side `kubectl apply` stores the applied object.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The pod labels that the operator reads: the owning resource and the revision.
 const POD_LABELS: [&str; 4] = [

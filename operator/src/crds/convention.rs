@@ -26,6 +26,12 @@ pub(super) fn apply(crd: &mut Value) {
         // Helm and Flux consider a resource without a status ready. With this default, they wait for the operator.
         status["default"] = json!({"observedGeneration": -1});
     }
+    if let Some(closed) =
+        schema.pointer_mut("/properties/spec/properties/admission/properties/registeredOnly")
+    {
+        // Only an explicit `false` opens a closed hub, so the API server must not write one.
+        without_defaults(closed);
+    }
     if let Some(conditions) = schema.pointer_mut("/properties/status/properties/conditions/items") {
         *conditions = condition();
     }

@@ -66,6 +66,13 @@ impl Group for KvResource {
         }))
     }
 
+    fn allowed_grants(&self) -> &[operator_api::resources::KvGrant] {
+        self.spec
+            .tokens
+            .as_ref()
+            .map_or(&[], |tokens| &tokens.allowed_grants)
+    }
+
     fn admits_only_users(&self) -> bool {
         self.spec.tokens.is_some() && tokens_secret(self).is_none()
     }

@@ -24,6 +24,8 @@ struct Gauges {
     degraded: IntGaugeVec,
     /// One series per resource that does not hibernate, labelled with its verdict.
     health: IntGaugeVec,
+    /// Counts, because a group may have thousands of devices.
+    records: IntGaugeVec,
 }
 
 impl Gauges {
@@ -37,6 +39,11 @@ impl Gauges {
                 "quorate_resource_condition",
                 "Whether a condition of a custom resource is true (1) or not (0).",
                 "condition",
+            ),
+            records: gauges(
+                "quorate_resource_records",
+                "The BootProfile, BootDevice and KvUser resources of each group, by state.",
+                "state",
             ),
             degraded: gauges(
                 "quorate_resource_degraded",
@@ -90,13 +97,32 @@ impl Conditions {
             .push(Box::new(write_gauges));
     }
 
+    /// See [`super::Metrics::show_records`].
+    pub(super) fn show_records(
+        &self,
+        kind: String,
+        each: impl Fn(&mut dyn FnMut(&str, &str, &str)) + Send + Sync + 'static,
+    ) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(Box::new(move |gauges| {
+                each(&mut |namespace, group, state| {
+                    gauges
+                        .records
+                        .with_label_values(&[namespace, &kind, group, state])
+                        .inc()
+                });
+            }));
+    }
+
     /// The conditions as they are now. Deleted resources are not among them.
     pub(super) fn collect(&self) -> Vec<MetricFamily> {
         let gauges = Gauges::new();
         for write_gauges in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             write_gauges(&gauges);
         }
-        [gauges.conditions, gauges.degraded, gauges.health]
+        [gauges.conditions, gauges.degraded, gauges.health, gauges.records]
             .iter()
             .flat_map(Collector::collect)
             .filter(|family| !family.get_metric().is_empty())

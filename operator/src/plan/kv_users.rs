@@ -1,6 +1,6 @@
 //! The passwords of `KvUser`s, and their entries in a store's tokens file. Pure.
 
-use operator_api::resources::{KvAccess, KvUserSpec};
+use operator_api::resources::{KvAccess, KvGrant, KvUserSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -18,6 +18,8 @@ pub(crate) struct Credentials {
     pub previous: Option<String>,
     /// The value of `spec.rotation` that `password` was made for.
     pub rotation: i32,
+    /// Its value before that. Returning to it is a revert, and no further rotation.
+    pub former_rotation: i32,
     /// When `password` was made, in Unix seconds.
     pub rotated_at: i64,
 }
@@ -48,9 +50,10 @@ pub(crate) fn credentials(
     fresh: impl FnOnce() -> String,
 ) -> Credentials {
     let mut next = match found {
-        Some(found) if found.rotation == spec.rotation => found,
+        Some(found) if [found.rotation, found.former_rotation].contains(&spec.rotation) => found,
         found => Credentials {
             password: fresh(),
+            former_rotation: found.as_ref().map_or(spec.rotation, |found| found.rotation),
             previous: found.map(|found| found.password),
             rotation: spec.rotation,
             rotated_at: now,
@@ -59,6 +62,13 @@ pub(crate) fn credentials(
     next.previous
         .take_if(|_| now.saturating_sub(next.rotated_at) >= spec.overlap_seconds.into());
     next
+}
+
+/// Whether a store with these `allowedGrants` may give this grant.
+pub(crate) fn is_allowed(grant: &KvGrant, allowed: &[KvGrant]) -> bool {
+    let covers =
+        |most: &KvGrant| grant.prefix.starts_with(&most.prefix) && grant.access as u8 <= most.access as u8;
+    allowed.is_empty() || allowed.iter().any(covers)
 }
 
 impl TokensFile {
@@ -165,6 +175,7 @@ mod tests {
         );
         assert_eq!(TokensFile::of_user("app", &spec(1), &rotated).tokens.len(), 2);
         assert_eq!(step(Some(rotated.clone()), 1, 1059), rotated);
+        assert_eq!(step(Some(rotated.clone()), 0, 1059), rotated, "a revert");
         assert_eq!(step(Some(rotated), 1, 1060).previous, None);
     }
 
@@ -177,5 +188,22 @@ mod tests {
         (2..ENTRIES_MAX).for_each(|user| file.add(&entries(&user.to_string())).unwrap());
         assert_eq!(file.add(&entries("last")).unwrap_err().0, "TooManyGrants");
         assert_eq!(file.split().0.text(), r#"{"tokens":[{"name":"ops"}]}"#);
+    }
+
+    #[test]
+    fn grant_must_lie_within_an_allowed_one() {
+        for (prefix, access, expected) in [
+            ("a/b", "Read", true),
+            ("a/", "Write", true),
+            ("a/", "Admin", false),
+            ("", "Read", false),
+        ] {
+            let grant = serde_json::from_value(json!({"prefix": prefix, "access": access})).unwrap();
+            assert_eq!(
+                is_allowed(&grant, &spec(0).grants),
+                expected,
+                "{access} on {prefix}"
+            );
+        }
     }
 }

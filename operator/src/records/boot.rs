@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use super::{GroupKey, Index, report_unobserved};
 use crate::api_server::api_in;
 use crate::metrics::Metrics;
-use round::{Refusals, Round};
+use round::{Memory, Round};
 
 /// The way to a group's leader.
 #[derive(Clone)]
@@ -110,15 +110,19 @@ async fn work(
     (profiles, devices): (Index<BootProfile>, Index<BootDevice>),
     mut links: watch::Receiver<Option<Link>>,
 ) {
-    let mut refusals = Refusals::default();
+    let mut memory = Memory::default();
     loop {
         let link = links.borrow_and_update().clone();
         let pause = match (link, profiles.of(&key), devices.of(&key)) {
             (Some(link), Some(own_profiles), Some(own_devices)) => {
-                let is_unused = own_profiles.is_empty() && own_devices.is_empty();
-                let round = Round::new(&client, &link, &mut refusals);
+                let is_unused = own_profiles.wanted.len()
+                    + own_profiles.deleted.len()
+                    + own_devices.wanted.len()
+                    + own_devices.deleted.len()
+                    == 0;
+                let round = Round::new(&client, &link, &mut memory);
                 let outcome = round
-                    .run(&own_profiles, &own_devices)
+                    .run((&profiles, own_profiles), (&devices, own_devices))
                     .await
                     .map_err(|error| error_chain(&error));
                 profiles.note(&key, outcome.clone().map(drop));
@@ -143,5 +147,5 @@ const ROUND_GAP: Duration = Duration::from_millis(500);
 /// How often a group is asked for the stages of its devices.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often a group without such resources is asked for records that deleted ones have left.
+/// How often a group without such resources is asked for installations that lack one.
 const UNUSED_INTERVAL: Duration = Duration::from_secs(60);

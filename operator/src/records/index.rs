@@ -44,6 +44,13 @@ struct OfGroup<R> {
     error: Option<String>,
 }
 
+/// A group's resources of one kind, by name.
+pub(crate) struct Listed<R> {
+    pub wanted: Vec<Arc<Decoded<R>>>,
+    /// Those whose deletion has yet to take effect.
+    pub deleted: Vec<Arc<Decoded<R>>>,
+}
+
 /// For how long a group has not been observed, and why, if that is known.
 pub(crate) struct Silence {
     pub lasts: Duration,
@@ -67,7 +74,8 @@ impl<R: Record> Index<R> {
         api: Api<Decoded<R>>,
         metrics: Metrics,
     ) -> impl Stream<Item = GroupKey> + Send + use<R> {
-        let index = self.clone();
+        let (index, shown) = (self.clone(), self.clone());
+        metrics.show_records(R::kind(&()).into_owned(), move |visit| shown.states(visit));
         let events = watcher(api, watch_config()).default_backoff().modify(|resource| {
             // 5,000 devices fit into little memory only without these.
             let metadata = resource.meta_mut();
@@ -104,23 +112,23 @@ impl<R: Record> Index<R> {
                     .collect();
             }
             (Event::Apply(resource), Some(groups)) => return Vec::from_iter(insert(groups, resource)),
-            (Event::Delete(resource), Some(groups)) => {
-                let key = key_of(&resource);
-                if let Some(group) = groups.get_mut(&key) {
-                    group.resources.remove(&resource.name_any());
-                    if group.resources.is_empty() {
-                        groups.remove(&key);
-                    }
-                }
-                return vec![key];
+            (Event::Delete(mut resource), Some(groups)) => {
+                // A resource without the finalizer is gone before its deletion has taken effect, so the index keeps it.
+                let metadata = resource.meta_mut();
+                (
+                    metadata.deletion_timestamp,
+                    metadata.finalizers,
+                    metadata.generation,
+                ) = (Some(crate::observe::now()), None, None);
+                return Vec::from_iter(insert(groups, resource));
             }
             (_, None) => {}
         }
         Vec::new()
     }
 
-    /// A group's resources by name, except those that are being deleted; `None` until they are listed.
-    pub(crate) fn of(&self, key: &GroupKey) -> Option<Vec<Arc<Decoded<R>>>> {
+    /// A group's resources; `None` until they are listed.
+    pub(crate) fn of(&self, key: &GroupKey) -> Option<Listed<R>> {
         let groups = self.lock();
         let resources = groups
             .listed
@@ -128,12 +136,40 @@ impl<R: Record> Index<R> {
             .get(key)
             .into_iter()
             .flat_map(|group| group.resources.values());
-        Some(
-            resources
-                .filter(|resource| resource.meta().deletion_timestamp.is_none())
-                .cloned()
-                .collect(),
-        )
+        let (wanted, deleted) = resources
+            .cloned()
+            .partition(|resource| resource.meta().deletion_timestamp.is_none());
+        Some(Listed { wanted, deleted })
+    }
+
+    /// Drops a resource whose deletion has taken effect, unless a new one has its name.
+    pub(super) fn forget(&self, resource: &Decoded<R>) {
+        let (key, name) = (key_of(resource), resource.name_any());
+        if let Some(groups) = self.lock().listed.as_mut()
+            && let Some(group) = groups.get_mut(&key)
+            && group
+                .resources
+                .get(&name)
+                .is_some_and(|known| known.uid() == resource.uid())
+        {
+            group.resources.remove(&name);
+            if group.resources.is_empty() {
+                groups.remove(&key);
+            }
+        }
+    }
+
+    /// The namespace, the group and the [state](operator_api::resources::RecordStatus::state) of each resource.
+    fn states(&self, visit: &mut dyn FnMut(&str, &str, &str)) {
+        for (key, group) in self.lock().listed.iter().flatten() {
+            for resource in group.resources.values() {
+                visit(
+                    &key.namespace,
+                    &key.name,
+                    R::conditions(&mut super::status_of(resource)).state(resource.meta()),
+                );
+            }
+        }
     }
 
     /// Records an attempt to compare a group with its resources.
@@ -218,8 +254,16 @@ mod tests {
             assert_eq!(index.apply(event).contains(&key), is_change);
             let found = index
                 .of(&key)
-                .map(|users| String::from_iter(users.iter().map(|user| user.name_any())));
+                .map(|users| String::from_iter(users.wanted.iter().map(|user| user.name_any())));
             assert_eq!(found.as_deref(), names);
         }
+        let deleted = index.of(&key).unwrap().deleted;
+        assert_eq!(
+            String::from_iter(deleted.iter().map(|user| user.name_any())),
+            "b",
+            "`a` is only absent"
+        );
+        index.forget(&deleted[0]);
+        assert!(index.of(&key).unwrap().deleted.is_empty());
     }
 }

@@ -7,6 +7,9 @@ use operator_api::resources::{BootDeviceSpec, BootDeviceStatus};
 
 use super::records::Standing;
 
+/// The reason of a device for which its profile cannot be rendered.
+pub(crate) const CANNOT_BOOT: &str = "CannotBoot";
+
 /// The standing of a profile by the group's response, or by its refusal.
 pub(crate) fn of_profile(progress: Result<ProfileProgress, String>) -> Standing {
     match progress {

@@ -127,8 +127,15 @@ pub struct KvTlsSpec {
 /// Token authentication and authorization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+// Server-side apply would otherwise turn `{}` into null when it removes the last field.
+#[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 #[non_exhaustive]
 pub struct KvTokensSpec {
+    /// The most that a `KvUser` may get, 1 to 32 entries. Each of its grants must lie within one of these. Default: any
+    /// grant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 32), extend("x-kubernetes-list-type" = "atomic"))]
+    pub allowed_grants: Vec<crate::resources::KvGrant>,
     /// A Secret with the key `tokens.json`:
     /// `{"tokens": [{"name": ..., "token": ..., "access": "read" | "write" | "admin", "prefix": ...}]}`. Members reload
     /// it without a restart. Default: no tokens besides those of `KvUser` resources.

@@ -156,7 +156,6 @@ spec:
                     - message: '`admission.redirectWhenFull` must be addresses that begin with ''adc://'' or ''adcs://'', separated by commas'
                       rule: self.matches('^adcs?://[^, ]+(,adcs?://[^, ]+)*$')
                   registeredOnly:
-                    default: false
                     description: 'Whether only registered users may log in. Default: false.'
                     type: boolean
                   reservedPlaces:

@@ -6,6 +6,8 @@ metadata:
 spec:
   group: quorate.dev
   names:
+    categories:
+    - quorate
     kind: BootDevice
     plural: bootdevices
     singular: bootdevice

@@ -24,6 +24,14 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         return notes.findings;
     }
     super::backups::check(group, &mut notes);
+    if let Some(first) = group.unready_records.first() {
+        let says = format!(
+            "{} not ready; {}",
+            super::counted(group.unready_records.len(), "resource"),
+            base::printable(first)
+        );
+        notes.warning("records", says, "`kubectl get quorate -o wide` lists all of them");
+    }
     if let Some(hibernated) = group.condition("Hibernated") {
         notes.good("pods", &hibernated.message);
         storage(group, &mut notes);

@@ -20,7 +20,7 @@ use crate::kinds::Group;
 use crate::members::{AdminEndpoint, StepError};
 use crate::memory::{ResourceState, SECRET_FRESH_FOR, UserSecret};
 use crate::names::{NO_TOKENS, TOKENS_OPTION};
-use crate::plan::kv_users::{Credentials, TokensFile, credentials};
+use crate::plan::kv_users::{Credentials, TokensFile, credentials, is_allowed};
 use crate::records::{self, Update};
 use crate::status::endpoints;
 use crate::status::records::Standing;
@@ -43,7 +43,12 @@ impl<K: Group> GroupReconciler<'_, K> {
         memory: &mut ResourceState,
     ) -> Result<(), Apply> {
         let (index, key) = (&self.context.users, self.key());
-        let mut resources = index.of(&key);
+        let (mut resources, deleted) = index
+            .of(&key)
+            .map(|listed| (listed.wanted, listed.deleted))
+            .unzip();
+        let client = &self.context.shared.client;
+        records::add_finalizers(client, resources.as_deref().unwrap_or_default()).await;
         // If there is no room for all, the oldest keep their access.
         resources.iter_mut().for_each(|all| {
             all.sort_by_key(|user| user.meta().creation_timestamp.as_ref().map(|time| time.0))
@@ -72,11 +77,12 @@ impl<K: Group> GroupReconciler<'_, K> {
         };
         index.note(&key, sent.as_ref().map_err(|error| error_chain(error)).copied());
         sent?;
+        records::finish_deletions(client, index, deleted.unwrap_or_default()).await;
         let updates = users
             .into_iter()
             .filter_map(|user| Update::of(&user.resource, user.standing, |_| {}));
         let updates = Vec::from_iter(updates);
-        records::write(&self.context.shared.client, updates).await;
+        records::write(client, updates).await;
         flaw.map_or(Ok(()), Err)
     }
 
@@ -154,10 +160,25 @@ impl<K: Group> GroupReconciler<'_, K> {
                 format!("the KvCluster {store} admits every client: set its `tokens`"),
             )),
             Ok(user) => match self.credentials(user, memory).await {
-                Ok(credentials) => (
-                    Some(TokensFile::of_user(&name, &user.spec, &credentials)),
-                    Standing::InForce(format!("the store accepts the credentials in the Secret {name}")),
-                ),
+                Ok(credentials) => {
+                    let mut spec = user.spec.clone();
+                    spec.grants
+                        .retain(|grant| is_allowed(grant, self.resource.allowed_grants()));
+                    let standing = match user.spec.grants.iter().find(|grant| !spec.grants.contains(grant)) {
+                        Some(grant) => Standing::Stalled(
+                            "GrantNotAllowed",
+                            format!(
+                                "`tokens.allowedGrants` of {store} does not cover the grant on `{}`",
+                                grant.prefix
+                            ),
+                        ),
+                        None => Standing::InForce(format!(
+                            "the store accepts the credentials in the Secret {name}, of rotation {}",
+                            credentials.rotation
+                        )),
+                    };
+                    (Some(TokensFile::of_user(&name, &spec, &credentials)), standing)
+                }
                 Err(Apply::NotOurs(taken)) if taken.is_of_predecessor => {
                     refused(Standing::Pending("NameTaken", taken.to_string()))
                 }

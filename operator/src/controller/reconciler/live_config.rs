@@ -4,12 +4,14 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
 use operator_api::ServiceKind;
 use operator_api::admin::config::ApplyConfig;
+use operator_api::config::Lapse;
 use operator_api::config::group::{GroupConfig, STORED};
 
 use super::GroupReconciler;
 use crate::apply::Apply;
 use crate::kinds::{Group, StoredFile};
-use crate::members::AdminEndpoint;
+use crate::lapses::Lost;
+use crate::members::{AdminEndpoint, StepError};
 use crate::memory::ResourceState;
 use crate::plan;
 use crate::status::events;
@@ -48,7 +50,7 @@ impl<K: Group> GroupReconciler<'_, K> {
     /// Sends the configuration, unless the group is known to have it.
     pub(super) async fn send(
         &self,
-        config: GroupConfig,
+        mut config: GroupConfig,
         (endpoint, token): (&AdminEndpoint, &str),
         memory: &mut ResourceState,
     ) -> Result<(), Apply> {
@@ -64,6 +66,7 @@ impl<K: Group> GroupReconciler<'_, K> {
         if memory.sent_config == sent(version) {
             return Ok(());
         }
+        let held = self.keep_closed(&mut config, (endpoint, token)).await?;
         let request = ApplyConfig {
             config: Some(config),
             if_version: None,
@@ -76,7 +79,10 @@ impl<K: Group> GroupReconciler<'_, K> {
             .apply_config(endpoint, &request, token)
             .await;
         let applied = applied.map_err(Apply::Config)?;
-        (memory.sent_config, memory.committed_version) = (sent(applied.version), Some(applied.version));
+        (memory.sent_config, memory.committed_version) = (
+            sent(applied.version).filter(|_| held.is_none()),
+            Some(applied.version),
+        );
         if !applied.changed.is_empty() {
             let note = format!(
                 "version {} of the configuration changes {}",
@@ -85,7 +91,40 @@ impl<K: Group> GroupReconciler<'_, K> {
             );
             self.publish(&events::normal("Reconfigured", &note)).await;
         }
-        Ok(())
+        held.map_or(Ok(()), |why| Err(Apply::Held(why)))
+    }
+
+    /// Gives `config` the group's restrictions that it lacks without a statement, and says why. The last valid spec shows
+    /// neither an emptied file, nor what a deleted resource has left on the volumes.
+    async fn keep_closed(
+        &self,
+        config: &mut GroupConfig,
+        (leader, token): (&AdminEndpoint, &str),
+    ) -> Result<Option<String>, Apply> {
+        let (shared, mut held) = (&self.context.shared, None);
+        let current = match shared
+            .members
+            .client(leader, Some(token.to_owned()))
+            .config(None)
+            .await
+        {
+            Ok(shown) if !shown.is_from_files => shown.config,
+            // A version that cannot be decrypted must stay replaceable.
+            Ok(_) | Err(admin_client::ClientError::Refused { .. }) => return Ok(None),
+            Err(error) => return Err(Apply::Config(StepError::new(&leader.name, error))),
+        };
+        for lapse in Lapse::between(&current, config)
+            .into_iter()
+            .filter(|lapse| lapse.opens)
+        {
+            let stored = crate::accepted::stored::<K>(&shared.client, self.resource.meta()).await;
+            let option = Vec::from_iter(lapse.field.split('.').take(2)).join(".");
+            if let Some(why) = Lost::from(lapse).why_held(&stored.unwrap_or_default()) {
+                config.copy(&option, &current);
+                held = Some(why);
+            }
+        }
+        Ok(held)
     }
 
     /// Reads a file's text; `None` if its object or its key does not exist.

@@ -191,6 +191,23 @@ impl Adapter {
         }) {
             return Ok(());
         }
+        // The URL may be gone, while another profile or the trash has the content.
+        if self
+            .replica
+            .local(|state| state.content_size(&wanted.hash).is_some())
+            && let Ok((_, mut stored)) = self
+                .files
+                .content(wanted.hash)
+                .await
+                .map(|(size, stored)| (size, stored.boxed()))
+            && let Ok(Some(head)) = stored.try_next().await
+            && !(wanted.is_kernel && Content::of(&head).kernel_fault(&[]).is_some())
+        {
+            return Ok(self
+                .files
+                .put_verified(path, stream::iter([Ok(head)]).chain(stored), wanted.hash)
+                .await?);
+        }
         let mut body = match &wanted.file {
             DeclaredFile::Text(text) => stream::iter([Ok(Bytes::from(text.clone()))]).boxed(),
             DeclaredFile::Download { url, .. } => {

@@ -1,0 +1,232 @@
+//! Each field of each sample resource and configuration is dropped, emptied and set to null. The result is invalid, keeps
+//! every restriction and source, or has a lapse.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use operator_api::MemberConfig;
+use operator_api::config::{AdcClass, ServiceSettings};
+use serde::Deserialize as _;
+use serde_json::json;
+
+use super::*;
+use crate::kinds::{self, Group};
+use crate::validate::{Settings, validate};
+
+/// `document` with one slip each, and a description of that.
+fn slips(document: &Value) -> Vec<(String, Value)> {
+    let children: Vec<(String, &Value)> = match document {
+        Value::Object(fields) => fields.iter().map(|(name, value)| (name.clone(), value)).collect(),
+        Value::Array(items) => (0..).map(|index: u32| index.to_string()).zip(items).collect(),
+        _ => return Vec::new(),
+    };
+    let mut all = Vec::new();
+    for (name, value) in children {
+        let mut changes = slips(value);
+        if let Some(mut fields) = document.as_object().cloned() {
+            fields.remove(&name);
+            all.push((format!(".{name} is dropped"), fields.into()));
+            changes.extend(
+                [json!(null), json!(""), json!([]), json!({})].map(|blank| (format!(" is {blank}"), blank)),
+            );
+        }
+        for (what, changed) in changes {
+            let mut whole = document.clone();
+            *whole
+                .pointer_mut(&format!("/{}", name.replace('/', "~1")))
+                .unwrap() = changed;
+            all.push((format!(".{name}{what}"), whole));
+        }
+    }
+    all
+}
+
+/// What a configuration refuses, and then the data that it keeps. It reads the typed options, which [`Lapse`] does not.
+fn guarantees(config: &MemberConfig) -> [BTreeSet<String>; 2] {
+    let (mut refused, mut kept) = (BTreeSet::new(), BTreeSet::new());
+    let mut refuses = |holds: bool, what: &str| refused.extend(holds.then(|| what.to_owned()));
+    kept.extend(
+        config
+            .continuous_backup
+            .as_ref()
+            .map(|_| "continuous backup".to_owned()),
+    );
+    match &config.service {
+        ServiceSettings::Kv(store) => {
+            refuses(store.tokens_file.is_some(), "no token");
+            refuses(store.client_ca_file.is_some(), "no certificate");
+            refuses(store.client_crl_file.is_some(), "a revoked certificate");
+            refuses(!store.limits.allowed_client_hostnames.is_empty(), "another host");
+        }
+        ServiceSettings::Adc(hub) => {
+            let rules = &hub.admission;
+            refuses(rules.registered_only, "a guest");
+            refuses(rules.tls_class_min.is_some(), "plain TCP");
+            let classes = [
+                rules.chat_class_min,
+                rules.private_class_min,
+                rules.search_class_min,
+                rules.download_class_min,
+            ];
+            for (right, class) in classes.iter().enumerate() {
+                refuses(*class != AdcClass::Guest, &format!("right {right} of a guest"));
+            }
+            kept.extend(hub.users_file.as_ref().map(|_| "the file's accounts".to_owned()));
+        }
+        ServiceSettings::Tftp(server) => {
+            refuses(server.map_file.is_some(), "what the map file does");
+            for (index, rule) in server.names.iter().enumerate() {
+                refuses(
+                    rule.refuse || rule.users.is_some(),
+                    &format!("the names of rule {index}"),
+                );
+            }
+            let uploads = || server.uploads.iter();
+            refuses(
+                uploads().all(|rule| !rule.from.is_empty()),
+                "an upload from anywhere",
+            );
+            refuses(
+                uploads().all(|rule| !rule.prefix.is_empty()),
+                "an upload of any name",
+            );
+            refuses(uploads().any(|rule| rule.write_only), "reading an upload");
+            kept.extend(server.sources.iter().map(|source| source.name().to_owned()));
+        }
+    }
+    [refused, kept]
+}
+
+/// Checks one valid slip, and returns whether it is held.
+fn check(what: &str, [before, after]: [&MemberConfig; 2], is_held: bool, is_reported: bool) -> usize {
+    let ([refused, kept], [still_refused, still_kept]) = (guarantees(before), guarantees(after));
+    assert!(
+        is_held || refused.is_subset(&still_refused),
+        "{what} admits {:?}",
+        &refused - &still_refused
+    );
+    assert!(
+        is_reported || kept.is_subset(&still_kept),
+        "{what} loses {:?}",
+        &kept - &still_kept
+    );
+    is_held.into()
+}
+
+fn files(folder: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(format!("../{folder}"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+}
+
+struct Resources {
+    documents: Vec<Value>,
+    held: usize,
+}
+
+impl kinds::Visitor for Resources {
+    fn visit<K: Group>(&mut self) {
+        let settings = Settings {
+            agent_image: Some("agent".to_owned()),
+            cluster_domain: "local".to_owned(),
+            ..Settings::default()
+        };
+        let read = |spec: &Value| {
+            let object = json!({"metadata": {"name": "a", "namespace": "b", "uid": "c"}, "spec": spec});
+            let resource: K = serde_json::from_value(object).ok()?;
+            Some((
+                json!(resource)["spec"].take(),
+                validate(&resource, &settings).ok()?,
+            ))
+        };
+        for document in self
+            .documents
+            .iter()
+            .filter(|document| document["kind"] == *K::kind(&()))
+        {
+            let before = read(&document["spec"]).unwrap();
+            for (what, spec) in slips(&document["spec"]) {
+                let Some(after) = read(&spec) else { continue };
+                let lost = Lost::between((&before.0, &before.1), (&after.0, &after.1));
+                let is_held = lost
+                    .iter()
+                    .any(|lost| lost.why_held(&json!({"spec": spec})).is_some());
+                let what = format!("{}: spec{what}", document["metadata"]["name"]);
+                self.held += check(
+                    &what,
+                    [&before.1.agent, &after.1.agent],
+                    is_held,
+                    !lost.is_empty(),
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn no_slip_in_a_resource_opens_access_or_loses_data_silently() {
+    let mut resources = Resources {
+        documents: Vec::new(),
+        held: 0,
+    };
+    for file in files("crds/samples") {
+        let text = std::fs::read_to_string(file).unwrap();
+        resources.documents.extend(
+            serde_yaml::Deserializer::from_str(&text).map(|document| Value::deserialize(document).unwrap()),
+        );
+    }
+    resources.documents.push(json!({"kind": "AdcHub", "spec": {"admission": {"registeredOnly": true, "chatClassMin": "Operator"}}}));
+    kinds::each(&mut resources);
+    assert!(resources.held > 10, "{}", resources.held);
+}
+
+#[test]
+fn no_slip_in_a_members_file_opens_access_or_loses_data_silently() {
+    let mut held = 0;
+    // These samples have every option.
+    for file in files("e2e/stored/cdc92fe8/config").map(|service| service.join("member.json")) {
+        let document: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let before = MemberConfig::deserialize(&document).unwrap();
+        for (what, written) in slips(&document) {
+            let Some(after) = MemberConfig::deserialize(&written)
+                .ok()
+                .filter(|after| after.service.validate().is_ok())
+            else {
+                continue;
+            };
+            let lapses = Lapse::between(
+                &GroupConfig::of_whole_file(&before),
+                &GroupConfig::of_whole_file(&after),
+            );
+            let is_held = lapses
+                .iter()
+                .any(|lapse| lapse.opens && !lapse.is_stated_in(&written));
+            held += check(
+                &format!("{}: {what}", file.display()),
+                [&before, &after],
+                is_held,
+                !lapses.is_empty(),
+            );
+        }
+    }
+    assert!(held > 20, "{held}");
+}
+
+#[test]
+fn explicit_value_or_annotation_lets_a_hub_open() {
+    let lost = Lost {
+        field: "admission.registeredOnly".to_owned(),
+        effect: "",
+        opens: true,
+    };
+    let annotated = |fields: &str| json!({"metadata": {"annotations": {ANNOTATION: fields}}});
+    assert!(lost.why_held(&annotated("tokens")).is_some());
+    assert_eq!(
+        lost.why_held(&annotated("tokens, admission.registeredOnly")),
+        None
+    );
+    assert_eq!(
+        lost.why_held(&json!({"spec": {"admission": {"registeredOnly": false}}})),
+        None
+    );
+}
