@@ -12,7 +12,8 @@ groups:
           description: No leader serves clients, or it cannot store changes. Run `quorate-agent status` for the cause.
       - alert: QuorateGroupDegraded
         expr: >-
-          max by (job, service, reason) (quorate_group_findings and on (job, instance) quorate_group_health{health="degraded"} == 1) > 0
+          max by (job, service, reason) (quorate_group_findings{reason!~"FilesDiffer|ChangeOnTrial|OlderCache"}
+          and on (job, instance) quorate_group_health{health="degraded"} == 1) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -145,13 +146,14 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.peer }} is {{ $value }} log entries behind the leader"
           description: The member's disk or network link cannot keep up with the group's write rate.
+      # An edge cache is made for a link that fails, and has QuorateCacheDisconnected for that.
       - alert: QuorateAlarm
-        expr: quorate_alarm == 1
+        expr: quorate_alarm == 1 unless on (namespace, member) quorate_cache_connected == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.member }} has raised an alarm"
-          description: The member's disk is full or its log is damaged. The field `alarm` in `kubectl describe` of its resource says which.
+          description: It needs an administrator. The condition Healthy of its resource has the cause, and what to do.
       - alert: QuorateMemberRestarting
         expr: changes(process_start_time_seconds{member!=""}[30m]) > 3
         labels: {severity: warning}
@@ -267,6 +269,28 @@ groups:
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is unavailable"
           description: The group has no serving leader, or cannot store changes. `kubectl describe` of the resource and `kubectl quorate doctor` say why.
+      # The groups that the operator knew when it last reported, and whose members have stopped reporting too.
+      - alert: QuorateGroupVanished
+        expr: >-
+          max by (namespace, kind, name) (max_over_time(timestamp(quorate_resource_health)[1d:30s]))
+          >= scalar(max(max_over_time(timestamp(quorate_operator_leader == 1)[1d:30s]))) - 120
+          and on (namespace, name) label_replace(last_over_time(quorate_ready[1d]), "name", "$1", "member", "(.+)-[0-9]+")
+          unless on (namespace, name) label_replace(quorate_ready, "name", "$1", "member", "(.+)-[0-9]+")
+          unless on () quorate_operator_leader == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "neither a member of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} nor the operator reports"
+          description: The group is probably down, as after the loss of its nodes. Check the nodes, and then the operator's pods.
+      - alert: QuorateRecordsNotReady
+        expr: >-
+          max by (namespace, kind, name) (sum without (state) (quorate_resource_records{state!="ready"}
+          unless on (namespace, name) quorate_resource_condition{condition="Hibernated"} or quorate_resource_records{state="deleting"}))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} {{ $labels.kind }} resources of {{ $labels.namespace }}/{{ $labels.name }} are not in force"
+          description: The group does not have what they say, or has not carried out their deletion. Their condition Ready says why.
       - alert: QuorateDegraded
         expr: max by (namespace, kind, name) (quorate_resource_health{health="degraded"})
         for: 5m

@@ -20,8 +20,9 @@ takes above 0, or `zero` if 0 is bad. A timeline's `states` are the text and the
 {{- $expr = $expr | replace "@caches" `namespace=~"$namespace", member=~"$group-cache-.+"` -}}
 {{- $expr = $expr | replace "@of" `namespace=~"$namespace", name=~"$group"` -}}
 {{- $expr = $expr | replace "@group" `"group", "$1", "member", "(.+)-[0-9]+"` -}}
+{{- $expr = $expr | replace "@none" `0 * max(quorate_operator_leader == 1)` -}}
 {{- $letter := index (list "A" "B" "C" "D") $number -}}
-{{- $targets = append $targets (dict "refId" $letter "expr" $expr "legendFormat" (default "" $query.legend)) -}}
+{{- $targets = append $targets (dict "refId" $letter "expr" $expr "instant" (eq $kind "stat") "legendFormat" (default "" $query.legend)) -}}
 {{- end -}}
 {{- $defaults := dict "unit" (default "short" $panel.unit) -}}
 {{- if eq $kind "stat" -}}
@@ -29,6 +30,9 @@ takes above 0, or `zero` if 0 is bad. A timeline's `states` are the text and the
 {{- $colors = ternary (list "text" "text") $colors (empty $panel.alarm) -}}
 {{- $steps := list (dict "color" (first $colors) "value" nil) (dict "color" (last $colors) "value" 1) -}}
 {{- $_ := merge $defaults (dict "color" (dict "mode" "thresholds") "thresholds" (dict "mode" "absolute" "steps" $steps)) -}}
+{{- /* Grafana gives a missing value the colour of the lowest threshold, which is green. */ -}}
+{{- $unknown := dict "match" "null+nan" "result" (dict "index" 0 "text" "unknown" "color" "purple") -}}
+{{- $_ := set $defaults "mappings" (list (dict "type" "special" "options" $unknown)) -}}
 {{- else if eq $kind "timeline" -}}
 {{- $states := dict -}}
 {{- range $value, $state := $panel.states -}}

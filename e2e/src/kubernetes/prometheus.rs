@@ -159,7 +159,11 @@ fn alerts() -> anyhow::Result<String> {
             true => "[30s]".to_owned(),
             false => format!("[{PENDING}]"),
         };
-        rule["expr"] = json!(rule["expr"].as_str().map(|expr| expr.replace("[5m]", &range)));
+        rule["expr"] = json!(
+            rule["expr"]
+                .as_str()
+                .map(|expr| expr.replace("[5m]", &range).replace("[1d:30s]", "[10m:1s]"))
+        );
     }
     Ok(rules.to_string())
 }

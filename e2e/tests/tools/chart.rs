@@ -181,7 +181,47 @@ fn cases() -> Vec<Case> {
     cases.extend(other_cases());
     cases.extend(kv_and_adc_cases());
     cases.extend(oversight_cases());
+    cases.extend(absence_cases());
     cases
+}
+
+fn absence_cases() -> Vec<Case> {
+    let vanishing = |group: &'static str| {
+        let members = ["quorate_ready", "quorate_serving"]
+            .into_iter()
+            .flat_map(|metric| (0..3).map(move |member| of(metric, member, "")));
+        let series = members.chain([verdict("healthy")]).map(|name| (name, group));
+        Vec::from_iter(series.chain([(operator("a"), "1x30 stale")]))
+    };
+    let records = |state: &str| {
+        format!(
+            "quorate_resource_records{{namespace=\"boot\", kind=\"BootDevice\", name=\"net\", state=\"{state}\"}}"
+        )
+    };
+    let cache = |metric: &str| format!("quorate_{metric}{{namespace=\"boot\", member=\"net-cache-a-0\"}}");
+    vec![
+        changed(
+            "a group that vanishes with the operator",
+            &vanishing("1x30 stale"),
+            &["QuorateGroupVanished", "QuorateOperatorDown"],
+        ),
+        changed(
+            "a group that was deleted before",
+            &vanishing("1x10 stale"),
+            &["QuorateOperatorDown"],
+        ),
+        changed("ready devices", &[(records("ready"), "9x200")], &[]),
+        changed(
+            "a deletion that waits",
+            &[(records("deleting"), "1x200")],
+            &["QuorateRecordsNotReady"],
+        ),
+        changed(
+            "the alarm of a cache that is cut off",
+            &[(cache("alarm"), "1x200"), (cache("cache_connected"), "0x200")],
+            &["QuorateCacheDisconnected"],
+        ),
+    ]
 }
 
 fn group_cases() -> Vec<Case> {

@@ -16,13 +16,13 @@ panels:
     kind: stat
     alarm: orange
     queries:
-      - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Ready"} == 0) or vector(0)
+      - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Ready"} == 0) or @none
   - title: Degraded resources
     about: These groups need an administrator, or run with reduced redundancy.
     kind: stat
     alarm: orange
     queries:
-      - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Degraded"} == 1) or vector(0)
+      - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Degraded"} == 1) or @none
   - title: Reconciles per second
     unit: ops
     queries:

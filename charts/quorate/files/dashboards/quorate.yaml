@@ -1,4 +1,4 @@
-# All groups at a glance: outages, and what needs attention soon.
+# All groups at a glance: outages, and what needs attention soon. `@none` is 0 while an operator reports, and else unknown.
 title: Quorate
 about: All groups at a glance
 panels:
@@ -21,13 +21,13 @@ panels:
       - expr: >-
           count(max by (namespace, kind, name) (quorate_resource_condition{@of, condition="Available"}) == 0
           unless on (namespace, kind, name) quorate_resource_condition{condition="Hibernated"}
-          or max by (namespace, kind, name) (quorate_resource_health{@of, health="down"})) or vector(0)
+          or max by (namespace, kind, name) (quorate_resource_health{@of, health="down"})) or @none
   - title: Degraded groups
     about: Clients are served, but the group needs help.
     kind: stat
     alarm: orange
     queries:
-      - expr: count(max by (namespace, kind, name) (quorate_resource_health{@of, health="degraded"})) or vector(0)
+      - expr: count(max by (namespace, kind, name) (quorate_resource_health{@of, health="degraded"})) or @none
   - title: Groups without a pod
     about: No member reports metrics.
     kind: stat
@@ -36,7 +36,7 @@ panels:
       - expr: >-
           count(max by (namespace, group) (label_replace(quorate_resource_condition{@of, condition="Ready"}
           unless on (namespace, kind, name) quorate_resource_condition{condition="Hibernated"}, "group", "$1", "name", "(.+)"))
-          unless on (namespace, group) label_replace(quorate_ready, @group)) or vector(0)
+          unless on (namespace, group) label_replace(quorate_ready, @group)) or @none
   - title: Groups without a leader
     kind: stat
     alarm: red
@@ -45,30 +45,30 @@ panels:
           count(max by (namespace, group) (label_replace(quorate_serving{@in}, @group)) == 0
           or max by (namespace, group) (label_replace(quorate_resource_condition{@of, condition="LeaderElected"}
           unless on (namespace, kind, name) quorate_resource_condition{condition="Hibernated"}, "group", "$1", "name", "(.+)")) == 0)
-          or vector(0)
+          or @none
   - title: Members that are not ready
     about: Not joined, not caught up, or stopping.
     kind: stat
     alarm: orange
     queries:
-      - expr: count(quorate_ready{@in} == 0) or vector(0)
+      - expr: sum(1 - quorate_ready{@in})
   - title: Alarms
-    about: A full disk or a damaged log. The member's status says which.
+    about: Members that need an administrator. Their status says why.
     kind: stat
     alarm: red
     queries:
-      - expr: sum(quorate_alarm{@in}) or vector(0)
+      - expr: sum(quorate_alarm{@in})
   - title: Missed backups
     kind: stat
     alarm: red
     queries:
-      - expr: count(quorate_resource_condition{@of, condition="BackedUp"} == 0) or vector(0)
+      - expr: count(quorate_resource_condition{@of, condition="BackedUp"} == 0) or @none
   - title: Disconnected edge caches
     about: They serve what they have, which may be stale.
     kind: stat
     alarm: orange
     queries:
-      - expr: count(quorate_cache_connected{@caches} == 0) or vector(0)
+      - expr: count(quorate_cache_connected{@caches} == 0) or @none
   - title: Resources that are ready
     about: The Ready condition of each resource.
     kind: timeline
@@ -76,6 +76,10 @@ panels:
     queries:
       - expr: max by (namespace, kind, name) (quorate_resource_condition{@of, condition="Ready"})
         legend: "{{kind}} {{namespace}}/{{name}}"
+  - title: Profiles, devices and users that are not ready
+    queries:
+      - expr: max by (namespace, name, kind, state) (quorate_resource_records{@of, state!="ready"}) or on () @none
+        legend: "{{state}} {{kind}} {{namespace}}/{{name}}"
   - title: Leaders
     kind: timeline
     states: [[follower, transparent], [leader, green]]

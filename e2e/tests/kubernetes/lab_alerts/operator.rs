@@ -40,8 +40,13 @@ fn alerts_fire_on_a_hub_that_is_full_and_an_operator_that_cannot_work() -> anyho
         space.apply(&service.to_string())?;
         space.apply(&manifest("KvCluster", "settings", &json!({})))?;
         prometheus.await_alert("QuorateReconcilesFail")?;
+        let user = json!({"cluster": {"name": "typo"}, "grants": [{"prefix": "", "access": "Read"}]});
+        space.apply(&manifest("KvUser", "shop", &user))?;
+        prometheus.await_alert("QuorateRecordsNotReady")?;
         drop(operator);
-        prometheus.await_alert("QuorateOperatorDown")
+        prometheus.await_alert("QuorateOperatorDown")?;
+        space.kubectl(&["scale", "statefulset", "lounge", "--replicas=0"])?;
+        prometheus.await_alert("QuorateGroupVanished")
     })
 }
 
