@@ -1,5 +1,5 @@
 //! Deterministic simulation of complete members in one thread, in virtual time: `e2e/run simulation`. See
-//! docs/internals/simulation.md.
+//! docs/internals/testing.md.
 //!
 //! Each seed runs in its own process, so that randomness which some libraries draw once per process is reproducible.
 
