@@ -1,4 +1,5 @@
-//! The manual matches the tree: links resolve, the index is complete, and every metric is documented.
+//! The manual matches the tree: links resolve, the index is complete, each guarantee names a test that exists, and
+//! every metric is documented.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeSet;
@@ -80,6 +81,25 @@ fn links_resolve_and_the_index_lists_every_page() {
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn guarantees_page_names_only_tests_that_exist() {
+    let page = source_root().join("docs/concepts/guarantees.md");
+    let text = prose(&page);
+    let link = Regex::new(r"\[`(\w+)`\]\(([^)]+\.rs)\)").unwrap();
+    let rows = text.lines().filter(|line| line.starts_with("| "));
+    let guarantees: Vec<_> = rows.filter(|row| !row.starts_with("| guarantee |")).collect();
+    assert!(!guarantees.is_empty(), "the page has no guarantees");
+    for row in guarantees {
+        assert!(link.is_match(row), "this guarantee names no test: {row}");
+        for named in link.captures_iter(row) {
+            let (name, file) = (&named[1], &named[2]);
+            let source = fs::read_to_string(page.with_file_name(file)).unwrap();
+            let test = Regex::new(&format!(r"#\[(tokio::)?test\b.*\]\s+(async )?fn {name}\(")).unwrap();
+            assert!(test.is_match(&source), "{file} has no test `{name}`");
+        }
+    }
 }
 
 /// The metric names in a source file. A name is either a complete string literal, or the first argument of a
