@@ -18,7 +18,7 @@ const HUB: &str = "10.0.0.100:1511";
 
 /// Runs a test on three machines that have the guide's configuration file.
 fn on_the_guides_hub(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let fields = serde_json::from_str(&guide_blocks("public-hub", "json")?[0])?;
+    let fields = serde_json::from_str(&guide_blocks("chat-hub", "json")?[0])?;
     Setup::adc().on_idle_machines(|machines| {
         for number in ALL {
             machines.configure(number, &fields)?;
@@ -32,7 +32,7 @@ fn on_the_guides_hub(test: impl FnOnce(&mut Machines) -> anyhow::Result<()>) -> 
 /// Runs the guide's `quorate-agent` commands on the first machine, and returns their output.
 fn run_commands(machines: &Machines) -> anyhow::Result<String> {
     let mut printed = String::new();
-    for line in guide_blocks("public-hub", "sh")?.concat().lines() {
+    for line in guide_blocks("chat-hub", "sh")?.concat().lines() {
         let Some((before, words)) = line.split_once("quorate-agent ") else {
             continue;
         };
@@ -67,7 +67,7 @@ fn the_guide_leads_to_a_public_hub() -> anyhow::Result<()> {
         owner.hears("IGPA")?;
         owner.say("/password PASSWORD")?;
         owner.hears(" CT16")?;
-        for line in guide_blocks("public-hub", "text")?.concat().lines() {
+        for line in guide_blocks("chat-hub", "text")?.concat().lines() {
             owner.say(line)?;
             let option = line.strip_prefix("+set ").and_then(|rest| rest.split(' ').next());
             owner.hears(&option.map_or("set\\sthe\\stopic".to_owned(), |option| {
