@@ -1,4 +1,4 @@
-//! The guide "From nothing to a public hub" works as written, and real clients survive each loss of its leader.
+//! The steps "Set up a public hub" of the guide work as written, and real clients survive each loss of the leader.
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
