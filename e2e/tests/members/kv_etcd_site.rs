@@ -315,3 +315,26 @@ fn watches_and_locks_continue_when_authentication_is_enabled_or_a_password_is_se
     as_root("etcdctl del app/door/holder", "1")?;
     waiter.await_output("app/door/")
 }
+
+#[test]
+fn client_is_revoked_although_the_servers_certificate_cannot_be_reloaded() -> anyhow::Result<()> {
+    stock("openssl", "openssl")?;
+    let place = TempDir::new()?;
+    let file = |name| place.path().join(name);
+    prints(place.path(), "", CERTIFY, "certified")?;
+    let options = json!({
+        "tls": {"certFile": file("store.crt"), "keyFile": file("store.key")}, "clientCaFile": file("trusted.crt"),
+        "clientCrlFile": file("revoked.der"),
+    });
+    let group = Setup::kv().members(1).options(options).local()?;
+    let url = format!("https://{}", group.member_address(1)?);
+    let get = "curl -sS --cacert ca.crt --cert root.crt --key root.key $URL/version";
+    prints(place.path(), &url, get, "etcdserver")?;
+    fs::write(file("store.key"), "")?;
+    let revoke = "ca() { openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key \"$@\"; }
+        ca -revoke root.crt && ca -gencrl -out next && mv next revoked.der && echo listed";
+    prints(place.path(), "", revoke, "listed")?;
+    eventually("the client is refused", DEADLINE, || {
+        prints(place.path(), &url, get, "certificate revoked")
+    })
+}

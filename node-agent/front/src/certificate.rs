@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use base::pem::{certificate_refused, certificates, private_key};
 use base::{Reloadable, TextInput};
+use futures::FutureExt as _;
+use futures::future::{OptionFuture, join};
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use clients::ClientVerifier;
@@ -20,14 +22,18 @@ pub use clients::{handshake_refusal, is_valid_for_any};
 /// A certificate chain and its key, for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, changed files are reloaded
 /// for new connections; open connections are not affected. Invalid files are ignored. Clones share the certificate.
 #[derive(Debug, Clone)]
-pub struct Certificate(Reloadable<ServerTlsConfig>);
+pub struct Certificate {
+    server: Reloadable<ServerTlsConfig>,
+    /// The client CAs and their revocation lists reload by themselves, so that a broken server certificate delays no
+    /// revocation.
+    clients: Option<Reloadable<Arc<ClientVerifier>>>,
+}
 
 struct ServerTlsConfig {
+    /// It asks for no client certificate.
     config: Arc<ServerConfig>,
     /// The first certificate of the chain: that of this server.
     own: CertificateDer<'static>,
-    /// What is doubtful in the revocation lists.
-    doubt: Option<String>,
 }
 
 /// How clients check a server's certificate.
@@ -75,8 +81,13 @@ impl Certificate {
         key_file: &Path,
         protocols: &[&str],
     ) -> Result<Self, String> {
-        let files = [cert_file, key_file, client_ca_file, crl_file].map(TextInput::from);
-        Self::load_as(Trust::Validated, files.into(), protocols)
+        let clients = vec![client_ca_file.into(), crl_file.into()];
+        Self::load_as(
+            Trust::Validated,
+            [cert_file.into(), key_file.into()],
+            Some(clients),
+            protocols,
+        )
     }
 
     /// Like [`Certificate::open_for`], for PEM texts that may be in memory instead of in files.
@@ -89,8 +100,12 @@ impl Certificate {
         key: TextInput,
         protocols: &[&str],
     ) -> Result<Self, String> {
-        let files = [chain, key].into_iter().chain(client_cas).collect();
-        Self::load_as(Trust::Validated, files, protocols)
+        Self::load_as(
+            Trust::Validated,
+            [chain, key],
+            client_cas.map(|cas| vec![cas]),
+            protocols,
+        )
     }
 
     /// Like [`Certificate::load`], for clients that only compare the certificate's fingerprint. It may then be of X.509
@@ -99,49 +114,76 @@ impl Certificate {
     /// # Errors
     /// As [`Certificate::open`].
     pub fn load_pinned(chain: TextInput, key: TextInput, protocols: &[&str]) -> Result<Self, String> {
-        Self::load_as(Trust::Pinned, vec![chain, key], protocols)
+        Self::load_as(Trust::Pinned, [chain, key], None, protocols)
     }
 
-    /// `files` has the chain, the key, and optionally the client CAs and then their revocation lists.
-    fn load_as(trust: Trust, files: Vec<TextInput>, protocols: &[&str]) -> Result<Self, String> {
+    /// `server` has the chain and the key. `clients` has the client CAs, and optionally their revocation lists.
+    fn load_as(
+        trust: Trust,
+        server: [TextInput; 2],
+        clients: Option<Vec<TextInput>>,
+        protocols: &[&str],
+    ) -> Result<Self, String> {
         let protocols: Vec<_> = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let parse = move |contents: &[Vec<u8>]| {
-            let crls = contents.get(3).map(Vec::as_slice);
-            let clients = contents.get(2).map(|cas| ClientVerifier::new(cas, crls));
-            tls_config(
-                trust,
-                &contents[0],
-                &contents[1],
-                clients.transpose()?,
-                &protocols,
-            )
+        let parse = move |contents: &[Vec<u8>]| tls_config(trust, &contents[0], &contents[1], &protocols);
+        let verifier = |contents: &[Vec<u8>]| {
+            ClientVerifier::new(&contents[0], contents.get(1).map(Vec::as_slice)).map(Arc::new)
         };
-        Reloadable::load("certificate", files, parse).map(Self)
+        Ok(Self {
+            server: Reloadable::load("certificate", server.into(), parse)?,
+            clients: clients
+                .map(|files| Reloadable::load("client CAs", files, verifier))
+                .transpose()?,
+        })
     }
 
-    /// Reloads the files when they change; see [`Reloadable::watch`].
-    pub fn follow<R: Fn(Option<&str>) + Send>(&self, report: R) -> impl Future<Output = ()> + Send + use<R> {
-        self.0.watch(report)
+    /// Reloads the files when they change; see [`Reloadable::watch`]. `report` gets the alarms of the certificate and of the
+    /// client CAs apart.
+    pub fn follow<R: Fn(Option<&str>) + Clone + Send>(
+        &self,
+        report: R,
+    ) -> impl Future<Output = ()> + Send + use<R> {
+        let clients = self.clients.as_ref().map(|clients| clients.watch(report.clone()));
+        join(self.server.watch(report), OptionFuture::from(clients)).map(drop)
     }
 
     /// The TLS configuration for a new connection.
+    ///
+    /// # Panics
+    /// Never: the same provider has made the server's configuration.
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.0.read(|tls_config| tls_config.config.clone())
+        let server = self.server.read(|server| server.config.clone());
+        let Some(clients) = &self.clients else {
+            return server;
+        };
+        let mut config = ServerConfig::builder_with_provider(server.crypto_provider().clone())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has these versions")
+            .with_client_cert_verifier(clients.read(Arc::clone))
+            .with_cert_resolver(server.cert_resolver.clone());
+        // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.alpn_protocols.clone_from(&server.alpn_protocols);
+        Arc::new(config)
     }
 
     /// The server's own certificate, without the rest of the chain.
     #[must_use]
     pub fn own(&self) -> CertificateDer<'static> {
-        self.0.read(|tls_config| tls_config.own.clone())
+        self.server.read(|server| server.own.clone())
     }
 
     /// Why the last reload failed, or which revocation list matches no CA.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
-        self.0
-            .alarm()
-            .or_else(|| self.0.read(|tls_config| tls_config.doubt.clone()))
+        self.server.alarm().or_else(|| {
+            let clients = self.clients.as_ref()?;
+            clients
+                .alarm()
+                .or_else(|| clients.read(|verifier| verifier.doubt()))
+        })
     }
 }
 
@@ -183,36 +225,21 @@ fn tls_config(
     trust: Trust,
     chain: &[u8],
     key: &[u8],
-    clients: Option<ClientVerifier>,
     protocols: &[Vec<u8>],
 ) -> Result<ServerTlsConfig, String> {
     let chain = certificates(chain, "certificate")?;
     let own = chain[0].clone();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let (is_mutual, doubt) = (
-        clients.is_some(),
-        clients.as_ref().and_then(ClientVerifier::doubt),
-    );
-    let clients = match clients {
-        None => WebPkiClientVerifier::no_client_auth(),
-        Some(clients) => Arc::new(clients),
-    };
     let certified = certified_key(trust, chain, key, &provider)?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
-        .with_client_cert_verifier(clients)
+        .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    if is_mutual {
-        // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-    }
     config.alpn_protocols = protocols.to_vec();
     Ok(ServerTlsConfig {
         config: Arc::new(config),
         own,
-        doubt,
     })
 }
 

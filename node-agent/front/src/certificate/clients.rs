@@ -49,7 +49,14 @@ impl ClientVerifier {
                 some => lists.extend(some),
             }
         }
-        let revoked: Option<_> = lists.iter().map(|list| x509::revocations(list)).collect();
+        // An editor may append a line ending to a list in DER, which etcd accepts.
+        let read = |list: &[u8]| {
+            let mut bare = [&b""[..], b"\n", b"\r\n"]
+                .into_iter()
+                .filter_map(|end| list.strip_suffix(end));
+            bare.find_map(x509::revocations)
+        };
+        let revoked: Option<_> = lists.iter().map(|list| read(list)).collect();
         Ok(Self {
             subjects: trusted.subjects(),
             revoked: revoked.ok_or("a revocation list is invalid: it must be in PEM or DER")?,
@@ -369,7 +376,12 @@ mod tests {
             params.signed_by(&one).unwrap()
         };
         let bundle = [one.pem(), other.pem(), list(1).pem().unwrap()].concat();
-        for file in [list(200).der().to_vec(), list(200).pem().unwrap().into_bytes()] {
+        let der = list(200).der().to_vec();
+        for file in [
+            [&der[..], b"\n"].concat(),
+            der,
+            list(200).pem().unwrap().into_bytes(),
+        ] {
             let verifier = ClientVerifier::new(bundle.as_bytes(), Some(&file)).unwrap();
             let is_revoked = |(ca, serial): (&Ca, u64)| {
                 let certificate = issue(ca, |params| params.serial_number = Some(serial.into()));
