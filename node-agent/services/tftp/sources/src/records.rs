@@ -46,6 +46,11 @@ impl Records {
         self.orphans.control.record(&self.name).unwrap_or_default()
     }
 
+    /// Whether the group has a record of this source. It forgets that with the files of a dropped source.
+    pub(super) fn exists(&self) -> bool {
+        self.orphans.control.record(&self.name).is_some()
+    }
+
     fn member(&self) -> u64 {
         if self.is_own_directory {
             self.orphans.control.replica.id()

@@ -104,6 +104,10 @@ impl SourceSync {
         let Some(drift) = &mut self.drift else {
             return Vec::new();
         };
+        if group.is_empty() && !self.records.exists() {
+            // A source that was dropped starts afresh, or its former files would count as removed on purpose.
+            drift.baseline.iter_mut().for_each(Hashes::clear);
+        }
         let (differing, is_changed) = drift.compare(listing, group);
         if let (true, Some(file), Some(agreed)) = (is_changed, &self.baseline_file, &drift.baseline)
             && let Err(error) = baseline::store(file, agreed).await
