@@ -58,6 +58,9 @@ imgfree receipt
 pub const LOCAL: &str = "#!ipxe\n# The firmware boots the local disk.\n";
 const RASPBERRY_PI: &str = "#!ipxe\n# The firmware of a Raspberry Pi loads its own files.\n";
 
+/// The paths and contents of the scripts that are the same in every group.
+const CONSTANTS: [(&str, &str); 2] = [(crate::START, START), (crate::LOCAL, LOCAL)];
+
 /// Migrates scripts while this member leads and all members read the inventory. An edge cache must not run it.
 pub async fn run(files: Files, replica: Replica<TftpState>) -> Infallible {
     let (mut leadership, mut applied) = (replica.leadership(), replica.applied());
@@ -131,6 +134,9 @@ async fn migrate(files: &Files, paths: Vec<FilePath>) -> anyhow::Result<()> {
 #[must_use]
 pub fn script_at(state: &TftpState, path: &str) -> Option<(String, u64)> {
     let inventory = state.inventory();
+    if let Some((_, script)) = CONSTANTS.into_iter().find(|(own, _)| *own == path) {
+        return Some((script.to_owned(), 0));
+    }
     if let Some(device) = device_at(path) {
         let (_, record) = inventory.device(&DeviceName::Identifier(device.clone()))?;
         let own = record
@@ -208,9 +214,7 @@ pub(crate) fn meaning(path: &str, script: &str) -> Option<Meaning> {
         };
         return Some(Meaning::Profile(name, profile));
     }
-    [(crate::START, START), (crate::LOCAL, LOCAL)]
-        .contains(&(path, script))
-        .then_some(Meaning::Constant)
+    CONSTANTS.contains(&(path, script)).then_some(Meaning::Constant)
 }
 
 fn target(device: &Device, script: &str) -> Option<Target> {
