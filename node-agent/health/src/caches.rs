@@ -23,7 +23,8 @@ use super::{Lacks, lock};
 const CHECK_IN_INTERVAL: Duration = Duration::from_secs(5);
 /// A cache counts as missing after this long. It allows for a lost report and a failover on a slow WAN link.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// How long a restarted member listens for older caches before the group may use a new format. They retry each second.
+/// How long the members listen for older caches once they all read a new format. The member that was upgraded last may be
+/// the only one that a cache has talked to, and caches retry each second.
 const LISTENS_FOR: Duration = Duration::from_secs(10);
 /// The format of a cache that sends no reports, as those of 693aa96 do.
 const UNREPORTED_FORMAT: u32 = Feature::AtomicSourceChanges.format();
@@ -167,7 +168,7 @@ impl Caches {
 
     /// Tells `node` the newest format that all known caches read. Never returns.
     pub(super) async fn limit_format(&self, node: &Node) {
-        let mut listened = Duration::ZERO;
+        let (mut of_members, mut listened) = (0, Duration::ZERO);
         loop {
             base::next_tick(super::REPORT_INTERVAL).await;
             for (cache, _) in node.edge_caches().into_iter().filter(|(_, idle)| idle.is_zero()) {
@@ -180,7 +181,9 @@ impl Caches {
                     true,
                 );
             }
-            if listened < LISTENS_FOR && node.status().ready {
+            if std::mem::replace(&mut of_members, node.members_format()) != of_members {
+                listened = Duration::ZERO;
+            } else if listened < LISTENS_FOR && node.status().ready {
                 listened += super::REPORT_INTERVAL;
             }
             let mut known = lock(&self.known);
@@ -188,8 +191,8 @@ impl Caches {
             let oldest = known
                 .values()
                 .map(|heard| heard.format.max(UNREPORTED_FORMAT))
-                .fold(LOG_FORMAT, u32::min);
-            if oldest < LOG_FORMAT || listened >= LISTENS_FOR {
+                .fold(of_members, u32::min);
+            if listened >= LISTENS_FOR {
                 node.set_caches_format(oldest);
             }
         }
@@ -199,7 +202,12 @@ impl Caches {
     pub(super) fn findings(&self, format: u32) -> Vec<Finding> {
         let known = lock(&self.known);
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
-            Some(_) if heard.problems.is_empty() => (format.max(heard.format) < LOG_FORMAT).then(|| Finding::new(
+            Some(_) if heard.format < format => Some(Finding::new(
+                "CacheAlarm",
+                format!("the edge cache {name} is older than the group's log format, so it may ignore access rules and boot profiles"),
+                "upgrade it",
+            )),
+            Some(_) if heard.problems.is_empty() => (heard.format < LOG_FORMAT).then(|| Finding::new(
                 "OlderCache",
                 format!("the edge cache {name} runs an older version, so the features after log format {format} wait"),
                 "upgrade it",

@@ -73,6 +73,14 @@ impl Node {
         self.member.running().map_or(0, |running| running.group_format())
     }
 
+    /// The newest log format that all members are known to read; 0 outside a group.
+    #[must_use]
+    pub fn members_format(&self) -> u32 {
+        self.member
+            .running()
+            .map_or(0, |running| running.members_format())
+    }
+
     /// States the newest log format that all edge caches read; see [`Node::start_with_caches`].
     pub fn set_caches_format(&self, format: u32) {
         self.member

@@ -71,14 +71,15 @@ impl Running {
         if logged >= LOG_FORMAT {
             return LOG_FORMAT;
         }
-        let for_caches = self.format_for_caches();
+        self.members_format().min(self.format_for_caches()).max(logged)
+    }
+
+    /// The newest format that every member has stated.
+    pub(crate) fn members_format(&self) -> u32 {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership().nodes();
-        self.capabilities
-            .common_format(members.map(|(id, _)| *id))
-            .min(for_caches)
-            .max(logged)
+        self.capabilities.common_format(members.map(|(id, _)| *id))
     }
 
     /// The format that the edge caches allow. They cannot take back what the group uses already. Logs before format 13 do
