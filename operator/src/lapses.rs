@@ -13,7 +13,12 @@ const ANNOTATION: &str = "quorate.dev/open";
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The fields that are no option of the members, each with the effect of its absence and whether that opens access.
-const OF_RESOURCE: [(&str, &str, bool); 7] = [
+const OF_RESOURCE: [(&str, &str, bool); 8] = [
+    (
+        "clientTls",
+        "lets clients send their passwords in plain text",
+        true,
+    ),
     ("tokens.allowedGrants", "lets every KvUser have any grant", true),
     (
         "networkPolicy.clientsFrom",
@@ -41,28 +46,20 @@ const OF_RESOURCE: [(&str, &str, bool); 7] = [
 
 /// A field of the spec that is dropped, emptied or null.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lost {
-    field: String,
-    effect: &'static str,
-    opens: bool,
-}
+pub(crate) struct Lost(Lapse);
 
 impl From<Lapse> for Lost {
-    fn from(lapse: Lapse) -> Self {
-        let field = match lapse.field.trim_start_matches("service.") {
+    fn from(mut lapse: Lapse) -> Self {
+        lapse.field = match lapse.field.trim_start_matches("service.") {
             "tokensFile" => "tokens".to_owned(),
-            "tls" => "clientTls".to_owned(),
+            "addresses" => "service.addresses".to_owned(),
             "clientCaFile" => "clientTls.clientCaSecretRef".to_owned(),
             "continuousBackup" => "backup.continuous".to_owned(),
             limit @ ("allowedClientHostnames" | "userTokenSeconds") => format!("limits.{limit}"),
             rule if rule == "registeredOnly" || rule.ends_with("ClassMin") => format!("admission.{rule}"),
             same => same.to_owned(),
         };
-        Self {
-            field,
-            effect: lapse.effect,
-            opens: lapse.opens,
-        }
+        Self(lapse)
     }
 }
 
@@ -70,25 +67,36 @@ impl Lost {
     /// What is lost from one spec to the next. Each comes with its validated form.
     pub(crate) fn between(before: (&Value, &Validated), after: (&Value, &Validated)) -> Vec<Self> {
         let [current, next] = [before.1, after.1].map(|group| GroupConfig::of_whole_file(&group.agent));
-        // A typed spec omits an empty list, unless that means something else than none.
-        let own = OF_RESOURCE
-            .into_iter()
-            .filter(|(field, ..)| at(before.0, field).is_some() && at(after.0, field).is_none());
-        let own = own.map(|(field, effect, opens)| Self {
-            field: field.to_owned(),
-            effect,
-            opens,
+        let own = OF_RESOURCE.into_iter().filter_map(|(field, effect, opens)| {
+            let (former, mut lapse) = (at(before.0, field)?, Lapse::new(field, effect, opens));
+            // A typed spec omits an empty list, unless that means something else than none.
+            if let Some(now) = at(after.0, field) {
+                lapse.is_partial = has_widened_item(former, now).then_some(true)?;
+            }
+            Some(Self(lapse))
         });
-        Lapse::between(&current, &next)
-            .into_iter()
+        // `clientTls` is among the resource's own fields.
+        let lapses = Lapse::between(&current, &next).into_iter();
+        lapses
+            .filter(|lapse| lapse.field != "service.tls")
             .map(Self::from)
             .chain(own)
             .collect()
     }
 
+    /// Those of a deleted resource's [`restrictions`] that `group` lacks.
+    pub(crate) fn since<'a>(former: impl Iterator<Item = &'a String>, group: &Validated) -> Vec<Self> {
+        let (own, effect) = (
+            restrictions(group),
+            "opens the data that a deleted resource has left on its volumes",
+        );
+        let lost = former.filter(|field| !own.contains(field));
+        lost.map(|field| Self(Lapse::new(field, effect, true))).collect()
+    }
+
     /// Says what happens.
     pub(crate) fn sentence(&self) -> String {
-        format!("`{}` is missing or empty, which {}", self.field, self.effect)
+        self.0.to_string()
     }
 
     /// Why the change is held; `None` if it opens nothing, or the resource as it is `stored` states it.
@@ -97,17 +105,44 @@ impl Lost {
             .as_str()
             .unwrap_or_default()
             .split(',');
-        // The reference to an emptied map file states nothing.
-        let is_stated = meant.any(|field| field.trim() == self.field)
-            || self.field != "mapFile" && Lapse::has_value(&stored["spec"], &self.field);
-        (self.opens && !is_stated).then(|| {
+        let Self(lapse) = self;
+        let is_stated = meant.any(|field| field.trim() == lapse.field) || lapse.is_stated_in(&stored["spec"]);
+        (lapse.opens && !is_stated).then(|| {
             format!(
                 "{}. If you mean that, add `{}` to the annotation {ANNOTATION}",
                 self.sentence(),
-                self.field
+                lapse.field
             )
         })
     }
+}
+
+/// The fields of a group's resource whose absence would open its data.
+pub(crate) fn restrictions(group: &Validated) -> Vec<String> {
+    let lapses = Lapse::between(&GroupConfig::of_whole_file(&group.agent), &GroupConfig::default());
+    let opening = lapses.into_iter().filter(|lapse| lapse.opens);
+    opening.map(|lapse| Lost::from(lapse).0.field).collect()
+}
+
+/// Whether a list has an item that is a former one with a part left out, as a selector without its labels is.
+fn has_widened_item(before: &Value, after: &Value) -> bool {
+    fn is_part_of(part: &Value, whole: &Value) -> bool {
+        match part {
+            Value::Object(fields) => fields.iter().all(|(name, value)| is_part_of(value, &whole[name])),
+            _ => part == whole || part == "" || part.as_array().is_some_and(Vec::is_empty),
+        }
+    }
+    let (Value::Array(before), Value::Array(after)) = (before, after) else {
+        return false;
+    };
+    let is_widened = |item: &Value| {
+        before
+            .iter()
+            .any(|former| !after.contains(former) && is_part_of(item, former))
+    };
+    after
+        .iter()
+        .any(|item| !before.contains(item) && is_widened(item))
 }
 
 /// Names the switches that the manifest of a `stored` resource has without braces. The API server drops these silently.

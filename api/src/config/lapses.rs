@@ -16,6 +16,19 @@ pub struct Lapse {
     pub effect: &'static str,
     /// Whether that admits clients who were refused. Such a change is held until it is stated.
     pub opens: bool,
+    /// Whether the field may still be there, with a part of its content gone. A value in it then states nothing.
+    pub is_partial: bool,
+}
+
+impl std::fmt::Display for Lapse {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let how = if self.is_partial {
+            "has lost a part"
+        } else {
+            "is missing or empty"
+        };
+        write!(f, "{} {how}, which {}", self.field, self.effect)
+    }
 }
 
 /// The options whose absence opens access.
@@ -39,7 +52,8 @@ const OPENING: [(&str, &str); 13] = [
 ];
 
 /// The options whose absence takes something else away.
-const LOSING: [(&str, &str); 8] = [
+const LOSING: [(&str, &str); 9] = [
+    ("addresses", "removes all virtual IPs"),
     ("continuousBackup", "turns continuous backup off"),
     (
         "service.userTokenSeconds",
@@ -54,6 +68,17 @@ const LOSING: [(&str, &str); 8] = [
 ];
 
 impl Lapse {
+    /// The lapse of a whole field.
+    #[must_use]
+    pub fn new(field: &str, effect: &'static str, opens: bool) -> Self {
+        Self {
+            field: field.to_owned(),
+            effect,
+            opens,
+            is_partial: false,
+        }
+    }
+
     /// The lapses from `current` to `next`.
     #[must_use]
     pub fn between(current: &GroupConfig, next: &GroupConfig) -> Vec<Self> {
@@ -73,10 +98,10 @@ impl Lapse {
                     && !has(next, option)
                     && (!ReadRules::OPTIONS.contains(&option) || restricts(option))
                 {
+                    let is_partial = next.options.contains_key(option);
                     lapses.push(Self {
-                        field: option.to_owned(),
-                        effect,
-                        opens,
+                        is_partial,
+                        ..Self::new(option, effect, opens)
                     });
                 }
             }
@@ -97,20 +122,12 @@ impl Lapse {
         lapses
     }
 
-    /// Whether `written`, a member's file as its author wrote it, gives the field a value, as in `registeredOnly: false`.
-    /// Typed options cannot tell that from absence.
+    /// Whether `written`, a document as its author wrote it, gives the field a value, as in `registeredOnly: false`. Typed
+    /// options cannot tell that from absence.
     #[must_use]
     pub fn is_stated_in(&self, written: &Value) -> bool {
-        // The path of an emptied file states nothing.
-        self.field != MAP_FILE && Self::has_value(written, &self.field)
-    }
-
-    /// Whether `document` has a value at a path such as `a.0.b`, which is neither null nor empty.
-    #[must_use]
-    pub fn has_value(document: &Value, path: &str) -> bool {
-        !document
-            .pointer(&format!("/{}", path.replace('.', "/")))
-            .is_none_or(is_blank)
+        let value = written.pointer(&format!("/{}", self.field.replace('.', "/")));
+        !self.is_partial && !value.is_none_or(is_blank)
     }
 }
 
@@ -121,8 +138,10 @@ fn is_blank(value: &Value) -> bool {
         || value.as_object().is_some_and(serde_json::Map::is_empty)
 }
 
-/// The rules of the list `option` that stay, but lose one of their `fields`. The first of these identifies a rule.
+/// The rules of the list `option` that stay, but lose one of their `fields`. The first of these identifies a rule. Without
+/// such a rule, a list that has fewer access rules than before lapses as a whole.
 fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&str]) -> Vec<Lapse> {
+    const EFFECT: &str = "lets more clients or names past the rules";
     let is_in = |config: &GroupConfig, rule: &Value| config.items(option).any(|other| other == rule);
     let (key, mut lapses) = (fields[0], Vec::new());
     // A rule that refuses only becomes stricter by matching more.
@@ -131,25 +150,83 @@ fn of_rules(current: &GroupConfig, next: &GroupConfig, option: &str, fields: &[&
         .enumerate()
         .filter(|(_, rule)| !is_in(current, rule) && rule["refuse"] != true);
     for (index, rule) in changed {
-        let is_former =
-            |former: &&Value| !is_in(next, former) && (former[key] == rule[key] || is_blank(&rule[key]));
+        // Each upload rule admits clients, so a new one is the successor of any that has gone.
+        let is_former = |former: &&Value| {
+            !is_in(next, former) && (option == UPLOADS || former[key] == rule[key] || is_blank(&rule[key]))
+        };
         let lost = current.items(option).filter(is_former).map(|former| {
-            Vec::from_iter(
-                fields
-                    .iter()
-                    .filter(|field| !is_blank(&former[**field]) && is_blank(&rule[**field])),
-            )
+            let is_lost = |field: &&&str| !is_blank(&former[**field]) && is_blank(&rule[**field]);
+            Vec::from_iter(fields.iter().filter(is_lost))
         });
-        lapses.extend(
-            lost.min_by_key(Vec::len)
-                .into_iter()
-                .flatten()
-                .map(|field| Lapse {
-                    field: format!("{option}.{index}.{field}"),
-                    effect: "lets more clients or names past the rules",
-                    opens: true,
-                }),
-        );
+        for field in lost.min_by_key(Vec::len).into_iter().flatten() {
+            lapses.push(Lapse::new(&format!("{option}.{index}.{field}"), EFFECT, true));
+        }
+    }
+    let restricts =
+        |rule: &&Value| rule["refuse"] == true || rule["writeOnly"] == true || !rule["users"].is_null();
+    let [before, after] = [current, next].map(|config| config.items(option).filter(restricts).count());
+    if lapses.is_empty() && after < before && next.options.contains_key(option) {
+        lapses.push(Lapse {
+            is_partial: true,
+            ..Lapse::new(option, EFFECT, true)
+        });
     }
     lapses
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn list_that_loses_a_restriction_has_a_lapse_and_one_that_replaces_it_has_none() {
+        let (rewrite, password) = (
+            json!({"pattern": "a", "to": ["b"]}),
+            json!({"pattern": "p", "users": ["u"]}),
+        );
+        let uploads = json!([{"prefix": "a/", "from": ["10.0.0.0/8"]}]);
+        for (option, before, after, expected) in [
+            (NAMES, json!([rewrite, password]), json!([rewrite]), Some(NAMES)),
+            (NAMES, json!([password]), json!([{"pattern": "p.*"}]), Some(NAMES)),
+            (
+                NAMES,
+                json!([password]),
+                json!([{"pattern": "p"}]),
+                Some("service.names.0.users"),
+            ),
+            (
+                NAMES,
+                json!([password]),
+                json!([{"pattern": "q", "refuse": true}]),
+                None,
+            ),
+            (NAMES, json!([rewrite, password]), json!([password]), None),
+            (
+                UPLOADS,
+                uploads.clone(),
+                json!([{"prefix": "b/"}]),
+                Some("service.uploads.0.from"),
+            ),
+            (
+                UPLOADS,
+                uploads,
+                json!([{"prefix": "b/", "from": ["0.0.0.0/0"]}]),
+                None,
+            ),
+        ] {
+            let config = |rules: &Value| serde_json::from_value(json!({"options": {option: rules}})).unwrap();
+            let lapses = Lapse::between(&config(&before), &config(&after));
+            let written = json!({"service": {"names": after, "uploads": after}});
+            let unstated = lapses
+                .iter()
+                .find(|lapse| lapse.opens && !lapse.is_stated_in(&written));
+            assert_eq!(
+                unstated.map(|lapse| lapse.field.as_str()),
+                expected,
+                "{before} to {after}"
+            );
+        }
+    }
 }

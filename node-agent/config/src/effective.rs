@@ -81,11 +81,10 @@ impl Effective {
         // The operator writes a cache's file from the same resource as the group's options.
         let is_cache = part == Part::Cache && !group.is_managed;
         let stays = |option: &str| {
-            let refuses = option == USERS || ReadRules::of(&named.only(option)).is_some();
             is_cache
                 && option != CLIENT_HOSTS
                 && named.options.contains_key(option)
-                && (refuses || writers.leave_to_files(option))
+                && writers.leave_to_files(option)
         };
         let (mut guards, mut ignored) = (Vec::new(), Vec::new());
         if is_cache {
@@ -95,7 +94,7 @@ impl Effective {
             ignored.retain(|option| {
                 writers.began_with_files
                     && named.options.contains_key(option)
-                    && option != CLIENT_HOSTS
+                    && !only_refuses(option, &named, &group)
                     && !stays(option)
                     && part.takes(own.service.kind(), option, false)
             });
@@ -183,19 +182,35 @@ impl Effective {
     }
 }
 
-/// The sets of rules that an edge cache enforces besides the mixture that it runs: its `own`, and the group's with the
-/// group's users. `stays` says whether the mixture has the cache's value of an option.
+/// The sets of rules that an edge cache enforces besides the mixture that it runs: its `own` and the group's, each with its
+/// users. `stays` says whether the mixture has the cache's value of an option.
 fn cache_guards(own: &GroupConfig, group: &GroupConfig, stays: &dyn Fn(&str) -> bool) -> Vec<ReadRules> {
-    let with = |config: &GroupConfig, option| {
-        let mut set = ReadRules::of(config)?;
-        set.config.copy(option, config);
+    let set = |rules: &GroupConfig, users: &GroupConfig| {
+        let mut set = ReadRules::of(rules)?;
+        set.config.copy(MAP_FILE, rules);
+        set.config.copy(USERS, users);
         Some(set)
     };
-    let inherits = |option: &&str| group.options.contains_key(*option) && !stays(option);
-    let of_group = with(group, USERS).filter(|_| READ_RULES.into_iter().any(stays));
-    let own =
-        with(own, MAP_FILE).filter(|_| READ_RULES.iter().filter(|option| **option != USERS).any(inherits));
+    let has_users = own.options.contains_key(USERS);
+    let is_of_group = |option: &str| {
+        !stays(option)
+            && (own.options.contains_key(option) || option != USERS && group.options.contains_key(option))
+    };
+    let of_group = set(group, group).filter(|_| READ_RULES.into_iter().any(stays));
+    // A users file without rules narrows the group's.
+    let own = set(own, own).or_else(|| set(group, own).filter(|_| has_users));
+    let own = own.filter(|_| READ_RULES.into_iter().any(is_of_group));
     of_group.into_iter().chain(own).collect()
+}
+
+/// Whether an option in an edge cache's `own` file has its whole effect as a guard, because it chooses no other file than the
+/// group's does.
+fn only_refuses(option: &str, own: &GroupConfig, group: &GroupConfig) -> bool {
+    let is_kept = |rule: &Value| {
+        rule["to"].is_null() && rule["template"] != true || group.items(option).any(|other| other == rule)
+    };
+    [USERS, CLIENT_HOSTS].contains(&option)
+        || ReadRules::of(&own.only(option)).is_some() && own.items(option).all(is_kept)
 }
 
 /// Leaves only the clients' host names that an edge cache's `own` file allows too.

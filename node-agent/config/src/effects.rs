@@ -10,15 +10,13 @@ use crate::writers::SOURCES;
 /// The options that decide who may read a file or a key. Edge caches inherit them.
 pub(super) const READ_RULES: [&str; 5] = [NAMES, MAP_FILE, USERS, "service.ignoreCase", CLIENT_HOSTS];
 
+pub(super) const ADDRESSES: &str = "addresses";
 const NAMES: &str = "service.names";
 const UPLOADS: &str = "service.uploads";
-const TOKENS: &str = "service.tokensFile";
+pub(super) const TOKENS: &str = "service.tokensFile";
 pub(super) const USERS: &str = "service.usersFile";
 pub(super) const CLIENT_HOSTS: &str = "service.allowedClientHostnames";
 const REGISTERED_ONLY: &str = "service.registeredOnly";
-
-/// The options that list who is admitted.
-pub(super) const CREDENTIALS: [&str; 3] = [TOKENS, USERS, CLIENT_HOSTS];
 
 /// Whether a configuration keeps some clients from some data.
 pub(super) fn restricts_access(config: &GroupConfig) -> bool {
@@ -41,7 +39,8 @@ fn refusing_lines(config: &GroupConfig) -> impl Iterator<Item = String> {
     })
 }
 
-fn file_text<'a>(config: &'a GroupConfig, option: &str) -> &'a str {
+/// The content of the file that `option` names; empty if it names none.
+pub(super) fn file_text<'a>(config: &'a GroupConfig, option: &str) -> &'a str {
     config
         .files
         .get(option)
@@ -61,12 +60,12 @@ pub fn effects(
     // The items of these lists are named one by one below.
     let lapses = Lapse::between(current, next)
         .into_iter()
-        .filter(|lapse| ![NAMES, UPLOADS, SOURCES].contains(&lapse.field.as_str()));
+        .filter(|lapse| ![NAMES, UPLOADS, SOURCES, ADDRESSES].contains(&lapse.field.as_str()));
     let mut effects = Vec::from_iter(lapses.map(|lapse| lapse.effect.to_owned()));
     if next.options.contains_key(TOKENS) && !current.options.contains_key(TOKENS) {
         effects.push("refuses all clients without a token".to_owned());
     }
-    for address in gone(current.items("addresses"), next.items("addresses")) {
+    for address in gone(current.items(ADDRESSES), next.items(ADDRESSES)) {
         effects.push(format!("removes the virtual IP {}", text(address)));
     }
     for rule in gone(access_rules(current), access_rules(next)) {
@@ -95,32 +94,6 @@ pub fn effects(
         });
     }
     effects
-}
-
-/// Whether `option` in a member's `own` files would admit a token, user or host name that an `earlier` version of the group
-/// admitted, and its `current` one does not. A new one does not count: the files may be newer than a restored backup.
-pub(super) fn revives(option: &str, own: &GroupConfig, current: &GroupConfig, earlier: &GroupConfig) -> bool {
-    let [own, current, earlier] = [own, current, earlier].map(|config| grants(config, option));
-    gone(own.iter(), current.iter()).any(|grant| earlier.contains(grant))
-}
-
-/// The tokens, users or host names that `option` admits.
-fn grants(config: &GroupConfig, option: &str) -> Vec<Value> {
-    let text = file_text(config, option);
-    match option {
-        TOKENS => {
-            let file: Value = serde_json::from_str(text).unwrap_or_default();
-            file["tokens"].as_array().cloned().unwrap_or_default()
-        }
-        USERS => text
-            .lines()
-            .map(str::trim)
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-            .map(Value::from)
-            .collect(),
-        CLIENT_HOSTS => config.items(option).cloned().collect(),
-        _ => Vec::new(),
-    }
 }
 
 fn gone<'a>(
@@ -162,38 +135,6 @@ mod tests {
             effects(&former, &of("ai\t^key\n"), &|_| None),
             ["removes the map file's line `a ^pin`"]
         );
-    }
-
-    #[test]
-    fn outdated_files_revive_credentials_and_newer_files_do_not() {
-        for option in [TOKENS, USERS, CLIENT_HOSTS] {
-            // A configuration under which these of the letters a, b and c are open.
-            let config = |open: &str| -> GroupConfig {
-                let (value, text): (Value, Option<String>) = match option {
-                    TOKENS => (
-                        json!("file"),
-                        Some(json!({"tokens": Vec::from_iter(open.chars())}).to_string()),
-                    ),
-                    USERS => (
-                        json!("file"),
-                        Some(open.chars().flat_map(|name| [name, '\n']).collect()),
-                    ),
-                    _ => (open.chars().map(String::from).collect(), None),
-                };
-                let mut config = GroupConfig::default();
-                config.options.insert(option.to_owned(), value);
-                config.files.extend(text.map(|text| (option.to_owned(), text)));
-                config
-            };
-            for (earlier, current, own, expected) in [
-                ("ab", "a", "ab", true),
-                ("a", "ab", "a", false),
-                ("a", "b", "c", false),
-            ] {
-                let found = revives(option, &config(own), &config(current), &config(earlier));
-                assert_eq!(found, expected, "{option}: {earlier}, {current}, {own}");
-            }
-        }
     }
 
     #[test]

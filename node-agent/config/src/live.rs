@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part, Reading};
-use super::effects::CLIENT_HOSTS;
+use super::effects::{CLIENT_HOSTS, USERS};
 use super::own_files::OwnFiles;
 use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
@@ -366,6 +366,11 @@ impl LiveConfig {
     }
 
     fn apply(&self, newest: Option<&ConfigVersion>, reconfigure: &Reconfigure) -> anyhow::Result<()> {
+        if self.0.part == Part::Cache {
+            // The service reads the cache's own files again.
+            let written = self.0.state.borrow().written.clone();
+            crate::protections::check(&self.own(), &written).map(drop)?;
+        }
         let (wanted, stored) = self.wanted(newest)?;
         let next = self.effective().changed_to(&wanted)?;
         reconfigure(&next)?;
@@ -395,7 +400,7 @@ impl LiveConfig {
         match next.ignored.as_slice() {
             [] => self.node().health().well(IGNORED_HEALTH_PART),
             ignored => self.node().health().trouble(IGNORED_HEALTH_PART, format!(
-                "this machine's {} is ignored, because a command has set it for the group: remove it from the file", ignored.join(", "))),
+                "this machine's {} is ignored, because a command has set it for the group: remove all but its access rules from the file", ignored.join(", "))),
         }
         self.0.effective.send_replace(Arc::new(next));
         self.report_former_rules(&stored);
@@ -430,7 +435,13 @@ impl LiveConfig {
             writers.replace(vec![SOURCES.to_owned()]);
         }
         let mut wanted = Effective::of(&self.own(), version.config.as_ref(), &writers, self.0.part)?;
-        wanted.guards.extend(version.former_rules.iter().cloned());
+        for mut set in version.former_rules.iter().cloned() {
+            // An edge cache may have other users than its group.
+            if let Some(group) = version.config.as_ref().filter(|_| self.0.part == Part::Cache) {
+                set.config.copy(USERS, group);
+            }
+            wanted.guards.push(set);
+        }
         Ok((wanted, version))
     }
 

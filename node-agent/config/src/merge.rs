@@ -3,13 +3,14 @@
 //! - The newest edit wins, whoever set the option before. The *baseline* tells an edit from a file that is merely stale.
 //! - All edited options are one edit, which applies whole or not at all. Only changed credentials are edits of their own,
 //!   so that nothing holds up a revocation.
-//! - No edit opens access that its author has not seen and stated.
+//! - No edit takes away what its author has not seen, or lifts a restriction that its author has not stated.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use operator_api::admin::config::Writer;
 use operator_api::certificate::Validity;
 use operator_api::config::Lapse;
 use operator_api::config::group::GroupConfig;
@@ -17,7 +18,8 @@ use operator_api::config::read_rules::ReadRules;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::effects::{CREDENTIALS, restricts_access};
+use crate::credentials::{CREDENTIALS, after_removals};
+use crate::effects::{ADDRESSES, effects};
 use crate::writers::{SOURCES, Writers};
 
 /// The options in which machines may differ. Each may renew a hub's certificate by itself, and the members on one machine
@@ -34,6 +36,8 @@ pub(super) struct Facts<'a> {
     pub(super) own: &'a GroupConfig,
     /// The member's file as its author wrote it.
     pub(super) written: &'a Value,
+    /// Whether an administrator keeps the service's options in that file, and not only in flags.
+    pub(super) is_complete: bool,
     /// The options whose files cannot be read, each with the reason.
     pub(super) unreadable: &'a [(&'static str, String)],
     pub(super) group: &'a GroupConfig,
@@ -62,13 +66,15 @@ pub struct Comparison {
 pub struct Edit {
     /// The changed and the removed options.
     pub options: BTreeSet<String>,
-    /// Those that most members must have too. The digest of a removed one is empty.
+    /// The new values.
+    pub(super) values: GroupConfig,
+    /// The options that most members must have too. The digest of a removed one is empty.
     pub votes: Digests,
     /// Whether it changes credentials, so that absent members do not count.
     pub is_urgent: bool,
     /// Why it must not be committed.
     pub held: Option<String>,
-    /// Whether it replaces rules that its author may not have seen. These then stay in force too.
+    /// Whether it replaces rules that these files never had, as after a restore. These then stay in force too.
     pub(super) keeps_rules: bool,
 }
 
@@ -77,72 +83,73 @@ pub(super) fn compare(baseline: Option<Digests>, facts: &Facts<'_>) -> Compariso
     let sha256 = |text: &str| hex::encode(Sha256::digest(text));
     let [own, group] = [facts.own, facts.group].map(|config| digests(config, &sha256));
     // Behind a virtual IP, all members need the same port, which is the last of these.
-    let per_machine = &PER_MACHINE[..if group.contains_key("addresses") { 2 } else { 3 }];
+    let per_machine = &PER_MACHINE[..if group.contains_key(ADDRESSES) { 2 } else { 3 }];
     let [shared, of_group] =
         [facts.own, facts.group].map(|config| shared_digests(config, per_machine, facts.digest));
-    let is_commanded = |option: &str| !facts.writers.leave_to_files(option);
     let is_own = |option: &str| {
-        CERTIFICATE.contains(&option) || !is_commanded(option) && shared.get(option) == of_group.get(option)
+        CERTIFICATE.contains(&option)
+            || !facts.is_commanded(option) && shared.get(option) == of_group.get(option)
     };
-    // Files of unknown age remove nothing, overrule no command, and bring back no older certificate.
     let mut baseline = baseline.unwrap_or_else(|| {
-        let is_renewed =
-            |option: &str| CERTIFICATE.contains(&option) && expiry(facts.own) > expiry(facts.group);
-        let is_known = |option: &str| {
-            is_commanded(option) || is_own(option) && group.contains_key(option) && !is_renewed(option)
-        };
-        own.clone()
-            .into_iter()
-            .filter(|(option, _)| is_known(option))
-            .collect()
+        let mut unedited = own.clone();
+        unedited.retain(|option, _| facts.is_unedited(option, is_own(option)));
+        unedited
     });
     let (mut found, mut units) = (Comparison::default(), BTreeMap::<String, BTreeSet<String>>::new());
     let vote = |option: &String| (option.clone(), shared.get(option).cloned().unwrap_or_default());
-    let mut stricter = Vec::new();
     for option in BTreeSet::from_iter(own.keys().chain(group.keys()).chain(baseline.keys()).cloned()) {
         let [before, mine, ours] = [&baseline, &own, &group].map(|digests| digests.get(&option).cloned());
-        let unit = unit_of(&option, mine.is_some() && ours.is_some());
-        if facts.why_unreadable(&option).is_some() && ours.is_some() && is_commanded(&option) {
+        if facts.why_unreadable(&option).is_some() && ours.is_some() && facts.is_commanded(&option) {
             // The group stores the content, so the machine need not keep a file that a command has replaced.
         } else if mine == ours {
             baseline.remove(&option);
             baseline.extend(mine.map(|digest| (option, digest)));
         } else if mine != before {
+            let unit = unit_of(&option, mine.is_some() && ours.is_some());
             units.entry(unit.to_owned()).or_default().insert(option);
-        } else if !is_own(&option) {
-            stricter.extend(
-                (unit.is_empty() && restricts_access(&facts.own.only(&option))).then(|| option.clone()),
-            );
-            match is_commanded(&option) {
-                true => found.overridden.extend(mine.map(|_| option)),
-                false => found.stale.extend([vote(&option)]),
-            }
+        } else if is_own(&option) {
+            // Machines may differ in it.
+        } else if !facts.is_commanded(&option) {
+            found.stale.extend([vote(&option)]);
+        } else if mine.is_some() || facts.is_complete {
+            found.overridden.insert(option);
         }
     }
     for (unit, mut options) in units.into_iter().rev() {
-        if unit == CERTIFICATE[0] {
-            options.extend(CERTIFICATE.map(str::to_owned));
-        } else if unit.is_empty() {
-            // The author of an edit relies on all the restrictions in the file.
-            options.extend(stricter.drain(..));
-        }
-        let is_unseen =
-            |option: &&String| group.contains_key(*option) && baseline.get(*option) != group.get(*option);
-        let unseen = Vec::from_iter(options.iter().filter(is_unseen));
-        found.edits.push(Edit {
+        let mut edit = Edit {
             votes: options
                 .iter()
                 .filter(|option| !is_own(option))
                 .map(vote)
                 .collect(),
             is_urgent: baseline.contains_key(&unit),
-            held: facts.why_held(&options, &unseen),
-            keeps_rules: unseen.iter().any(|option| {
-                (is_commanded(option) || !baseline.contains_key(*option))
-                    && ReadRules::of(&facts.group.only(option)).is_some()
-            }),
-            options,
+            ..Edit::default()
+        };
+        if unit == CERTIFICATE[0] {
+            options.extend(CERTIFICATE.map(str::to_owned));
+            // One machine may renew the certificate. Any other replacement could be a slip.
+            edit.votes
+                .extend((!facts.is_renewed()).then(|| (unit.clone(), (facts.digest)(&own[&unit]))));
+        }
+        options
+            .iter()
+            .for_each(|option| edit.values.copy(option, facts.own));
+        // The options whose value in the group these files never had.
+        let mut unseen = options.clone();
+        unseen.retain(|option| {
+            group
+                .get(option)
+                .is_some_and(|ours| baseline.get(option) != Some(ours))
         });
+        edit.keeps_rules = unseen.iter().any(|option| {
+            !baseline.contains_key(option) && !facts.is_commanded(option) && has_rules(facts.group, option)
+        });
+        edit.held = facts.why_held(&options, &unseen, &found);
+        if edit.held.is_none() && unseen.contains(&unit) && (facts.revives)(&unit) {
+            facts.keep_only_removals(&unit, &mut edit);
+        }
+        edit.options = options;
+        found.edits.push(edit);
     }
     Comparison { baseline, ..found }
 }
@@ -157,32 +164,84 @@ fn unit_of(option: &str, stays_set: bool) -> &str {
 }
 
 impl Facts<'_> {
-    fn why_unreadable(&self, option: &str) -> Option<String> {
-        self.unreadable
-            .iter()
-            .find(|(other, _)| *other == option)
-            .map(|(_, why)| why.clone())
+    fn is_commanded(&self, option: &str) -> bool {
+        !self.writers.leave_to_files(option)
     }
 
-    /// `unseen` has those of the edit's `options` whose value in the group the files never had.
-    fn why_held(&self, options: &BTreeSet<String>, unseen: &[&String]) -> Option<String> {
+    fn is_renewed(&self) -> bool {
+        expiry(self.own) > expiry(self.group)
+    }
+
+    /// Whether an option in files of unknown age is no edit. They overrule no command, and bring back no older certificate.
+    /// But they revoke credentials that a command has only taken from such a file.
+    fn is_unedited(&self, option: &str, is_own: bool) -> bool {
+        match self.is_commanded(option) {
+            true => !(CREDENTIALS.contains(&option) && self.writers.of(option).contains(&Writer::File)),
+            false => {
+                let is_renewed = CERTIFICATE.contains(&option) && self.is_renewed();
+                is_own && self.group.options.contains_key(option) && !is_renewed
+            }
+        }
+    }
+
+    /// Reduces the `edit` of a list of credentials to its removals, or holds it if it has none.
+    fn keep_only_removals(&self, option: &str, edit: &mut Edit) {
+        let why = format!("{option} would open access that the group has closed");
+        match after_removals(option, self.own, self.group) {
+            Some(values) => edit.values = values,
+            None => edit.held = Some(unless_meant(&why)),
+        }
+    }
+
+    fn why_unreadable(&self, option: &str) -> Option<String> {
+        let (_, why) = self.unreadable.iter().find(|(other, _)| *other == option)?;
+        Some(format!("{why}; the previous version stays in use"))
+    }
+
+    /// Why an edit of `options` must wait for an administrator. `found` has the file's other differences.
+    fn why_held(
+        &self,
+        options: &BTreeSet<String>,
+        unseen: &BTreeSet<String>,
+        found: &Comparison,
+    ) -> Option<String> {
         if let Some(why) = options.iter().find_map(|option| self.why_unreadable(option)) {
-            return Some(format!("{why}; the previous version stays in use"));
+            return Some(why);
         }
         let mut next = self.group.clone();
         options.iter().for_each(|option| next.copy(option, self.own));
-        let mut lapses = Lapse::between(self.group, &next).into_iter();
-        let why = match lapses.find(|lapse| lapse.opens && !lapse.is_stated_in(self.written)) {
-            Some(lapse) => format!("{} is missing or empty, which {}", lapse.field, lapse.effect),
-            None => format!(
-                "{} would open access that the group has closed",
-                unseen.iter().find(|option| (self.revives)(option))?
-            ),
+        let unstated = Lapse::between(self.group, &next).into_iter().find(|lapse| {
+            let ends_service = self.is_complete && [SOURCES, ADDRESSES].contains(&lapse.field.as_str());
+            (lapse.opens || ends_service) && !lapse.is_stated_in(self.written)
+        });
+        let undone = || {
+            let mut commanded = unseen.iter().filter(|option| self.is_commanded(option));
+            commanded.find_map(|option| {
+                let effect = effects(&self.group.only(option), &next.only(option), &|_| None).pop()?;
+                Some(format!("it {effect}, which a command has set"))
+            })
         };
-        Some(format!(
-            "{why}. If you mean that, run `quorate-agent config apply` with the file"
-        ))
+        let unprotected = || {
+            let mut differing = found.stale.keys().chain(&found.overridden);
+            let rules = differing.find(|option| options.contains(SOURCES) && has_rules(self.own, option))?;
+            Some(format!(
+                "the group does not have the file's {rules}, which may protect its sources"
+            ))
+        };
+        let why = unstated
+            .map(|lapse| lapse.to_string())
+            .or_else(undone)
+            .or_else(unprotected)?;
+        Some(unless_meant(&why))
     }
+}
+
+fn unless_meant(why: &str) -> String {
+    format!("{why}. If you mean that, run `quorate-agent config apply` with the file")
+}
+
+fn has_rules(config: &GroupConfig, option: &str) -> bool {
+    ReadRules::of(&config.only(option)).is_some()
 }
 
 fn expiry(config: &GroupConfig) -> Option<i64> {

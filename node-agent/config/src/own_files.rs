@@ -11,8 +11,9 @@ use operator_api::config::group::GroupConfig;
 use replication::{CONFIG_VERSIONS_MAX, Feature, NoRules};
 use tokio::time::Instant;
 
+use crate::credentials::revives;
 use crate::effective::{Part, Reading, read_own_files};
-use crate::effects::{restricts_access, revives};
+use crate::effects::restricts_access;
 use crate::live::LiveConfig;
 use crate::merge::{Comparison, Digests, Edit, Facts, PER_MACHINE, compare, shared_digests};
 use crate::version::Version;
@@ -40,9 +41,7 @@ impl LiveConfig {
     /// The request that commits one of the edits in `files`.
     pub fn request_for(&self, files: &OwnFiles, edit: &Edit) -> EditConfig {
         let mut request = EditConfig::default();
-        edit.options
-            .iter()
-            .for_each(|option| request.config.copy(option, &files.config));
+        request.config = edit.values.clone();
         (request.writer, request.if_version) = (Writer::File, Some(files.version));
         (request.named, request.flags) = (edit.options.clone(), self.0.flags.clone());
         request.keeps_rules = edit.keeps_rules;
@@ -97,6 +96,7 @@ impl LiveConfig {
                 let facts = Facts {
                     own: &config,
                     written: &written,
+                    is_complete: own.deployment() == Deployment::Machine && written["service"].is_object(),
                     unreadable: &unreadable,
                     group,
                     writers: &version.writers,

@@ -20,19 +20,20 @@ const REPORT_MS: u64 = 600_000;
 const HEALTH_PART: &str = "rollback";
 
 impl LiveConfig {
-    /// The condition of the version that an edit makes. During a trial, only the members' files may change other options,
-    /// so that the revocation of a token need not wait.
+    /// The condition of the version that an edit makes. During a trial, only the members' files may change options, so that
+    /// the revocation of a token need not wait.
     pub(super) fn rollback_after(
         &self,
         current: Rollback,
         changed: &[String],
         edit: &EditConfig,
     ) -> anyhow::Result<Rollback> {
-        if let Rollback::UnlessConfirmed { to, .. } = current {
+        if let Rollback::UnlessConfirmed { .. } = current {
             ensure!(
-                edit.writer == Writer::File && self.leaves_alone(changed, to + 1),
-                "an earlier change is being tried: run `quorate-agent config confirm` or `config rollback` first"
+                edit.writer == Writer::File,
+                "an earlier change is being tried: run `quorate-agent config confirm` first, or wait for its rollback"
             );
+            return Ok(current);
         }
         self.rollback_for(current, changed, edit.try_seconds, false)
     }
@@ -140,11 +141,13 @@ impl LiveConfig {
         let at_ms = self.node().wall_ms();
         let prepare = move |live: &Self, next: &mut Version| {
             let (config, writers) = live.or_own_files(&live.version(to)?)?;
-            for option in &live.version(to + 1)?.changed {
-                if let Some(kept) = next
-                    .config
-                    .as_mut()
-                    .filter(|_| is_whole || PROBED_OPTIONS.contains(&option.as_str()))
+            let tried = live.version(to + 1)?;
+            let values = tried.config.unwrap_or_default();
+            for option in &tried.changed {
+                // The newest edit wins: an option that was changed again since stays.
+                if let Some(kept) = next.config.as_mut()
+                    && (is_whole || PROBED_OPTIONS.contains(&option.as_str()))
+                    && kept.only(option) == values.only(option)
                 {
                     kept.copy(option, &config);
                     next.writers.copy(option, &writers);

@@ -26,7 +26,7 @@ const START_WAIT: Duration = Duration::from_secs(5);
 const SEEDS_WAIT: Duration = Duration::from_secs(60);
 
 const HEALTH_PART: &str = "edited files";
-const OR_APPLY: &str = "or run `quorate-agent config apply` with the file";
+const OR_APPLY: &str = ", or run `quorate-agent config apply` with the file";
 
 /// Why the files are not in force, by how long that may last without an alarm.
 type Problems = BTreeMap<Duration, Vec<String>>;
@@ -132,7 +132,7 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size
             }
             None => (
                 ROLLOUT,
-                format!("make the same edit on most members and reload them, {OR_APPLY}"),
+                format!("make the same edit on most members and reload them{OR_APPLY}"),
             ),
         };
         let options = Vec::from_iter(edit.options.iter().cloned()).join(", ");
@@ -157,8 +157,10 @@ async fn submit_edits(live: &LiveConfig, monitor: &Monitor, is_local: bool, size
         differing.entry(patience).or_default().push(option.clone());
     }
     for (patience, options) in differing {
+        // Applying a file keeps the options that it omits and that a command has set.
+        let or_apply = if patience == Duration::MAX { "" } else { OR_APPLY };
         problems.entry(patience).or_default().push(format!(
-            "this machine's files have another {} than the group: update them from `quorate-agent config show`, {OR_APPLY}",
+            "this machine's files have another {} than the group: update them from `quorate-agent config show`{or_apply}",
             options.join(", ")
         ));
     }

@@ -214,11 +214,7 @@ fn no_slip_in_a_members_file_opens_access_or_loses_data_silently() {
 
 #[test]
 fn explicit_value_or_annotation_lets_a_hub_open() {
-    let lost = Lost {
-        field: "admission.registeredOnly".to_owned(),
-        effect: "",
-        opens: true,
-    };
+    let lost = Lost(Lapse::new("admission.registeredOnly", "", true));
     let annotated = |fields: &str| json!({"metadata": {"annotations": {ANNOTATION: fields}}});
     assert!(lost.why_held(&annotated("tokens")).is_some());
     assert_eq!(
@@ -229,4 +225,19 @@ fn explicit_value_or_annotation_lets_a_hub_open() {
         lost.why_held(&json!({"spec": {"admission": {"registeredOnly": false}}})),
         None
     );
+}
+
+#[test]
+fn item_that_loses_a_part_is_widened_and_one_that_is_changed_or_removed_is_not() {
+    let peer = |labels: Value| json!({"namespaceSelector": {"matchLabels": labels}});
+    let before = json!([peer(json!({"team": "a"})), {"ipBlock": {"cidr": "10.0.0.0/8"}}]);
+    for (after, expected) in [
+        (json!([{"namespaceSelector": {}}]), true),
+        (json!([{}]), true),
+        (json!([peer(json!({}))]), true),
+        (json!([peer(json!({"team": "b"}))]), false),
+        (json!([peer(json!({"team": "a"}))]), false),
+    ] {
+        assert_eq!(has_widened_item(&before, &after), expected, "{after}");
+    }
 }

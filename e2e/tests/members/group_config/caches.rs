@@ -56,10 +56,35 @@ fn cache_refuses_what_its_own_rules_or_the_groups_refuse() -> anyhow::Result<()>
         })?;
         responds(get("ann:a", "phone"), 200)?;
         responds(get("bob:b", "public"), 200)?;
+        // The group's rule takes the group's passwords, which the cache's own file need not have.
+        machines.write_file(CACHE, "users", "cyd:c\n")?;
+        eventually("the cache has other users", DEADLINE, || {
+            responds(get("bob:b", "phone"), 401)
+        })?;
+        responds(get("ann:a", "phone"), 200)?;
 
         machines.edit(CACHE, |file| file["service"]["names"] = json!([]))?;
         machines.reload(CACHE)?;
         await_status(machines, 4, "service.names is missing or empty")?;
         responds(get("ann:a", "office"), 403)
+    })
+}
+
+#[test]
+fn cache_keeps_the_rules_of_an_emptied_map_file() -> anyhow::Result<()> {
+    on_three(with_http(), |machines| {
+        for name in ["office", "public"] {
+            machines.put(1, name, name.as_bytes())?;
+        }
+        let map = machines.write_file(CACHE, "map", "a office\n")?;
+        start_cache(machines, with_http().options(json!({"mapFile": map})))?;
+        machines.await_served(CACHE, "public", b"public")?;
+        machines.write_file(CACHE, "map", "")?;
+        await_status(machines, 4, "it has been emptied")?;
+        // A change of the group makes the cache read its files again.
+        apply(machines, with_http().options(json!({"filesMax": 99})))?;
+        await_status(machines, 4, "service.mapFile has lost a part")?;
+        ensure!(curl("http://10.0.0.4/office").response()?.0 != 200);
+        Ok(())
     })
 }

@@ -112,3 +112,28 @@ fn server_and_witness_revoke_a_token_beside_a_refused_edit() -> anyhow::Result<(
         })
     })
 }
+
+#[test]
+fn edit_of_a_tried_option_is_committed_and_outlasts_the_rollback() -> anyhow::Result<()> {
+    on_three(rule("old"), |machines| {
+        await_status(machines, 0, "tftp is healthy")?;
+        let try_for = |time: &str, service: Value| {
+            let (code, said) = command(
+                machines,
+                &format!("config apply @ --try {time}"),
+                json!({"service": service}),
+            )?;
+            ensure!(code == 0, "{said}");
+            Ok(())
+        };
+        try_for("1h", names("tried"))?;
+        deploy(machines, &rule("first"))?;
+        machines.await_cli("config show", 0, "first")?;
+        machines.cli("config confirm")?;
+
+        try_for("8s", names("tried"))?;
+        deploy(machines, &rule("second"))?;
+        await_history(machines, "not confirmed in time")?;
+        machines.await_cli("config show", 0, "second").map(drop)
+    })
+}

@@ -29,6 +29,8 @@ fn set(config: &mut GroupConfig, option: &str, value: u32) {
 struct Group {
     config: GroupConfig,
     writers: Writers,
+    /// Whether the files have a credential that the group has revoked.
+    revives: bool,
 }
 
 impl Group {
@@ -36,6 +38,7 @@ impl Group {
         Self {
             config: config.clone(),
             writers: Writers::of_files(config, &BTreeSet::new()),
+            revives: false,
         }
     }
 
@@ -46,10 +49,11 @@ impl Group {
             &Facts {
                 own,
                 written: &Value::Null,
+                is_complete: true,
                 unreadable: &[],
                 group,
                 writers,
-                revives: &|_| false,
+                revives: &|_| self.revives,
                 digest: &str::to_owned,
             },
         )
@@ -119,15 +123,15 @@ fn every_combination_of_baseline_file_group_and_writer_has_its_outcome() {
     expect![[r#"
              by files: limit, rule, tokens; by a command: the same
         ?00  -       -       -       -       -       -
-        ?01  stale   stale   stale   -       -       -
+        ?01  stale   stale   stale   stale   stale   stale
         ?10  edit    edit    edit    stale   stale   stale
         ?11  -       -       -       -       -       -
         ?12  edit    both    edit    stale   stale   stale
         000  -       -       -       -       -       -
-        001  stale   stale   stale   -       -       -
+        001  stale   stale   stale   stale   stale   stale
         010  edit    edit    edit    edit    edit    edit
         011  -       -       -       -       -       -
-        012  edit    both    edit    edit    both    edit
+        012  edit    both    edit    edit    held    edit
         100  -       -       -       -       -       -
         101  edit    held    held    edit    held    held
         102  edit    held    held    edit    held    held
@@ -137,12 +141,13 @@ fn every_combination_of_baseline_file_group_and_writer_has_its_outcome() {
         120  edit    edit    edit    edit    edit    edit
         121  edit    edit    urgent  edit    edit    urgent
         122  -       -       -       -       -       -
-        123  edit    edit    urgent  edit    both    urgent
-    "#]].assert_eq(&table);
+        123  edit    edit    urgent  edit    held    urgent
+    "#]]
+    .assert_eq(&table);
 }
 
 #[test]
-fn renewed_certificate_needs_no_consent_and_an_older_one_is_no_edit() {
+fn renewed_certificate_needs_no_consent_and_an_older_one_does() {
     let until = |year| {
         let (mut params, key, mut config) = (
             rcgen::CertificateParams::default(),
@@ -163,6 +168,41 @@ fn renewed_certificate_needs_no_consent_and_an_older_one_is_no_edit() {
         );
     }
     assert_eq!(outcome(&group.compare(None, &until(2029))), "-");
+    let edits = group
+        .compare(Some(baseline_of(&group.config)), &until(2029))
+        .edits;
+    assert!(
+        matches!(&edits[..], [edit] if !edit.votes.is_empty()),
+        "{edits:?}"
+    );
+}
+
+fn with_tokens(names: &str) -> GroupConfig {
+    let mut config = GroupConfig::default();
+    let tokens = Vec::from_iter(names.chars().map(|name| json!({"name": name})));
+    config.store(TOKENS, format!("{:#}\n", json!({"tokens": tokens})));
+    config
+}
+
+#[test]
+fn file_with_a_revoked_token_revokes_another_and_revives_none() {
+    let (mut group, own) = (Group::of_files(&with_tokens("ac")), with_tokens("bc"));
+    group.revives = true;
+    let compare = |group: &Group| group.compare(Some(baseline_of(&with_tokens("abc"))), &own);
+    let found = compare(&group);
+    assert_eq!(
+        (outcome(&found), &found.edits[0].values),
+        ("urgent", &with_tokens("c"))
+    );
+    group.config = with_tokens("c");
+    assert_eq!(outcome(&compare(&group)), "held");
+}
+
+#[test]
+fn files_revoke_a_restored_token_although_a_command_had_applied_them() {
+    let mut group = Group::of_files(&with_tokens("ab"));
+    group.commit(Writer::Apply, &[TOKENS.to_owned()].into(), &with_tokens("ab"));
+    assert_eq!(outcome(&group.compare(None, &with_tokens("a"))), "edit");
 }
 
 struct Machine {
@@ -221,11 +261,25 @@ impl Site {
             return false;
         };
         let mut next = before.clone();
-        next.commit(Writer::File, &edit.options, &machine.files);
+        next.commit(Writer::File, &edit.options, &edit.values);
+        self.check_commit(seed, machine, edit, [&before, &next]);
+        self.versions.push(next);
+        true
+    }
+
+    fn check_commit(&self, seed: u64, machine: &Machine, edit: &Edit, [before, next]: [&Group; 2]) {
         let has = |config: &GroupConfig, option: &str| config.options.contains_key(option);
         let changed = next.config.changes(&before.config);
+        let own = baseline_of(&machine.files);
+        for option in &changed {
+            assert_ne!(
+                own.get(option),
+                machine.found.baseline.get(option),
+                "seed {seed}: {option} was not edited"
+            );
+        }
         if changed != [TOKENS] {
-            let (own, lacking) = (baseline_of(&machine.files), next.config.changes(&machine.files));
+            let lacking = next.config.changes(&machine.files);
             for option in lacking.iter().filter(|option| *option != TOKENS) {
                 assert_eq!(
                     own.get(option),
@@ -233,8 +287,8 @@ impl Site {
                     "seed {seed}: the edit lacks {option}"
                 );
                 assert!(
-                    option != NAMES || !has(&machine.files, NAMES),
-                    "seed {seed}: the edit lacks the file's rule"
+                    option != NAMES || !has(&machine.files, NAMES) || !edit.options.contains(SOURCES),
+                    "seed {seed}: the sources lack the file's rule"
                 );
             }
             let agreeing = self.up().filter(|other| {
@@ -247,14 +301,12 @@ impl Site {
                 "seed {seed}: one machine has decided {changed:?}"
             );
         }
-        for option in [NAMES, TOKENS] {
+        for option in [NAMES, SOURCES, TOKENS] {
             assert!(
                 has(&next.config, option) || !has(&before.config, option),
                 "seed {seed}: absence has removed {option}"
             );
         }
-        self.versions.push(next);
-        true
     }
 
     fn settle(&mut self, seed: u64) {
@@ -265,15 +317,10 @@ impl Site {
         let group = self.group();
         for Machine { files, found, .. } in self.up() {
             for option in &files.changes(&group.config) {
-                let is_left_to_commands =
-                    !files.options.contains_key(option) && !group.writers.leave_to_files(option);
                 let is_finding = found.stale.contains_key(option)
                     || found.overridden.contains(option)
                     || found.edits.iter().any(|edit| edit.options.contains(option));
-                assert!(
-                    is_finding || is_left_to_commands,
-                    "seed {seed}: {option} differs silently"
-                );
+                assert!(is_finding, "seed {seed}: {option} differs silently");
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, anyhow};
 use base::{Reloadable, TextInput};
@@ -18,7 +19,12 @@ pub(super) fn naming(
     users_file: Option<TextInput>,
 ) -> anyhow::Result<Naming> {
     let map_file = map_file.map(|file| {
-        Reloadable::load("map file", vec![file], |contents| {
+        let has_had_rules = AtomicBool::new(false);
+        Reloadable::load("map file", vec![file], move |contents| {
+            let has_rules = !contents[0].trim_ascii().is_empty();
+            if has_had_rules.fetch_or(has_rules, Ordering::Relaxed) && !has_rules {
+                return Err("it has been emptied: to remove all rules, leave a comment in it".to_owned());
+            }
             MapFile::parse_bytes(&contents[0])
         })
     });

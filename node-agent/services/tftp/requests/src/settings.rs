@@ -67,9 +67,12 @@ impl Controls {
         let health = replica.health();
         loop {
             let naming = self.settings.borrow_and_update().naming.clone();
-            // An edge cache's own map file may guard too. The watch below reports its errors.
-            let _guarding =
-                tokio::task::JoinSet::from_iter(naming.guarding_map_files().map(|file| file.watch(|_| {})));
+            // An edge cache's own files may guard too. An invalid change leaves their previous content in force.
+            let mut guarding = tokio::task::JoinSet::new();
+            for guard in naming.guards() {
+                guarding.extend(guard.map_file.iter().map(|file| file.watch(|_| {})));
+                guarding.extend(guard.users.iter().map(|file| file.watch(|_| {})));
+            }
             tokio::select! {
                 Ok(()) = self.settings.changed() => {}
                 () = reload("map file", naming.map_file.as_ref(), &health) => {}

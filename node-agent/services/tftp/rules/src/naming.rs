@@ -118,9 +118,7 @@ impl Naming {
         let named = self.resolve_own(state, asked, login, declined, note);
         match &named {
             Resolution::File(path, _) | Resolution::Missing(Some(path))
-                if !self
-                    .guards_of(path)
-                    .all(|guard| guard.allows(state, (asked, login), path, note)) =>
+                if !self.guards_allow(state, (asked, login), path, note) =>
             {
                 Resolution::Refused
             }

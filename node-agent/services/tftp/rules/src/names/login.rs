@@ -9,9 +9,9 @@ const ANY_USER: &str = "*";
 #[derive(Debug, Default)]
 pub struct Login {
     user: Option<String>,
-    /// Whether only an edge cache's own users file has the password, and the group's does not.
-    pub(crate) is_local: bool,
-    pub(crate) is_insufficient: Cell<bool>,
+    /// For each further set of rules that has its own users file, the login by that file.
+    pub(crate) of_guards: Vec<Option<Self>>,
+    is_insufficient: Cell<bool>,
 }
 
 impl Login {
@@ -25,13 +25,13 @@ impl Login {
     }
 
     /// Whether the client has sent no valid credentials.
-    pub const fn is_anonymous(&self) -> bool {
-        self.user.is_none()
+    pub fn is_anonymous(&self) -> bool {
+        self.user.is_none() && self.of_guards.iter().flatten().all(Self::is_anonymous)
     }
 
     /// Whether a rule has refused the request because of its user.
     pub fn is_insufficient(&self) -> bool {
-        self.is_insufficient.get()
+        self.is_insufficient.get() || self.of_guards.iter().flatten().any(Self::is_insufficient)
     }
 
     /// Returns whether a rule with these `users` admits the client, and records a refusal. `expand` inserts the

@@ -18,25 +18,26 @@ impl Naming {
         self
     }
 
-    /// Verifies a password. A wrong one counts as none, because phones send theirs for public files too.
+    /// Verifies a password, for each set of rules by its own users file. A wrong one counts as none, because phones send
+    /// theirs for public files too.
     #[must_use]
     pub fn log_in(&self, user: &str, password: &[u8]) -> Login {
-        let knows = |rules: &Self| Some(rules.users.as_ref()?.read(|users| users.verify(user, password)));
-        if knows(self) != Some(true) {
-            return Login::default();
-        }
-        let mut login = Login::of(user);
-        login.is_local = self.guards.iter().any(|(_, guard)| knows(guard) == Some(false));
+        let by_users_of = |rules: &Self| {
+            let is_known = rules.users.as_ref()?.read(|users| users.verify(user, password));
+            Some(if is_known {
+                Login::of(user)
+            } else {
+                Login::default()
+            })
+        };
+        let mut login = by_users_of(self).unwrap_or_default();
+        login.of_guards = self.guards.iter().map(|(_, guard)| by_users_of(guard)).collect();
         login
     }
 
-    /// The map files of the further sets of rules.
-    pub fn guarding_map_files(
-        &self,
-    ) -> impl Iterator<Item = &base::Reloadable<crate::names::map_file::MapFile>> {
-        self.guards
-            .iter()
-            .filter_map(|(_, guard)| guard.map_file.as_ref())
+    /// The further sets of rules.
+    pub fn guards(&self) -> impl Iterator<Item = &Self> {
+        self.guards.iter().map(|(_, guard)| guard)
     }
 
     pub(super) fn guards_of<'a>(&'a self, path: &'a FilePath) -> impl Iterator<Item = &'a Self> {
@@ -44,23 +45,33 @@ impl Naming {
         guards.filter_map(|(prefix, rules)| path.as_str().starts_with(prefix).then_some(rules))
     }
 
-    /// Whether these rules let a request have the file `path`. They do if they lead the request to that file themselves,
-    /// or refuse neither the request nor the file's own name. Rules that confine clients refuse a name by rewriting it.
-    pub(super) fn allows(
+    /// Whether each further set of rules for `path` lets the request have that file.
+    pub(super) fn guards_allow(
         &self,
         state: &TftpState,
         (asked, login): (NameRequest<'_>, &Login),
         path: &FilePath,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> bool {
-        if login.is_local && self.users.is_some() {
-            let anonymous = Login::default();
-            let is_allowed = self.allows(state, (asked, &anonymous), path, note);
-            login
-                .is_insufficient
-                .set(login.is_insufficient() || anonymous.is_insufficient());
-            return is_allowed;
-        }
+        self.guards.iter().enumerate().all(|(index, (prefix, guard))| {
+            let login = login
+                .of_guards
+                .get(index)
+                .and_then(Option::as_ref)
+                .unwrap_or(login);
+            !path.as_str().starts_with(prefix) || guard.allows(state, (asked, login), path, note)
+        })
+    }
+
+    /// Whether these rules let a request have the file `path`. They do if they lead the request to that file themselves,
+    /// or refuse neither the request nor the file's own name. Rules that confine clients refuse a name by rewriting it.
+    fn allows(
+        &self,
+        state: &TftpState,
+        (asked, login): (NameRequest<'_>, &Login),
+        path: &FilePath,
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> bool {
         note(format_args!(
             "the former rules, or those of an edge cache's group, also apply"
         ));
