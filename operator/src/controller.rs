@@ -61,6 +61,15 @@ pub(crate) struct Shared {
     pub cluster: Cluster,
     /// Whether the operator may list and watch the metadata of Secrets.
     pub watches_secrets: bool,
+    /// The namespaces whose deletion ends the operator, or its rights there.
+    pub depends_on: Arc<[String]>,
+}
+
+impl Shared {
+    /// Whether the operator could still remove a finalizer in `namespace` while that is deleted.
+    pub(crate) fn sets_finalizers(&self, namespace: &str) -> bool {
+        !self.depends_on.iter().any(|own| own == namespace)
+    }
 }
 
 /// State of one controller, which handles one kind in one namespace or in all.

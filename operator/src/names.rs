@@ -32,6 +32,10 @@ pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 /// holds another group's data.
 pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 
+/// Annotation of a volume claim: the resource's fields that restrict access to its data, separated by commas. It outlives the
+/// resource, so that a successor on the same volumes cannot drop them by a slip.
+pub(crate) const CLOSED_ANNOTATION: &str = "quorate.dev/closed-by";
+
 /// Annotation of a volume claim: the comma-separated keys that came from `storage.labels`.
 pub(crate) const LABEL_KEYS_ANNOTATION: &str = "quorate.dev/label-keys";
 

@@ -39,6 +39,15 @@ pub(crate) struct Args {
         value_name = "NAMESPACE"
     )]
     namespaces: Vec<String>,
+    /// Comma-separated namespaces that hold the operator's pods or its Roles. It sets no finalizer there, because it could not
+    /// remove that once the namespace is deleted.
+    #[arg(
+        long,
+        env = "DEPENDS_ON_NAMESPACES",
+        value_delimiter = ',',
+        value_name = "NAMESPACE"
+    )]
+    depends_on_namespaces: Vec<String>,
     /// The address where metrics and probes are served.
     #[arg(long, env = "LISTEN", default_value = "[::]:8080", value_name = "ADDRESS")]
     listen: SocketAddr,
@@ -239,6 +248,7 @@ impl Setup {
             )),
             members: Members::new(),
             watches_secrets: args.watch_secrets,
+            depends_on: args.depends_on_namespaces.clone().into(),
             cluster,
             settings: Settings {
                 agent_image: args.agent_image.clone(),

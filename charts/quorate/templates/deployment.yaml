@@ -64,6 +64,8 @@ spec:
             {{- end }}
             - name: CLUSTER_DOMAIN
               value: {{ .Values.clusterDomain }}
+            - name: DEPENDS_ON_NAMESPACES
+              value: {{ append (default (list) .Values.watchNamespaces) .Release.Namespace | join "," | quote }}
             {{- with .Values.watchNamespaces }}
             - name: WATCH_NAMESPACES
               value: {{ join "," . }}

@@ -196,7 +196,14 @@ fn store_opens_only_by_the_annotation_also_after_its_resource_was_deleted() -> a
             "store",
             &json!({"replicas": 1}),
         ))?;
-        await_store("the group keeps a restriction", 401)?;
+        let stalled = space.await_status("kvcluster", "store", ("Stalled", "True"), DEADLINE)?;
+        assert!(
+            stalled["message"]
+                .to_string()
+                .contains("add `tokens` to the annotation"),
+            "{stalled}"
+        );
+        assert!(space.get("statefulset", "store").is_err());
         space.kubectl(&["annotate", "kvcluster", "store", "quorate.dev/open=tokens"])?;
         await_store("", 200)
     })

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{Apply, is_gone};
 use crate::memory::ResourceState;
-use crate::names::{GROUP_ANNOTATION, MANAGER};
+use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION, MANAGER};
 use crate::plan::claims::{Change, ClaimInputs};
 use crate::validate::Validated;
 
@@ -30,7 +30,14 @@ pub(crate) async fn reconcile(
     // one.
     for (ordinal, claim) in found.iter().rev() {
         let name = set.names.volume_claim(*ordinal);
-        execute(&api, set, &name, claim, wanted.change(set, *ordinal, claim)).await?;
+        execute(
+            &api,
+            (set, &wanted),
+            &name,
+            claim,
+            wanted.change(set, *ordinal, claim),
+        )
+        .await?;
     }
     let exists = |wanted: i32| found.iter().any(|(ordinal, _)| *ordinal == wanted);
     // Skip later checks only once every pod has its claim. Kubernetes may create a claim and then fail to create the
@@ -66,7 +73,7 @@ async fn read(
 /// Updates or deletes a volume claim. Fails with a conflict if the claim has changed since it was read.
 async fn execute(
     api: &Api<PersistentVolumeClaim>,
-    set: &Validated,
+    (set, wanted): (&Validated, &ClaimInputs),
     name: &str,
     claim: &ObjectMeta,
     change: Change,
@@ -85,6 +92,7 @@ async fn execute(
         Change::Update { owners, group_id } => {
             let (labels, mut annotations) = set.claim_metadata.patches(claim);
             annotations.insert(GROUP_ANNOTATION.to_owned(), group_id);
+            annotations.insert(CLOSED_ANNOTATION.to_owned(), wanted.closed_by.clone());
             let patch = json!({"metadata": {
                 "resourceVersion": claim.resource_version,
                 "ownerReferences": owners,

@@ -244,6 +244,7 @@ impl<K: Group> GroupReconciler<'_, K> {
                     .members
                     .client(&self.leader()?, Some(token.to_owned())),
                 group_id: self.observed.leader()?.detail.as_ref()?.group_id.clone()?,
+                sets_finalizers: self.context.shared.sets_finalizers(&self.group.names.namespace),
             })
         };
         self.context

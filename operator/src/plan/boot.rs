@@ -121,6 +121,8 @@ pub(crate) fn step(
         Step::Restate("variables")
     } else if macs(&record.identifiers) != macs(&declared.macs) {
         Step::Restate("MAC addresses")
+    } else if !has_other_identifiers_of(declared, record) {
+        Step::Restate("UUID or serial number")
     } else {
         Step::Nothing
     }
@@ -140,6 +142,22 @@ pub(crate) fn macs<'a>(identifiers: impl IntoIterator<Item = &'a String>) -> BTr
     plain
         .filter(|text| text.len() == 12 && hex::decode(text).is_ok())
         .collect()
+}
+
+/// Whether a record has the UUID and the serial number of its resource, and no others.
+fn has_other_identifiers_of(declared: &DeclaredDevice, record: &admin::BootDevice) -> bool {
+    // The group stores them in one spelling.
+    let plain =
+        |text: &str| String::from_iter(text.chars().filter(char::is_ascii_alphanumeric)).to_ascii_lowercase();
+    let is_other = |text: &&String| macs([*text]).is_empty() && *text != "default";
+    let stored = record.identifiers.iter().filter(is_other);
+    let given = declared
+        .uuid
+        .iter()
+        .chain(&declared.serial)
+        .filter(|text| !text.is_empty());
+    let wanted = given.map(|text| plain(text));
+    BTreeSet::from_iter(stored.map(|text| plain(text.trim_start_matches("serial:")))) == wanted.collect()
 }
 
 /// The digest of the resource that owns a record.
@@ -189,8 +207,7 @@ mod tests {
             (true, ("b", true, true), &Deleted, Step::Nothing),
             (true, ("local", false, false), &Deleted, Step::Nothing),
         ] {
-            let resource =
-                json!({"profile": "a", "macs": ["52-54-00-00-00-AA"], "installation": is_once.then_some(1)});
+            let resource = json!({"profile": "a", "macs": ["52-54-00-00-00-AA"], "serial": "123456", "installation": is_once.then_some(1)});
             let mut declared: DeclaredDevice = serde_json::from_value(resource).unwrap();
             let assignment = json!({"profile": profile, "once": once, "generation": 1, "startedUnixMs": has_started.then_some(1)});
             let record = json!({
@@ -203,7 +220,9 @@ mod tests {
                 expected,
                 "{is_once}, {assignment}"
             );
-            declared.macs.clear();
+            let serial = declared.serial.take();
+            assert_ne!(step(&declared, Some(&record), state), Step::Nothing);
+            (declared.serial, declared.macs) = (serial, Vec::new());
             assert_ne!(step(&declared, Some(&record), state), Step::Nothing);
         }
     }

@@ -8,7 +8,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use operator_api::membership::Initialization;
 
 use super::{Observed, Plan};
-use crate::names::GROUP_ANNOTATION;
+use crate::lapses::restrictions;
+use crate::names::{CLOSED_ANNOTATION, GROUP_ANNOTATION};
 use crate::validate::{ClaimMetadata, Storage, Validated};
 
 /// The inputs for reconciling one StatefulSet's volume claims. Claims are not watched, so the operator rereads them
@@ -19,6 +20,8 @@ pub(crate) struct ClaimInputs {
     pub pods: i32,
     is_kept: bool,
     metadata: ClaimMetadata,
+    /// The value of [`CLOSED_ANNOTATION`].
+    pub closed_by: Option<String>,
     /// A fingerprint of the current pods. It changes when a pod is replaced, because the new pod may have a new volume
     /// claim.
     pod_marks: Vec<String>,
@@ -40,7 +43,7 @@ struct Membership {
 pub(crate) enum Change {
     Nothing,
     Delete,
-    /// Write these owners, this value of [`GROUP_ANNOTATION`], and the resource's labels and annotations.
+    /// Write these owners, this value of [`GROUP_ANNOTATION`], and the resource's restrictions, labels and annotations.
     Update {
         owners: Vec<OwnerReference>,
         group_id: Option<String>,
@@ -93,6 +96,7 @@ impl ClaimInputs {
             pods,
             is_kept: set.storage.is_kept(),
             metadata: set.claim_metadata.clone(),
+            closed_by: Some(restrictions(set).join(",")).filter(|fields| !fields.is_empty()),
             pod_marks,
             membership,
         })
@@ -102,7 +106,7 @@ impl ClaimInputs {
     /// in an election, does not count as a change.
     pub(crate) fn covers(&self, next: &Self) -> bool {
         (self.pods, self.is_kept, &self.pod_marks) == (next.pods, next.is_kept, &next.pod_marks)
-            && self.metadata == next.metadata
+            && (&self.metadata, &self.closed_by) == (&next.metadata, &next.closed_by)
             && (next.membership.is_none() || self.membership == next.membership)
     }
 
@@ -113,6 +117,8 @@ impl ClaimInputs {
         }
         let annotations = claim.annotations.as_ref();
         let marked = annotations.and_then(|annotations| annotations.get(GROUP_ANNOTATION));
+        let is_noted =
+            annotations.and_then(|annotations| annotations.get(CLOSED_ANNOTATION)) == self.closed_by.as_ref();
         let membership = self.membership.as_ref();
         let member_of = membership.filter(|membership| membership.ordinals.contains(&ordinal));
         // Check that the claim belongs to this group. A claim left by a deleted resource may hold the last copy of
@@ -129,7 +135,7 @@ impl ClaimInputs {
         let owners = owners(set, found, !self.is_kept && (is_used || is_of_group));
         let group_id = member_of.map(|membership| &membership.group_id).or(marked);
         let (labels, annotations) = self.metadata.patches(claim);
-        if owners == found && group_id == marked && labels.is_empty() && annotations.is_empty() {
+        if owners == found && group_id == marked && is_noted && labels.is_empty() && annotations.is_empty() {
             return Change::Nothing;
         }
         Change::Update {

@@ -50,7 +50,14 @@ pub(crate) fn credentials(
     fresh: impl FnOnce() -> String,
 ) -> Credentials {
     let mut next = match found {
-        Some(found) if [found.rotation, found.former_rotation].contains(&spec.rotation) => found,
+        Some(found) if found.rotation == spec.rotation => found,
+        // A revert keeps the passwords. It is recorded, so that the next raise rotates.
+        Some(found) if found.former_rotation == spec.rotation && spec.rotation < found.rotation => {
+            Credentials {
+                rotation: spec.rotation,
+                ..found
+            }
+        }
         found => Credentials {
             password: fresh(),
             former_rotation: found.as_ref().map_or(spec.rotation, |found| found.rotation),
@@ -175,7 +182,12 @@ mod tests {
         );
         assert_eq!(TokensFile::of_user("app", &spec(1), &rotated).tokens.len(), 2);
         assert_eq!(step(Some(rotated.clone()), 1, 1059), rotated);
-        assert_eq!(step(Some(rotated.clone()), 0, 1059), rotated, "a revert");
+        let reverted = step(Some(rotated.clone()), 0, 1059);
+        assert_eq!(
+            (&reverted.password, &reverted.previous),
+            (&rotated.password, &rotated.previous)
+        );
+        assert_ne!(step(Some(reverted), 1, 1059).password, rotated.password);
         assert_eq!(step(Some(rotated), 1, 1060).previous, None);
     }
 

@@ -15,6 +15,8 @@ pub(crate) struct OldVolume {
     pub claim: String,
     /// The service that the claim was created for.
     pub service: String,
+    /// The fields of the deleted resource that restricted access.
+    pub closed_by: Vec<String>,
 }
 
 /// Why the group cannot start with these volumes, and what to do; `None` if it can.
@@ -81,6 +83,7 @@ mod tests {
             ..Settings::default()
         };
         let old = ["data-chat-0", "data-chat-1"].map(|claim| OldVolume {
+            closed_by: Vec::new(),
             claim: claim.to_owned(),
             service: service.to_owned(),
         });

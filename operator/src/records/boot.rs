@@ -10,12 +10,13 @@ use std::time::Duration;
 use admin_client::AdminClient;
 use base::error_chain;
 use futures::StreamExt as _;
-use kube::Client;
-use operator_api::resources::{BootDevice, BootProfile};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::{Api, Client, Resource as _};
+use operator_api::resources::{BootDevice, BootProfile, TftpResource};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{GroupKey, Index, report_unobserved};
+use super::{GroupKey, Index, Listed, Record, finish_deletions, report_unobserved};
 use crate::api_server::api_in;
 use crate::metrics::Metrics;
 use round::{Memory, Round};
@@ -26,6 +27,8 @@ pub(crate) struct Link {
     pub leader: AdminClient,
     /// The group's UUID, which a restore changes.
     pub group_id: String,
+    /// See [`Shared::sets_finalizers`](crate::controller::Shared::sets_finalizers).
+    pub sets_finalizers: bool,
 }
 
 /// The tasks of all groups, in one namespace or in all.
@@ -114,7 +117,12 @@ async fn work(
     loop {
         let link = links.borrow_and_update().clone();
         let pause = match (link, profiles.of(&key), devices.of(&key)) {
-            (Some(link), Some(own_profiles), Some(own_devices)) => {
+            (Some(link), Some(mut own_profiles), Some(mut own_devices)) => {
+                if own_profiles.deleted.len() + own_devices.deleted.len() > 0 {
+                    let created = creation_of(&client, &key).await;
+                    end_foreign_deletions(&client, &profiles, &mut own_profiles, &created).await;
+                    end_foreign_deletions(&client, &devices, &mut own_devices, &created).await;
+                }
                 let is_unused = own_profiles.wanted.len()
                     + own_profiles.deleted.len()
                     + own_devices.wanted.len()
@@ -139,6 +147,33 @@ async fn work(
         tokio::time::sleep(ROUND_GAP).await;
         tokio::time::timeout(pause, links.changed()).await.ok();
     }
+}
+
+/// When the group's resource was created; `None` if it is gone or being deleted. A watch may not know that yet.
+async fn creation_of(client: &Client, key: &GroupKey) -> kube::Result<Option<Time>> {
+    let api = Api::<TftpResource>::namespaced(client.clone(), &key.namespace);
+    let found = api.get_metadata_opt(&key.name).await?;
+    let living = found.filter(|found| found.metadata.deletion_timestamp.is_none());
+    Ok(living.and_then(|found| found.metadata.creation_timestamp))
+}
+
+/// Leaves in `listed` only the deletions that happened during the life of the group that was `created` then. Any other ends
+/// without an effect: it must reach neither the last backup of a dying group, nor a group that is restored from that.
+async fn end_foreign_deletions<R: Record>(
+    client: &Client,
+    index: &Index<R>,
+    listed: &mut Listed<R>,
+    created: &kube::Result<Option<Time>>,
+) {
+    let deleted = std::mem::take(&mut listed.deleted);
+    // The next round asks again.
+    let Ok(created) = created else { return };
+    let foreign;
+    (listed.deleted, foreign) = deleted.into_iter().partition(|resource| {
+        let times = created.as_ref().zip(resource.meta().deletion_timestamp.as_ref());
+        times.is_some_and(|(created, deleted)| created.0 < deleted.0)
+    });
+    finish_deletions(client, index, foreign).await;
 }
 
 /// The shortest time between two rounds of a group.

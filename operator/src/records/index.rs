@@ -115,11 +115,10 @@ impl<R: Record> Index<R> {
             (Event::Delete(mut resource), Some(groups)) => {
                 // A resource without the finalizer is gone before its deletion has taken effect, so the index keeps it.
                 let metadata = resource.meta_mut();
-                (
-                    metadata.deletion_timestamp,
-                    metadata.finalizers,
-                    metadata.generation,
-                ) = (Some(crate::observe::now()), None, None);
+                metadata
+                    .deletion_timestamp
+                    .get_or_insert_with(crate::observe::now);
+                (metadata.finalizers, metadata.generation) = (None, None);
                 return Vec::from_iter(insert(groups, resource));
             }
             (_, None) => {}

@@ -48,7 +48,9 @@ impl<K: Group> GroupReconciler<'_, K> {
             .map(|listed| (listed.wanted, listed.deleted))
             .unzip();
         let client = &self.context.shared.client;
-        records::add_finalizers(client, resources.as_deref().unwrap_or_default()).await;
+        if self.context.shared.sets_finalizers(&key.namespace) {
+            records::add_finalizers(client, resources.as_deref().unwrap_or_default()).await;
+        }
         // If there is no room for all, the oldest keep their access.
         resources.iter_mut().for_each(|all| {
             all.sort_by_key(|user| user.meta().creation_timestamp.as_ref().map(|time| time.0))

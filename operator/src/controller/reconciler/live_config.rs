@@ -94,8 +94,8 @@ impl<K: Group> GroupReconciler<'_, K> {
         held.map_or(Ok(()), |why| Err(Apply::Held(why)))
     }
 
-    /// Gives `config` the group's restrictions that it lacks without a statement, and says why. The last valid spec shows
-    /// neither an emptied file, nor what a deleted resource has left on the volumes.
+    /// Gives `config` the group's restrictions that it lacks without a statement, and says why. The last valid spec does not
+    /// show an emptied file, and its record may have been deleted.
     async fn keep_closed(
         &self,
         config: &mut GroupConfig,
@@ -109,7 +109,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             .await
         {
             Ok(shown) if !shown.is_from_files => shown.config,
-            // A version that cannot be decrypted must stay replaceable.
+            // A deleted resource's version cannot be decrypted, and the preflight has checked its restrictions.
             Ok(_) | Err(admin_client::ClientError::Refused { .. }) => return Ok(None),
             Err(error) => return Err(Apply::Config(StepError::new(&leader.name, error))),
         };

@@ -9,12 +9,15 @@ use operator_api::membership::Initialization;
 use tokio::time::Instant;
 
 use super::report::{self, former};
+use crate::accepted;
 use crate::apply::{self, Apply};
 use crate::controller::Context;
 use crate::decoded::Decoded;
 use crate::kinds::Group;
+use crate::lapses::Lost;
 use crate::memory::{ResourceState, SECRET_FRESH_FOR, lasting};
 use crate::observe::{self, GroupSecret, now};
+use crate::plan::old_volumes::OldVolume;
 use crate::plan::{Observed, failures, old_volumes, requeue};
 use crate::status::{self, Obstacle};
 use crate::validate::Validated;
@@ -59,13 +62,36 @@ pub(super) async fn run<K: Group>(
             what: "looking for volumes of a former resource".to_owned(),
             source,
         })?;
-        if let Some(why) = old_volumes::refusal(group, &old) {
+        let refusal = match old_volumes::refusal(group, &old) {
+            None => opening(resource, context, group, &old).await?,
+            refusal => refusal,
+        };
+        if let Some(why) = refusal {
             block(resource, context, memory, ("OldVolumes", &why), true).await?;
             return Ok(Preflight::Blocked(requeue::STALLED));
         }
         return Ok(Preflight::Passed(secret, !old.is_empty()));
     }
     Ok(Preflight::Passed(secret, false))
+}
+
+/// Why the resource must not start on the `old` volumes: it lacks one of their restrictions, without stating that.
+async fn opening<K: Group>(
+    resource: &Decoded<K>,
+    context: &Context,
+    group: &Validated,
+    old: &[OldVolume],
+) -> Result<Option<String>, Apply> {
+    let lost = Lost::since(old.iter().flat_map(|volume| &volume.closed_by), group);
+    if lost.is_empty() {
+        return Ok(None);
+    }
+    let stored = accepted::stored::<K>(&context.shared.client, resource.meta()).await;
+    let stored = stored.map_err(|source| Apply::Api {
+        what: "reading the resource".to_owned(),
+        source,
+    })?;
+    Ok(lost.iter().find_map(|lost| lost.why_held(&stored)))
 }
 
 /// The group's Secret. It is read in every reconcile until the group exists, and once a minute after that.

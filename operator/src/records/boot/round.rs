@@ -116,8 +116,10 @@ impl<'a> Round<'a> {
         if self.delete(device_index, devices.deleted, release).await? || self.send(unordered).await? {
             return Ok(true);
         }
-        add_finalizers(self.client, &profiles.wanted).await;
-        add_finalizers(self.client, &devices.wanted).await;
+        if self.link.sets_finalizers {
+            add_finalizers(self.client, &profiles.wanted).await;
+            add_finalizers(self.client, &devices.wanted).await;
+        }
         self.profiles(&profiles).await?;
         if !self.devices(&devices.wanted, &known).await? {
             self.delete(profile_index, profiles.deleted, |name| {
