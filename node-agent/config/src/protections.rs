@@ -1,9 +1,8 @@
 //! `protections.json` in the data directory: the restrictions that only this machine's file decides, as it last had them.
 //! No other member would notice that one has [lapsed](Lapse).
 
-use std::io::ErrorKind;
-
 use anyhow::{Context as _, bail};
+use base::StateFile;
 use base::atomic::Fsync;
 use operator_api::MemberConfig;
 use operator_api::config::Lapse;
@@ -30,9 +29,8 @@ pub fn keep(own: &MemberConfig, written: &Value) -> anyhow::Result<()> {
     }
     // The files' content may be secret. That a map file is recorded says that it was not empty.
     kept.files.clear();
-    let path = own.data_dir.join(FILE);
     if kept != former
-        && let Err(error) = base::small_file::replace(&path, &serde_json::to_vec(&kept)?, Fsync::Yes)
+        && let Err(error) = StateFile::new(&own.data_dir, FILE).write(&kept, Fsync::Yes)
     {
         tracing::warn!(%error, "cannot record this machine's restrictions");
     }
@@ -41,20 +39,17 @@ pub fn keep(own: &MemberConfig, written: &Value) -> anyhow::Result<()> {
 
 /// Fails as [`keep`] does, but records nothing. Returns the recorded options and the present ones.
 pub(super) fn check(own: &MemberConfig, written: &Value) -> anyhow::Result<(GroupConfig, GroupConfig)> {
-    let (path, mut whole) = (own.data_dir.join(FILE), GroupConfig::of_whole_file(own));
-    let former = match std::fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(GroupConfig::default()),
-        read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
-    };
-    let former = former.with_context(|| {
-        format!(
-            "reading {}: check this machine's access rules, and delete it",
-            path.display()
-        )
-    })?;
+    let (file, mut whole) = (
+        StateFile::new(&own.data_dir, FILE),
+        GroupConfig::of_whole_file(own),
+    );
+    let former: GroupConfig = file
+        .read()
+        .context("check this machine's access rules, and delete the record of them")?
+        .unwrap_or_default();
     whole.files = read_own_files(own).0.files;
     if let Some(lapse) = openings(own, &former, &whole).find(|lapse| !lapse.is_stated_in(written)) {
-        bail!("{lapse}. If you mean that, delete {}", path.display());
+        bail!("{lapse}. If you mean that, delete {}", file.path().display());
     }
     Ok((former, whole))
 }
@@ -63,4 +58,24 @@ pub(super) fn check(own: &MemberConfig, written: &Value) -> anyhow::Result<(Grou
 fn openings(own: &MemberConfig, from: &GroupConfig, to: &GroupConfig) -> impl Iterator<Item = Lapse> {
     let lapses = Lapse::between(from, to).into_iter();
     lapses.filter(|lapse| lapse.opens || own.cache.is_some() && lapse.field == USERS)
+}
+
+#[cfg(test)]
+mod tests {
+    use operator_api::ServiceKind;
+    use operator_api::config::group::placeholder;
+
+    use super::*;
+
+    #[test]
+    fn damaged_record_refuses_the_configuration_and_is_kept() {
+        let (dir, written) = (tempfile::tempdir().unwrap(), placeholder(ServiceKind::Kv));
+        let mut own: MemberConfig = serde_json::from_value(written.clone()).unwrap();
+        own.data_dir = dir.path().to_owned();
+        keep(&own, &written).unwrap();
+        std::fs::write(dir.path().join(FILE), "{").unwrap();
+        let error = format!("{:#}", keep(&own, &written).unwrap_err());
+        assert!(error.contains("protections.json is damaged"), "{error}");
+        assert_eq!(std::fs::read_to_string(dir.path().join(FILE)).unwrap(), "{");
+    }
 }

@@ -2,12 +2,12 @@
 //! each may be the next leader.
 
 use std::collections::VecDeque;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Archiver, ContentSource, LocalMember, archive_id};
+use base::StateFile;
 use base::atomic::Fsync;
 use member_config::LiveConfig;
 use operator_api::config::{ContinuousBackup, Deployment, MemberConfig};
@@ -50,12 +50,11 @@ enum CopyRecord {
 
 impl CopyRecord {
     fn read(data_dir: &Path) -> Self {
-        let file = data_dir.join(COPY_FILE);
-        match std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Ok((group, place)) => Self::Of(group, place),
-            Err(error) if error.kind() == ErrorKind::NotFound => Self::Absent,
+        match StateFile::<(Uuid, String)>::new(data_dir, COPY_FILE).read() {
+            Ok(Some((group, place))) => Self::Of(group, place),
+            Ok(None) => Self::Absent,
             Err(error) => {
-                tracing::warn!(file = %file.display(), %error, "cannot read the file, so this group counts as a copy");
+                tracing::warn!(%error, "cannot read the file, so this group counts as a copy");
                 Self::Unreadable
             }
         }
@@ -159,12 +158,9 @@ impl Supervisor {
         }
         let current = CopyRecord::Of(group, place.clone());
         if self.copy != current && is_restored_elsewhere(&own, options) {
-            let (file, text) = (
-                own.data_dir.join(COPY_FILE),
-                serde_json::json!([group, place]).to_string(),
-            );
+            let (file, record) = (StateFile::new(&own.data_dir, COPY_FILE), (group, place.clone()));
             tokio::task::spawn_blocking(move || {
-                if let Err(error) = base::small_file::replace(&file, text.as_bytes(), Fsync::Yes) {
+                if let Err(error) = file.write(&record, Fsync::Yes) {
                     tracing::warn!(%error, "cannot record that this group may be a copy: keep the restore options");
                 }
             });

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::atomic::{self, FileMode, Fsync};
-use base::is_disk_full;
+use base::{StateFile, is_disk_full};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use wal::Durability;
@@ -288,17 +288,7 @@ impl DataDir {
     }
 
     fn read<T: for<'de> Deserialize<'de>>(&self, name: &str) -> io::Result<Option<T>> {
-        let path = self.path.join(name);
-        let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            bytes => bytes?,
-        };
-        serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{} is damaged: {error}", path.display()),
-            )
-        })
+        Ok(StateFile::<T>::new(&self.path, name).read()?)
     }
 
     fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
