@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, PoisonError};
 
-use base::Settled;
 use base::atomic::Fsync;
+use base::{Settled, StateFile};
 use operator_api::MemberConfig;
 use operator_api::admin::config::{EditConfig, Writer};
 use operator_api::config::Deployment;
@@ -88,10 +88,10 @@ impl LiveConfig {
         match &version.config {
             Some(group) if group.is_managed => {}
             Some(group) => {
-                let (path, (config, unreadable)) =
-                    (own.data_dir.join(BASELINE_FILE), self.settled_files(&own));
+                let file = StateFile::new(&own.data_dir, BASELINE_FILE);
+                let (config, unreadable) = self.settled_files(&own);
                 let before = (last.version > 0).then(|| last.found.baseline.clone());
-                let before = before.or_else(|| serde_json::from_slice(&std::fs::read(&path).ok()?).ok());
+                let before = before.or_else(|| stored_baseline(&file));
                 let written = self.0.state.borrow().written.clone();
                 let facts = Facts {
                     own: &config,
@@ -104,11 +104,8 @@ impl LiveConfig {
                     digest: &|text| self.keys().digest(text),
                 };
                 files.found = compare(before.clone(), &facts);
-                let write = || {
-                    base::small_file::replace(&path, &serde_json::to_vec(&files.found.baseline)?, Fsync::Yes)
-                };
                 if before.as_ref() != Some(&files.found.baseline)
-                    && let Err(error) = write()
+                    && let Err(error) = file.write(&files.found.baseline, Fsync::Yes)
                 {
                     tracing::warn!(%error, "cannot record the state of the configuration file");
                 }
@@ -166,4 +163,13 @@ impl LiveConfig {
             Err(_) => self.compared().running.clone(),
         }
     }
+}
+
+/// Reads the baseline. A damaged one leaves the age of the member's files unknown, which is the case in which [`compare`]
+/// trusts them least: they remove nothing, and overrule no command.
+fn stored_baseline(file: &StateFile<Digests>) -> Option<Digests> {
+    file.read().unwrap_or_else(|error| {
+        tracing::warn!(%error, "this machine's last edits are unknown, so its files remove no option and overrule no command");
+        None
+    })
 }

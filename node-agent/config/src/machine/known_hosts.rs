@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use base::StateFile;
 use base::atomic::Fsync;
 
 const FILE: &str = "known-hosts.json";
@@ -14,14 +15,20 @@ const OWN_FILE: &str = "own-address";
 /// The address of each peer port that the membership records by DNS name, by that `host:port`.
 pub type KnownHosts = BTreeMap<String, SocketAddr>;
 
-/// Reads the file. One that is missing or damaged names no host.
+/// Reads the file. If it is damaged, only DNS finds the members, until a running member has written it again.
 pub fn read(data_dir: &Path) -> KnownHosts {
-    serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).unwrap_or_default()).unwrap_or_default()
+    match StateFile::<KnownHosts>::new(data_dir, FILE).read() {
+        Ok(hosts) => hosts.unwrap_or_default(),
+        Err(error) => {
+            tracing::warn!(%error, "the members' last addresses are unknown, so finding them needs DNS");
+            KnownHosts::new()
+        }
+    }
 }
 
 /// Replaces the file. Blocks.
 pub fn write(data_dir: &Path, hosts: &KnownHosts) -> io::Result<()> {
-    base::small_file::replace(&data_dir.join(FILE), &serde_json::to_vec(hosts)?, Fsync::Yes)
+    StateFile::new(data_dir, FILE).write(hosts, Fsync::Yes)
 }
 
 /// The peer address (`host:port`) that an edge cache last started with. Its route to the seeds may go with its WAN link.
