@@ -1,9 +1,9 @@
 //! Remembers when the group was last backed up. Members copy the newest record from each other's reports.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base::atomic::Fsync;
-use base::{blocking, small_file};
+use base::{DamagedFile, StateFile, blocking};
 use operator_api::admin::RecordBackup;
 use operator_api::verdict::{BackupRecord, ContinuousStatus};
 use tokio::sync::watch;
@@ -13,7 +13,8 @@ use super::unix_seconds;
 /// The record of backups, which survives restarts in `last-backup.json`.
 #[derive(Debug)]
 pub struct Backups {
-    file: PathBuf,
+    file: StateFile<BackupRecord>,
+    damage: Option<DamagedFile>,
     record: watch::Sender<Option<BackupRecord>>,
     continuous: watch::Sender<Option<ContinuousStatus>>,
 }
@@ -21,12 +22,14 @@ pub struct Backups {
 impl Backups {
     /// Reads the record. If it is missing or damaged, the other members supply theirs.
     pub fn open(data_dir: &Path) -> Self {
-        let file = data_dir.join("last-backup.json");
-        let stored = std::fs::read(&file)
-            .ok()
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let file = StateFile::new(data_dir, "last-backup.json");
+        let (stored, damage) = match file.read() {
+            Ok(stored) => (stored, None),
+            Err(damage) => (None, Some(damage)),
+        };
         Self {
             file,
+            damage,
             record: watch::Sender::new(stored),
             continuous: watch::Sender::default(),
         }
@@ -50,6 +53,14 @@ impl Backups {
         *self.record.borrow()
     }
 
+    /// The alarm while a damaged record is not replaced. Without the age limit in it, no backup would ever be overdue.
+    pub(super) fn alarm(&self) -> Option<String> {
+        let damage = self.damage.as_ref().filter(|_| self.record().is_none())?;
+        Some(format!(
+            "{damage}. The age limit of backups is unknown: take a backup, and set the limit again"
+        ))
+    }
+
     /// Records a backup, or a new limit on its age.
     pub async fn note(&self, noted: RecordBackup) {
         let (mut record, now) = (self.record().unwrap_or_default(), unix_seconds());
@@ -64,17 +75,36 @@ impl Backups {
 
     /// Keeps the newest of these records, if it is newer than this member's.
     pub(super) async fn adopt(&self, records: impl Iterator<Item = BackupRecord>) {
-        let newest = records.max();
+        let Some(newest) = records.max() else {
+            return;
+        };
         if !self
             .record
-            .send_if_modified(|own| newest > *own && std::mem::replace(own, newest) != newest)
+            .send_if_modified(|own| Some(newest) > *own && own.replace(newest) != Some(newest))
         {
             return;
         }
         let file = self.file.clone();
-        let write = move || small_file::replace(&file, &serde_json::to_vec(&newest)?, Fsync::No);
-        if let Err(error) = blocking(write).await.flatten() {
+        if let Err(error) = blocking(move || file.write(&newest, Fsync::No)).await.flatten() {
             tracing::warn!(%error, "cannot store the time of the last backup");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn damaged_record_raises_an_alarm_until_another_member_supplies_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(Backups::open(dir.path()).alarm(), None);
+        std::fs::write(dir.path().join("last-backup.json"), "").unwrap();
+        let backups = Backups::open(dir.path());
+        backups.adopt(std::iter::empty()).await;
+        assert!(backups.alarm().unwrap().contains("last-backup.json is damaged"));
+        backups.adopt(std::iter::once(BackupRecord::default())).await;
+        assert_eq!(backups.alarm(), None);
+        assert_eq!(Backups::open(dir.path()).record(), Some(BackupRecord::default()));
     }
 }

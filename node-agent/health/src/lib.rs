@@ -37,6 +37,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// A member counts as unreachable after this many failed fetches in a row.
 const FAILURES_MAX: u32 = 2;
 
+const STATE_FILES_HEALTH_PART: &str = "state files";
+
 /// Returns why the service is not ready yet, or `None` if it is.
 pub type Lacks = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
@@ -282,6 +284,10 @@ impl Monitor {
                 .origin
                 .adopt(&status, self.of_peers(|report| report.origin.clone()))
                 .await;
+            match self.backups().alarm().or_else(|| observed.origin.alarm()) {
+                Some(alarm) => observed.node.health().trouble(STATE_FILES_HEALTH_PART, alarm),
+                None => observed.node.health().well(STATE_FILES_HEALTH_PART),
+            }
             compared.update(&own, &others, &observed.node.health());
             peer_port.update(&own, &others, &observed.node);
             let is_same_everywhere = observed.config.is_of_group()

@@ -4,10 +4,10 @@
 //! `origin.json` before the group exists, and the others copy them from its report.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base::atomic::Fsync;
-use base::{blocking, small_file};
+use base::{StateFile, blocking};
 use jiff::Timestamp;
 use operator_api::verdict::{Finding, GroupOrigin};
 use replication::{BackupHeader, NodeStatus, RESTORED_INDEX_MIN, is_recovered};
@@ -38,7 +38,9 @@ pub(super) struct Record {
 /// A member's knowledge of its group's origin. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Origin {
-    file: PathBuf,
+    file: StateFile<Record>,
+    /// Why the file could not be read when the member started.
+    damage: Option<String>,
     request: RestoreRequest,
     record: watch::Sender<Option<Record>>,
 }
@@ -46,10 +48,14 @@ pub struct Origin {
 impl Origin {
     /// Reads the record. If it is missing or damaged, the other members supply theirs.
     pub fn open(data_dir: &Path, request: RestoreRequest) -> Self {
-        let file = data_dir.join("origin.json");
-        let stored = serde_json::from_slice(&std::fs::read(&file).unwrap_or_default()).ok();
+        let file = StateFile::new(data_dir, "origin.json");
+        let (stored, damage) = match file.read() {
+            Ok(stored) => (stored, None),
+            Err(damage) => (None, Some(damage.to_string())),
+        };
         Self {
             file,
+            damage,
             request,
             record: watch::Sender::new(stored),
         }
@@ -71,9 +77,16 @@ impl Origin {
     }
 
     fn store(&self, record: Record) -> io::Result<()> {
-        let text = serde_json::to_vec(&record)?;
-        self.record.send_replace(Some(record));
-        small_file::replace(&self.file, &text, Fsync::Yes)
+        self.record.send_replace(Some(record.clone()));
+        self.file.write(&record, Fsync::Yes)
+    }
+
+    /// The alarm while a damaged record is not replaced.
+    pub(super) fn alarm(&self) -> Option<String> {
+        let damage = self.damage.as_ref().filter(|_| self.record.borrow().is_none())?;
+        Some(format!(
+            "{damage}. The group may be a restored copy: check that its archive is its own, then delete the file and restart"
+        ))
     }
 
     /// The record of the member's group. One of another group remains after a failed bootstrap or a recovery.
@@ -82,10 +95,13 @@ impl Origin {
         record.filter(|record| Some(record.group) == status.group_id)
     }
 
-    /// Whether the group was restored from the archive with this ID; `None` if no restore of it is recorded.
+    /// Whether the group was restored from the archive with this ID; `None` if no restore of it is recorded. A damaged
+    /// record may name any other archive, so it gives `false`.
     pub fn is_from(&self, archive: &str, status: &NodeStatus) -> Option<bool> {
-        self.record(status)
-            .map(|record| record.archive.as_deref() == Some(archive))
+        match self.record(status) {
+            Some(record) => Some(record.archive.as_deref() == Some(archive)),
+            None => self.alarm().map(|_| false),
+        }
     }
 
     /// Copies another member's record, if this member lacks one.
@@ -174,5 +190,29 @@ mod tests {
         let ignored =
             [None, Some("2h"), Some("3h")].map(|selector| is_ignored(RESTORED_INDEX_MIN, true, selector));
         assert_eq!(ignored, [false, false, true]);
+    }
+
+    #[tokio::test]
+    async fn group_with_a_damaged_record_counts_as_a_copy_until_another_member_supplies_its_own() {
+        let (group, dir) = (Uuid::from_u128(7), tempfile::tempdir().unwrap());
+        let open = || Origin::open(dir.path(), RestoreRequest::default());
+        let status = NodeStatus {
+            group_id: Some(group),
+            ..NodeStatus::default()
+        };
+        assert_eq!((open().is_from("archive", &status), open().alarm()), (None, None));
+        std::fs::write(dir.path().join("origin.json"), "{").unwrap();
+        let origin = open();
+        assert_eq!(origin.is_from("archive", &status), Some(false));
+        assert!(origin.alarm().unwrap().contains("origin.json is damaged"));
+        let record = Record {
+            group,
+            selector: None,
+            archive: Some("archive".to_owned()),
+            origin: GroupOrigin::new(GroupOrigin::BACKUP),
+        };
+        origin.adopt(&status, vec![record]).await;
+        assert_eq!(origin.alarm(), None);
+        assert_eq!(open().is_from("archive", &status), Some(true));
     }
 }
