@@ -2,12 +2,11 @@
 //! on machines store the names, so that a restart does not hide a missing cache.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base::atomic::Fsync;
-use base::{blocking, small_file};
+use base::{StateFile, blocking};
 use member_config::LiveConfig;
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
@@ -34,6 +33,10 @@ const UNSTATED_FORMAT: u32 = Feature::DeclaredRecords.format();
 const CACHES_MAX: usize = 256;
 /// Maximum length of a cache's name, and of its problems, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
+
+/// The name that stands for the caches in a damaged file. Like any cache that does not report, it is a finding and holds
+/// the log format back, until the administrator forgets it.
+const LOST_NAMES: &str = "lost-names";
 
 const HEALTH_PART: &str = "link to the group";
 
@@ -87,7 +90,7 @@ const DISCONNECTED: &str = "this edge cache reaches no member that has a leader,
 #[derive(Clone)]
 pub struct Caches {
     /// `None` in a pod, where the operator knows which caches should run.
-    file: Option<PathBuf>,
+    file: Option<StateFile<Vec<String>>>,
     known: Arc<Mutex<BTreeMap<String, Heard>>>,
 }
 
@@ -110,10 +113,18 @@ impl Heard {
 
 impl Caches {
     pub(super) fn open(config: &MemberConfig) -> Self {
-        let file = (config.deployment() != Deployment::Pod).then(|| config.data_dir.join("edge-caches.json"));
-        let names = file
-            .as_ref()
-            .and_then(|file| serde_json::from_slice::<Vec<String>>(&std::fs::read(file).ok()?).ok());
+        let file = (config.deployment() != Deployment::Pod)
+            .then(|| StateFile::new(&config.data_dir, "edge-caches.json"));
+        Self::from_file(file)
+    }
+
+    fn from_file(file: Option<StateFile<Vec<String>>>) -> Self {
+        let names = file.as_ref().and_then(|file| {
+            file.read().unwrap_or_else(|error| {
+                tracing::warn!(%error, "the names of the edge caches are lost");
+                Some(vec![LOST_NAMES.to_owned()])
+            })
+        });
         let known = names.into_iter().flatten().map(|name| (name, Heard::default()));
         Self {
             file,
@@ -213,6 +224,11 @@ impl Caches {
                 "upgrade it",
             )),
             Some(_) => Some(Finding::new("CacheAlarm", format!("the edge cache {name} needs help: {}", heard.problems), "")),
+            None if name == LOST_NAMES => Some(Finding::new(
+                "CacheUnreachable",
+                "the leader's edge-caches.json was damaged, so an edge cache may be missing unnoticed",
+                format!("check that all edge caches run, then run `quorate-agent members forget-cache {name}`"),
+            )),
             None => self.file.is_some().then(|| Finding::new(
                 "CacheUnreachable",
                 format!("the edge cache {name} does not report"),
@@ -235,12 +251,31 @@ impl Caches {
             sleep(super::REPORT_INTERVAL).await;
             let names = names();
             if names != stored {
-                let write = move || {
-                    small_file::replace(&file, &serde_json::to_vec(&names)?, Fsync::Yes).map(|()| names)
-                };
+                let write = move || file.write(&names, Fsync::Yes).map(|()| names);
                 // A failed write is retried. A bad disk has its own alarm.
                 stored = blocking(write).await.flatten().unwrap_or(stored);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_list_of_caches_is_a_finding_until_it_is_forgotten() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = StateFile::new(dir.path(), "edge-caches.json");
+        assert!(
+            Caches::from_file(Some(file.clone()))
+                .findings(LOG_FORMAT)
+                .is_empty()
+        );
+        std::fs::write(file.path(), r#"["10.0."#).unwrap();
+        let caches = Caches::from_file(Some(file));
+        assert_eq!(caches.findings(LOG_FORMAT).len(), 1);
+        assert!(caches.forget(LOST_NAMES));
+        assert!(caches.findings(LOG_FORMAT).is_empty());
     }
 }
