@@ -1,9 +1,9 @@
 //! Log lines about logins and changes of rights, under the target `audit`. Each kind has its own rate limit,
 //! so that a flood of one hides no other.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const WINDOW: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ struct Limit(Mutex<Option<(Instant, u32)>>);
 impl Limit {
     /// If an event may be logged: how many were left out before it.
     fn admit(&self, max: u32, now: Instant) -> Option<u32> {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         let ended = window.take_if(|(start, _)| now - *start >= WINDOW);
         let (_, count) = window.get_or_insert((now, 0));
         *count = count.saturating_add(1);

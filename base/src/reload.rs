@@ -3,9 +3,10 @@
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use crate::{Settled, TextInput, blocking};
@@ -134,7 +135,7 @@ impl<T> Files<T> {
     }
 
     fn loaded<R>(&self, read: impl FnOnce(&Loaded<T>) -> R) -> R {
-        read(&self.loaded.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.loaded.read())
     }
 
     /// Parses the contents if they have changed. Returns whether the value or the alarm changed.
@@ -144,7 +145,7 @@ impl<T> Files<T> {
             Ok(new) => (self.parse)(&new).map(|value| Some((value, new))),
             Err(error) => Err(error),
         };
-        let mut loaded = self.loaded.write().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.write();
         let alarm = match parsed {
             Ok(None) => None,
             Ok(Some((value, contents))) => {

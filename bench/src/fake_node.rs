@@ -5,12 +5,13 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::clock::eventually;
 use e2e::kubernetes::{ADMIN_PORT, Cluster, DEADLINE, Proxy, run};
+use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -216,7 +217,7 @@ impl Kubelet {
 
     /// Gives a member the next address.
     fn place(&self, member: Member) -> Ipv4Addr {
-        let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.members.lock();
         members.push(member);
         let number = u16::try_from(members.len()).unwrap_or(u16::MAX);
         let [high, low] = number.to_be_bytes();
@@ -227,7 +228,7 @@ impl Kubelet {
         let IpAddr::V4(address) = address else { return None };
         let [_, _, high, low] = address.octets();
         let number = usize::from(u16::from_be_bytes([high, low]));
-        let members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = self.members.lock();
         members.get(number.checked_sub(1)?).cloned()
     }
 

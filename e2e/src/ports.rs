@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
 
 /// The range in which ports are allocated. It lies below Linux's ephemeral ports (32768 to 60999), so that no client
 /// socket takes a member's port while that member is down.
@@ -69,7 +69,7 @@ pub fn free_run(count: u16) -> anyhow::Result<u16> {
 
 /// Hands out no port twice until the slice is exhausted, because concurrent tests bind some of their ports late.
 fn draw(count: u16) -> anyhow::Result<u16> {
-    let mut slice = SLICE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut slice = SLICE.lock();
     *slice = slice.take().or_else(Slice::claim);
     let slice = slice.as_mut().context("other test processes hold all ports")?;
     if slice.next + count > slice.start + SLICE_PORTS {

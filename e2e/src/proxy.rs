@@ -8,13 +8,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -117,14 +118,14 @@ impl Proxy {
     #[must_use]
     pub fn at_block(&self, block: u64) -> Receiver<Instant> {
         let (sender, receiver) = channel();
-        lock(&self.watched).triggers.push((block, sender));
+        self.watched.lock().triggers.push((block, sender));
         receiver
     }
 
     /// The traffic so far, as one conversation per client.
     #[must_use]
     pub fn conversations(&self) -> Vec<Conversation> {
-        lock(&self.watched).conversations.values().cloned().collect()
+        self.watched.lock().conversations.values().cloned().collect()
     }
 
     /// The only conversation; an error when there were none or several.
@@ -240,7 +241,7 @@ impl Relay {
             self.peers[index].tid = None;
         }
         let reached = {
-            let mut watched = lock(&self.watched);
+            let mut watched = self.watched.lock();
             let seen = watched
                 .conversations
                 .entry(client)
@@ -303,7 +304,7 @@ impl Relay {
         }
         // Count the block before sending it: the client exits on the last block, and its test then reads the count.
         let reached = decode(datagram).ok().and_then(|packet| {
-            let mut watched = lock(&self.watched);
+            let mut watched = self.watched.lock();
             let seen = watched.conversations.get_mut(client)?;
             seen.from_server(now(), &packet);
             Some(seen.blocks)
@@ -329,7 +330,7 @@ fn open_back(server: SocketAddr) -> io::Result<UdpSocket> {
 
 /// Notifies the triggers for all blocks up to `reached`.
 fn fire(watched: &Mutex<Observations>, reached: u64) {
-    lock(watched).triggers.retain(|(block, sender)| {
+    watched.lock().triggers.retain(|(block, sender)| {
         let wait_on = *block > reached;
         if !wait_on {
             // The receiver may have been dropped.
@@ -337,9 +338,4 @@ fn fire(watched: &Mutex<Observations>, reached: u64) {
         }
         wait_on
     });
-}
-
-/// A poisoned lock only means that another thread's test has failed already.
-fn lock(watched: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
-    watched.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,13 @@
 //! Detects split brain: polls the members' status and records any evidence that two leaders served at once.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use parking_lot::Mutex;
 
 use crate::admin::Admin;
 use crate::clock::now;
@@ -125,7 +126,7 @@ impl ServingWatch {
             let ask = move || {
                 while stopped.recv_timeout(ASK_PAUSE) == Err(RecvTimeoutError::Timeout) {
                     if let Some(claim) = claim(&admin, port) {
-                        claims.lock().unwrap_or_else(PoisonError::into_inner).add(claim);
+                        claims.lock().add(claim);
                     }
                 }
             };
@@ -142,7 +143,7 @@ impl ServingWatch {
             drop(stop);
             thread.join().ok();
         }
-        std::mem::take(&mut self.claims.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.claims.lock())
     }
 }
 

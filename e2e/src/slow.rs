@@ -2,12 +2,12 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::Signal;
 
-use crate::kv::load::lock;
 use crate::machines::Machines;
 use crate::process::signal;
 use crate::wan::{LinkQuality, WanLink};
@@ -59,7 +59,7 @@ impl Throttle {
         std::thread::spawn(move || {
             for (next, pause) in CYCLE.into_iter().cycle() {
                 let Some(target) = watched.upgrade() else { return };
-                lock(&target).inspect(|pid| drop(signal(*pid, next)));
+                target.lock().inspect(|pid| drop(signal(*pid, next)));
                 drop(target);
                 std::thread::sleep(pause);
             }
@@ -69,7 +69,7 @@ impl Throttle {
 
     /// Lets the present process run, and throttles this one instead.
     pub fn follow(&self, pid: Option<u32>) {
-        let mut target = lock(&self.0);
+        let mut target = self.0.lock();
         std::mem::replace(&mut *target, pid).inspect(|pid| drop(signal(*pid, Signal::CONT)));
     }
 }

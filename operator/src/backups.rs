@@ -3,7 +3,7 @@
 mod index;
 mod reconciler;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::error_chain;
@@ -19,6 +19,7 @@ use operator_api::membership::Initialization;
 use operator_api::resources::{
     AdcResource, BackupOf, GroupKind, GroupStatus, KvResource, QuorateBackup, QuorateBackupSpec, TftpResource,
 };
+use parking_lot::Mutex;
 
 use crate::api_server::{WATCH_SECONDS, api_in};
 use crate::apply::{Apply, post};
@@ -37,7 +38,7 @@ pub(crate) struct Backups(Arc<Mutex<Vec<index::ByGroup>>>);
 impl Backups {
     /// The backups of a group; `None` until the API server has listed them.
     fn of(&self, namespace: &str, of: &BackupOf) -> Option<Vec<Arc<QuorateBackup>>> {
-        let stores = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let stores = self.0.lock();
         (!stores.is_empty()).then(|| stores.iter().flat_map(|store| store.of(namespace, of)).collect())
     }
 
@@ -141,10 +142,7 @@ pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
         let (store, all) = (store.clone(), shared.backups.clone());
         async move {
             store.wait_until_ready().await.ok();
-            all.0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(by_group);
+            all.0.lock().push(by_group);
             std::future::pending::<()>().await;
         }
     };

@@ -2,7 +2,7 @@
 //! operator rebuilds it by observation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -10,6 +10,7 @@ use kube::runtime::watcher;
 use kube::{Resource, ResourceExt};
 use operator_api::membership::{Initialization, Offer};
 use operator_api::resources::ResourceStatus;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::build::Child;
@@ -145,7 +146,7 @@ pub(crate) struct ChildEvents {
 impl ResourceStates {
     /// Returns a resource's state, and drains the watch events of its children.
     pub(crate) fn take(&self, uid: &str) -> (Arc<tokio::sync::Mutex<ResourceState>>, ChildEvents) {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(uid.to_owned()).or_default();
         (Arc::clone(&entry.memory), std::mem::take(&mut entry.seen))
     }
@@ -161,7 +162,7 @@ impl ResourceStates {
             }
             watcher::Event::Delete(child) => self.note(child, None),
             watcher::Event::Init => {
-                let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut entries = self.entries.lock();
                 for entry in entries.values_mut() {
                     entry.seen.is_incomplete = true;
                 }
@@ -175,7 +176,7 @@ impl ResourceStates {
         K: Resource<DynamicType = ()>,
     {
         let key = (K::kind(&()).into_owned(), child.name_any());
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         for owner in child.owner_references() {
             // A resource without an entry has not been reconciled yet, and its first reconcile applies every child
             // anyway.
@@ -187,7 +188,7 @@ impl ResourceStates {
 
     /// Forgets the resources that are gone.
     pub(crate) fn keep(&self, is_there: impl Fn(&str) -> bool) {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         entries.retain(|uid, _| is_there(uid));
     }
 }

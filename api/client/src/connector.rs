@@ -1,7 +1,7 @@
 //! Opens TCP connections, and times them. A kernel accepts connections even for a stalled process, so the time tells a slow
 //! link from a stalled member.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tower::{Service, ServiceExt as _};
@@ -39,7 +40,7 @@ impl Connector {
 
     /// The longest recent round trip to any member.
     pub(crate) fn round_trip(&self) -> Duration {
-        let slowest = *self.slowest.lock().unwrap_or_else(PoisonError::into_inner);
+        let slowest = *self.slowest.lock();
         let recent = slowest.filter(|(at, _)| at.elapsed() < REMEMBERED_FOR);
         recent.map_or(Duration::ZERO, |(_, took)| took)
     }
@@ -62,8 +63,7 @@ impl Service<Uri> for Connector {
             let took = began.elapsed();
             // Half is enough, so that the measurement of a link that stays slow never expires.
             if took * 2 >= connector.round_trip() {
-                *connector.slowest.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some((Instant::now(), took));
+                *connector.slowest.lock() = Some((Instant::now(), took));
             }
             Ok(stream)
         })

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -13,8 +13,8 @@ use clap::Args;
 use e2e::clock::{eventually, now};
 use e2e::etcd::{Store, programs};
 use e2e::kubernetes::{Cluster, DEADLINE, Proxy};
-use e2e::kv::load::lock;
 use e2e::program::{agent, source_root};
+use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -284,7 +284,7 @@ fn lose_leaders(
     for _ in 0..kills {
         cluster.lab(&["lose-leader"])?;
         let next = await_healthy(runtime, &writes)?;
-        losses.push(loss(&lock(&writes), since, next).context("nothing was written")?);
+        losses.push(loss(&writes.lock(), since, next).context("nothing was written")?);
         since = next;
     }
     stop.store(true, Ordering::Relaxed);
@@ -309,7 +309,7 @@ async fn write_on(api: Arc<Proxy>, number: usize, writes: Arc<Mutex<Vec<Write>>>
         while api.send(Method::PATCH, &path, &change).await.is_err() {
             tokio::time::sleep(TRY_AGAIN).await;
         }
-        lock(&writes).push(Write {
+        writes.lock().push(Write {
             writer: number,
             begun,
             done: now(),
@@ -330,7 +330,7 @@ fn await_healthy(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Resul
     // The API server may still be waiting for a response from the killed leader.
     let whole = now();
     eventually("all objects are written again", DEADLINE, || {
-        let writes = lock(writes);
+        let writes = writes.lock();
         let new = writes.iter().filter(|write| write.begun > whole);
         let writers: BTreeSet<_> = new.map(|write| write.writer).collect();
         ensure!(

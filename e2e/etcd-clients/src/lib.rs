@@ -14,11 +14,12 @@ mod messages;
 mod users;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use linearizability::revisions::{Answer, Call, Change, Event, Request};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 pub use tonic::body::Body;
@@ -170,7 +171,7 @@ impl Load {
 
     /// Everything that clients asked for so far.
     pub fn calls(&self) -> Vec<Call> {
-        self.lock().clone()
+        self.calls.lock().clone()
     }
 
     /// A progress count: this many changes were made, and at least as many old revisions were read.
@@ -179,10 +180,6 @@ impl Load {
         changed
             .load(Ordering::Relaxed)
             .min(read_old.load(Ordering::Relaxed))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Call>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn connection(&self, member: usize) -> MemberConnection {
@@ -213,7 +210,7 @@ impl Load {
             };
             counted.map(|counted| counted.fetch_add(1, Ordering::Relaxed));
         }
-        self.lock().push(Call {
+        self.calls.lock().push(Call {
             client: format!("{client} at {member}"),
             request,
             called,

@@ -5,11 +5,12 @@
 mod view;
 mod worker;
 
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use anyhow::{Context, ensure};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Identity;
 use super::line::escape;
@@ -94,7 +95,7 @@ impl Air {
 
     /// What the client knows of the hub and its users.
     pub fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
     /// Waits until `probe` returns a value for the client's view of the hub.

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use operator_api::ServiceKind;
 use operator_api::verdict::{GroupHealth, Verdict};
+use parking_lot::Mutex;
 
 use super::item;
 use super::quorum::Outlook;
 use crate::ServiceClient;
 use crate::clock::{eventually_slowly, now};
-use crate::kv::load::lock;
 
 /// The file, key or account that exists from the start.
 pub(super) const FIRST: &str = "first";
@@ -150,12 +149,8 @@ impl<'a> Oracles<'a> {
         })
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        lock(&self.seen)
-    }
-
     fn fail(&self, oracle: Oracle, why: String) {
-        self.seen().failures.entry(oracle).or_insert(why);
+        self.seen.lock().failures.entry(oracle).or_insert(why);
     }
 
     fn intrude(&self, host: usize) {
@@ -184,9 +179,9 @@ impl<'a> Oracles<'a> {
         }
         // A hub commits each login, so its read is also a write.
         if *service != ServiceKind::Adc {
-            let epoch = self.seen().epoch;
+            let epoch = self.seen.lock().epoch;
             writer.write(&item(*service, number), &PASSWORD.repeat(VALUE_COPIES))?;
-            let mut seen = self.seen();
+            let mut seen = self.seen.lock();
             if !seen.may_lose_writes && seen.epoch == epoch {
                 seen.written.push(number);
             }
@@ -221,7 +216,7 @@ impl<'a> Oracles<'a> {
                 state.failures_tolerated,
             )
         };
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         let same = seen.period.filter(|_| essence(&seen.state) == essence(&state));
         seen.period = Some((same.map_or(began, |(since, _)| since), began));
         if state.is_served == state.is_said_served {
@@ -235,12 +230,12 @@ impl<'a> Oracles<'a> {
     }
 
     pub(super) fn latest(&self) -> State {
-        self.seen().state.clone()
+        self.seen.lock().state.clone()
     }
 
     /// Says whether the writes from now on may be lost. Returns the place of the next one for [`Self::read_back`].
     pub(super) fn begin_round(&self, may_lose_writes: bool) -> usize {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         seen.epoch += usize::from(seen.may_lose_writes != may_lose_writes);
         seen.may_lose_writes = may_lose_writes;
         seen.written.len()
@@ -256,7 +251,7 @@ impl<'a> Oracles<'a> {
         let began = now();
         eventually_slowly("the client and the verdict settle", self.probes.deadline, || {
             meanwhile()?;
-            let seen = self.seen();
+            let seen = self.seen.lock();
             let has_held = seen
                 .period
                 .is_some_and(|(since, last)| last >= since.max(began) + span);
@@ -298,7 +293,7 @@ impl<'a> Oracles<'a> {
 
     /// Reads the probes' acknowledged writes from this place on, and returns their number.
     pub(super) fn read_back(&self, from: usize) -> anyhow::Result<usize> {
-        let written = self.seen().written[from..].to_vec();
+        let written = self.seen.lock().written[from..].to_vec();
         for number in &written {
             self.expect(&item(self.probes.service, number), &PASSWORD.repeat(VALUE_COPIES))?;
         }
@@ -307,7 +302,7 @@ impl<'a> Oracles<'a> {
 
     /// Reads the probes' last acknowledged write, which is quick also in a slow group.
     pub(super) fn read_back_last(&self) -> anyhow::Result<usize> {
-        let last = self.seen().written.len().saturating_sub(1);
+        let last = self.seen.lock().written.len().saturating_sub(1);
         self.read_back(last)
     }
 
@@ -323,7 +318,8 @@ impl<'a> Oracles<'a> {
     /// Fails if an oracle has failed.
     pub(super) fn check(&self) -> anyhow::Result<()> {
         let failures = Vec::from_iter(
-            self.seen()
+            self.seen
+                .lock()
                 .failures
                 .iter()
                 .map(|(oracle, why)| oracle.failed(why)),

@@ -1,12 +1,12 @@
 //! The campaign's store on Kubernetes. Each outage must also show in the overview dashboard and raise an alert, and a
 //! deleted user must stay refused.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use operator_api::ServiceKind;
 use operator_api::verdict::GroupHealth;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use serde_json::json;
 
@@ -15,7 +15,6 @@ use super::{Campaign, Fault, Hit, Oracle, Stage, Summary};
 use crate::clock::eventually_slowly;
 use crate::kubernetes::faults::{CordonedNode, CutPod, kill_pod};
 use crate::kubernetes::{DEADLINE, Namespace, Operator, Prometheus, Resource, condition, manifest};
-use crate::kv::load::lock;
 use crate::{Setup, Site};
 
 /// The members get 10 s on machines, and the operator polls them every 10 s and may be restarting.
@@ -70,7 +69,8 @@ pub fn on_pods(
         let clients = match host {
             1..=3 => Vec::from_iter(store.member_address(host).map(|member| anonymous.at(member))),
             _ => Vec::from_iter(
-                lock(&revoked)
+                revoked
+                    .lock()
                     .iter()
                     .map(|password: &String| anonymous.clone().with_password(password)),
             ),
@@ -251,7 +251,7 @@ impl Stage for Pods<'_> {
     fn check_repaired(&mut self, _: &[Hit], _: &Oracles<'_>) -> anyhow::Result<()> {
         self.await_monitoring(false)?;
         self.await_revoked()?;
-        lock(self.revoked).push(self.visitor.clone());
+        self.revoked.lock().push(self.visitor.clone());
         Ok(())
     }
 }

@@ -1,10 +1,10 @@
 //! A namespace for one test.
 
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -248,8 +248,7 @@ impl<'a> Namespace<'a> {
 
     /// Keeps an operator's output beyond its end, to print it if the test fails.
     pub(super) fn keep_operator_log(&self, log: NamedTempFile) {
-        let logs = self.operator_logs.lock();
-        logs.unwrap_or_else(PoisonError::into_inner).push(log);
+        self.operator_logs.lock().push(log);
     }
 
     /// Treats an error like a panic. It is printed at once, because the test may time out while the namespace ends.
@@ -295,11 +294,7 @@ impl<'a> Namespace<'a> {
 
     /// Prints what explains most failures: objects, events, and the logs of operators and pods.
     fn show(&mut self) {
-        for log in self
-            .operator_logs
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-        {
+        for log in self.operator_logs.get_mut() {
             let output = std::fs::read(log.path()).unwrap_or_default();
             eprintln!("--- the operator\n{}", String::from_utf8_lossy(&output));
         }

@@ -1,18 +1,17 @@
 //! Clients of etcd's API, over real connections, and the checks of what they saw.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use etcd_clients::{Body, Members, Sending, http};
 use futures::future::BoxFuture;
 use linearizability::revisions::{self, Checked};
+use parking_lot::Mutex;
 use tonic::codegen::Service as _;
 use tonic::transport::{Channel, Endpoint};
-
-use super::load::lock;
 
 /// Number of clients, not counting the one that watches all changes.
 const CLIENTS: u64 = 8;
@@ -104,7 +103,7 @@ impl Sockets {
             let endpoint = endpoint.with_context(|| format!("connecting to {address}"))?;
             Ok(endpoint.connect_timeout(CONNECT_WITHIN).connect_lazy())
         };
-        *lock(&self.channels) = self.addresses.iter().map(connect).collect::<Result<_, _>>()?;
+        *self.channels.lock() = self.addresses.iter().map(connect).collect::<Result<_, _>>()?;
         Ok(())
     }
 }
@@ -115,7 +114,7 @@ impl Members for Sockets {
     }
 
     fn send(&self, member: usize, request: http::Request<Body>) -> Sending {
-        let mut channel = lock(&self.channels)[member].clone();
+        let mut channel = self.channels.lock()[member].clone();
         Box::pin(async move {
             poll_fn(|context| channel.poll_ready(context)).await?;
             Ok(channel.call(request).await?)

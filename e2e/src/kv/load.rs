@@ -1,14 +1,15 @@
 //! Many clients that use all members at once, and a record of everything they saw.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use futures::FutureExt as _;
 use linearizability::{Action, Operation, Outcome};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -207,17 +208,17 @@ impl Load {
 
     /// The guarantee violations that clients noticed during the load.
     pub fn broken(&self) -> Vec<String> {
-        lock(&self.broken).clone()
+        self.broken.lock().clone()
     }
 
     /// Why requests were refused, and how often.
     pub fn refusals(&self) -> BTreeMap<String, u64> {
-        lock(&self.refusals).clone()
+        self.refusals.lock().clone()
     }
 
     /// The history of the consistent operations so far.
     pub fn history(&self) -> Vec<Operation> {
-        lock(&self.history).clone()
+        self.history.lock().clone()
     }
 
     /// Nanoseconds since the load began.
@@ -237,13 +238,13 @@ impl Load {
     }
 
     pub(super) fn broke(&self, how: String) {
-        lock(&self.broken).push(how);
+        self.broken.lock().push(how);
     }
 
     fn refused(&self, why: &str) {
         // Without digits, refusals with the same reason are counted together.
         let reason: String = why.chars().filter(|c| !c.is_ascii_digit()).take(80).collect();
-        *lock(&self.refusals).entry(reason).or_default() += 1;
+        *self.refusals.lock().entry(reason).or_default() += 1;
     }
 
     /// Opens a session, retrying until it succeeds. Returns `None` if the load stops first.
@@ -305,7 +306,7 @@ impl Load {
                 self.local_reads.agree(&request.key, sighting);
             }
         }
-        lock(&self.history).push(Operation {
+        self.history.lock().push(Operation {
             client: format!("{client} at {member}"),
             key: request.key.clone(),
             action: request.action.clone(),
@@ -314,11 +315,6 @@ impl Load {
             outcome,
         });
     }
-}
-
-/// Locks a mutex that may be poisoned: what a panicking client has written there is still true.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One client with consistent operations. Every second client has a session and retries requests that got no response.

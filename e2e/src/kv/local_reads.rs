@@ -2,14 +2,15 @@
 //! while it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use linearizability::{Action, Operation, Outcome};
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::load::{Load, RETRY_PAUSE, lock};
+use super::load::{Load, RETRY_PAUSE};
 use super::request::{Reply, Request};
 
 /// A value that a client read, with its revision.
@@ -57,7 +58,7 @@ impl LocalReads {
 
     /// The violations found: two values for one revision, or a member whose revision decreased.
     pub fn contradictions(&self) -> Vec<String> {
-        lock(&self.contradictions).clone()
+        self.contradictions.lock().clone()
     }
 
     /// Returns the values that were read although no request that may have taken effect wrote them.
@@ -74,7 +75,7 @@ impl LocalReads {
                 Action::Get | Action::Delete => {}
             }
         }
-        let seen = lock(&self.seen);
+        let seen = self.seen.lock();
         let nowhere = seen
             .iter()
             .filter(|((key, _), sighting)| !stored.contains(&(key.as_str(), sighting.value.as_str())));
@@ -85,12 +86,14 @@ impl LocalReads {
 
     /// Checks that all readers saw the same value for a revision.
     pub(super) fn agree(&self, key: &str, sighting: ObservedValue) {
-        let mut seen = lock(&self.seen);
+        let mut seen = self.seen.lock();
         let known = seen
             .entry((key.to_owned(), sighting.revision))
             .or_insert_with(|| sighting.clone());
         if known.value != sighting.value {
-            lock(&self.contradictions).push(format!("{key}: {known:?}, but {sighting:?}"));
+            self.contradictions
+                .lock()
+                .push(format!("{key}: {known:?}, but {sighting:?}"));
         }
     }
 }
@@ -119,7 +122,7 @@ pub(super) async fn read_one_member(load: Arc<Load>, member: usize) -> anyhow::R
         if let Some(revision) = revision.filter(|_| reads.lives[member].load(Ordering::SeqCst) == life) {
             let last = highest.entry(key.clone()).or_default();
             if revision < *last {
-                lock(&reads.contradictions).push(format!(
+                reads.contradictions.lock().push(format!(
                     "member {member} went back from revision {last} to {revision} of {key}"
                 ));
             }

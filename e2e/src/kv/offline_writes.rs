@@ -3,14 +3,15 @@
 //! notice.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use anyhow::ensure;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::load::{Load, RETRY_PAUSE, lock};
+use super::load::{Load, RETRY_PAUSE};
 use super::request::{Reply, Request, Ticket};
 
 /// Number of keys of each writer.
@@ -54,14 +55,14 @@ impl OfflineWrites {
 
     /// The progress of every key.
     pub fn promises(&self) -> BTreeMap<String, WriteProgress> {
-        lock(&self.promises).clone()
+        self.promises.lock().clone()
     }
 
     /// Notes that the member's disk is about to be emptied, or was.
     /// Writes that only this member had may be lost then.
     pub fn disk_lost(&self, member: usize) {
         self.lost_disks[member].fetch_add(1, Ordering::SeqCst);
-        let mut promises = lock(&self.promises);
+        let mut promises = self.promises.lock();
         for key in (0..KEYS).map(|number| key(member, number)) {
             if let Some(promise) = promises.get_mut(&key) {
                 promise.accepted = promise.stored;
@@ -70,7 +71,7 @@ impl OfflineWrites {
     }
 
     fn update(&self, key: &str, change: impl FnOnce(&mut WriteProgress)) -> WriteProgress {
-        let mut promises = lock(&self.promises);
+        let mut promises = self.promises.lock();
         let promise = promises.entry(key.to_owned()).or_default();
         change(promise);
         *promise

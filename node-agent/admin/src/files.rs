@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -19,6 +19,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self};
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
+use parking_lot::Mutex;
 
 use super::access::needs_token;
 pub use super::body::ByteStream;
@@ -237,7 +238,7 @@ async fn put(
         .and_then(|text| text.parse().ok());
     let body = Arc::new(Mutex::new(timed(body)));
     let lent = Arc::clone(&body);
-    let lent = stream::poll_fn(move |context| lock(&lent).poll_next_unpin(context)).boxed();
+    let lent = stream::poll_fn(move |context| lent.lock().poll_next_unpin(context)).boxed();
     let stored = async {
         admin
             .files()?
@@ -247,13 +248,9 @@ async fn put(
     };
     let outcome = stored.await;
     if outcome.is_err() {
-        drain(stream::poll_fn(move |context| lock(&body).poll_next_unpin(context)).boxed()).await;
+        drain(stream::poll_fn(move |context| body.lock().poll_next_unpin(context)).boxed()).await;
     }
     outcome.map(axum::Json)
-}
-
-fn lock(body: &Mutex<ByteStream>) -> MutexGuard<'_, ByteStream> {
-    body.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Admin {

@@ -13,7 +13,7 @@ use std::fs;
 use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
@@ -24,6 +24,7 @@ use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValuePa
 use futures::{StreamExt, TryStreamExt};
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use operator_api::config::ServiceKind;
+use parking_lot::Mutex;
 use tokio_util::io::ReaderStream;
 
 use crate::listing;
@@ -393,10 +394,7 @@ async fn receive(
         .get(hyper::header::ETAG)
         .and_then(|tag| tag.to_str().ok())
         .map(str::to_owned);
-    let mut skip = download
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .resume(tag)?;
+    let mut skip = download.lock().resume(tag)?;
     let length = response.headers().get(hyper::header::CONTENT_LENGTH);
     progress::expect(
         length
@@ -413,17 +411,9 @@ async fn receive(
         let known = skip.min(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
         skip -= known;
         let chunk = chunk.split_off(usize::try_from(known).unwrap_or(chunk.len()));
-        download
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .write(&chunk)?;
+        download.lock().write(&chunk)?;
     }
-    download
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .out
-        .flush()
-        .map_err(cannot_write)
+    download.lock().out.flush().map_err(cannot_write)
 }
 
 impl DownloadState {

@@ -1,7 +1,7 @@
 //! Keeps a running member's configuration current: applies each version in the log, and each reload of its own file.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -12,6 +12,7 @@ use operator_api::admin::config::ConfigStatus;
 use operator_api::config::group::differing_options;
 use operator_api::config::{Deployment, ServiceSettings};
 use operator_api::{MemberConfig, ServiceKind};
+use parking_lot::Mutex;
 use replication::{ConfigVersion, NoRules, Node, Shutdown};
 use serde_json::Value;
 use tokio::sync::watch;

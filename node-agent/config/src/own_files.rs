@@ -1,6 +1,6 @@
 //! Reads the member's own files for `merge.rs`, and keeps their baseline in the data directory.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use base::atomic::Fsync;
 use base::{Settled, StateFile};
@@ -121,7 +121,7 @@ impl LiveConfig {
     /// Reads the member's files. A start or a reload says that they are complete; a later change must have settled.
     fn settled_files(&self, own: &Arc<MemberConfig>) -> Reading {
         let reading = read_own_files(own);
-        let mut last = self.0.polled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.polled.lock();
         last.take_if(|(loaded, _)| !Arc::ptr_eq(loaded, own));
         let (_, files) = last.get_or_insert_with(|| (own.clone(), Settled::new(reading.clone())));
         files.after(reading, Instant::now()).clone()

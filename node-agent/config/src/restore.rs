@@ -1,6 +1,5 @@
 //! How the configuration leaves a group, and what a restored group begins with.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use keys::{Keys, Label, Unreadable};
@@ -8,6 +7,7 @@ use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use operator_api::config::group::GroupConfig;
 use operator_api::config::read_rules::ReadRules;
+use parking_lot::Mutex;
 use replication::{ConfigHistory, ConfigVersion, ExportTo};
 use tokio::time::Instant;
 use tracing::warn;
@@ -142,7 +142,7 @@ impl AddressHolder {
     /// Takes the result of a probe, and returns the address that stops the restore. A holder that has renewed its address
     /// is alive, and counts from then on: it may only be restarting when a later probe misses it.
     fn after(&self, taken: Option<&String>, now: Instant) -> Option<String> {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         *seen = match (seen.take(), taken) {
             (alive @ Some((_, _, true)), _) => alive,
             (Some((address, since, _)), Some(_)) => Some((address, since, now - since > ADDRESS_LINGERS)),

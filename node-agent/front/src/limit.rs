@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Limits a server's open connections, in total and for each client address. Clones share the limits, so several ports
@@ -41,7 +42,7 @@ pub struct Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = self.size.lock();
         if let Some(one) = self.one.take().filter(|_| size.excess > 0) {
             size.excess -= 1;
             one.forget();
@@ -57,7 +58,7 @@ struct AddressSlot {
 
 impl Drop for AddressSlot {
     fn drop(&mut self) {
-        let mut open = self.limit.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.limit.open.lock();
         if let Some(count) = open.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {
@@ -87,7 +88,7 @@ impl ConnectionLimit {
     pub fn set(&self, connections_max: usize, per_address_max: u32) {
         self.per_address.max.store(per_address_max, Ordering::Relaxed);
         let total = connections_max.min(Semaphore::MAX_PERMITS);
-        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = self.size.lock();
         let issued = size.total + size.excess;
         self.all.add_permits(total.saturating_sub(issued));
         let excess = issued.saturating_sub(total);
@@ -117,7 +118,7 @@ impl ConnectionLimit {
         permit.of_address = match limit.max.load(Ordering::Relaxed) {
             0 => None,
             max => {
-                let mut open = limit.open.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut open = limit.open.lock();
                 let count = open.entry(address).or_default();
                 if *count >= max {
                     return None;

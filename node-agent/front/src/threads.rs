@@ -4,8 +4,9 @@
 
 use std::cell::Cell;
 use std::num::NonZero;
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
@@ -59,7 +60,7 @@ impl Threads {
 
     /// The runtime with the fewest connections. A connection counts until it drops the result.
     pub(crate) fn pick(&self) -> Arc<Handle> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         let connections = |thread: &Thread| Arc::strong_count(&thread.runtime) - 1;
         if running.len() < self.max && running.iter().all(|thread| connections(thread) > 0) {
             match Thread::start(running.len()) {

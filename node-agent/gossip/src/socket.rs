@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -42,7 +43,7 @@ impl SharedObservations {
 
     /// Returns the observations and the current time.
     pub(crate) fn lock(&self) -> (MutexGuard<'_, Observations>, Duration) {
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.0.lock();
         let now = heard.clock.at(Instant::now().into_std());
         (heard, now)
     }
@@ -61,7 +62,7 @@ impl Network {
 #[async_trait]
 impl Transport for Network {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let socket = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let socket = self.0.lock().take();
         let socket = socket
             .ok_or_else(|| anyhow::anyhow!("internal error: the gossip socket can be opened only once"))?;
         Ok(Box::new(socket))

@@ -2,7 +2,7 @@
 //! on machines store the names, so that a restart does not hide a missing cache.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::atomic::Fsync;
@@ -11,13 +11,14 @@ use member_config::LiveConfig;
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
 use operator_api::verdict::Finding;
+use parking_lot::Mutex;
 use replication::edge::UpstreamLink;
 use replication::{Feature, LOG_FORMAT, Node};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::Lacks;
 use super::own_ports::OwnPorts;
-use super::{Lacks, lock};
 
 const CHECK_IN_INTERVAL: Duration = Duration::from_secs(5);
 /// A cache counts as missing after this long. It allows for a lost report and a failover on a slow WAN link.
@@ -137,7 +138,7 @@ impl Caches {
         for text in [&mut report.name, &mut report.problems] {
             *text = base::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
         }
-        let (mut known, at) = (lock(&self.known), Instant::now().checked_sub(report.age));
+        let (mut known, at) = (self.known.lock(), Instant::now().checked_sub(report.age));
         if known.get(&report.name).map_or(known.len() < CACHES_MAX, |heard| {
             // A cache's own report counts for more than the fact that it has made a request.
             let is_reported = report.format != Some(UNREPORTED_FORMAT);
@@ -163,7 +164,7 @@ impl Caches {
 
     /// The reports to pass on. Hearsay is left out, because each hop would make it look younger.
     pub(super) fn direct(&self) -> Vec<CheckIn> {
-        let known = lock(&self.known);
+        let known = self.known.lock();
         let direct = known.iter().filter(|(_, heard)| heard.is_direct);
         direct
             .filter_map(|(name, heard)| {
@@ -197,7 +198,7 @@ impl Caches {
             } else if listened < LISTENS_FOR && node.status().ready {
                 listened += super::REPORT_INTERVAL;
             }
-            let mut known = lock(&self.known);
+            let mut known = self.known.lock();
             known.retain(|_, heard| self.file.is_some() || heard.age().is_some());
             let oldest = known
                 .values()
@@ -211,7 +212,7 @@ impl Caches {
 
     /// The findings of a group that uses the log format `format`.
     pub(super) fn findings(&self, format: u32) -> Vec<Finding> {
-        let known = lock(&self.known);
+        let known = self.known.lock();
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
             Some(_) if heard.format < format => Some(Finding::new(
                 "CacheAlarm",
@@ -240,12 +241,12 @@ impl Caches {
 
     /// Stops expecting reports from a cache, until it sends another. Returns whether it was known.
     pub fn forget(&self, name: &str) -> bool {
-        lock(&self.known).remove(name).is_some()
+        self.known.lock().remove(name).is_some()
     }
 
     /// Stores the names whenever they change. Returns only in a pod.
     pub(super) async fn store(&self) {
-        let names = || Vec::from_iter(lock(&self.known).keys().cloned());
+        let names = || Vec::from_iter(self.known.lock().keys().cloned());
         let mut stored = names();
         while let Some(file) = self.file.clone() {
             sleep(super::REPORT_INTERVAL).await;

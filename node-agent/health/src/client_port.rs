@@ -11,8 +11,8 @@ use operator_api::verdict::MemberReport;
 use replication::Feature;
 use tokio::time::{Instant, sleep};
 
+use super::Monitor;
 use super::probe::{self, Port, Protocol};
-use super::{Monitor, lock};
 
 /// The interval between probes, and the timeout of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ impl Monitor {
                 port.protocol != Protocol::Http || served.iter().all(|own| *own == port.address.port())
             });
             if std::mem::replace(&mut former, ports.clone()) != ports {
-                let mut recent = lock(&self.0.recent);
+                let mut recent = self.0.recent.lock();
                 (recent.failed_probes.count, recent.has_reached_client_port) = (0, false);
             }
             let can_probe = self.can_probe(blocked.is_some());
@@ -80,7 +80,7 @@ impl Monitor {
                 .map(|(port, _)| *port);
             let status = self.0.observed.node.status();
             {
-                let mut recent = lock(&self.0.recent);
+                let mut recent = self.0.recent.lock();
                 recent.failed_probes.record(status.term, missed.is_some());
                 recent.has_reached_client_port |=
                     !status.serving && missed.is_none() && outcomes.iter().any(Option::is_some);
@@ -110,7 +110,7 @@ impl Monitor {
         let mut probing = reports.iter().filter(can_tell).peekable();
         if status.serving && probing.peek().is_some() && probing.all(|report| report.misses_client_port) {
             *blocked = Some((Instant::now(), status.term));
-            lock(&self.0.recent).has_reached_client_port = false;
+            self.0.recent.lock().has_reached_client_port = false;
             health.ineligible(HEALTH_PART, "the other members could not reach its client port while it led: open the port in the firewall, and reload the member");
         }
     }

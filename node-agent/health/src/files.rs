@@ -6,7 +6,7 @@ use member_config::Digests;
 use operator_api::verdict::Finding;
 use serde::{Deserialize, Serialize};
 
-use crate::{Monitor, lock};
+use crate::Monitor;
 
 /// How a member's files differ from the group's configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ impl FilesReport {
 impl Monitor {
     /// Replaces the reasons for which this member's files are not in force, as far as they need no alarm.
     pub fn notice_files(&self, notices: Vec<String>) {
-        let mut recent = lock(&self.0.recent);
+        let mut recent = self.0.recent.lock();
         for notice in notices.iter().filter(|notice| !recent.notices.contains(notice)) {
             tracing::info!("{notice}");
         }
@@ -48,7 +48,7 @@ impl Monitor {
             whole_edits: votes.clone().collect(),
             edits: votes.flatten().collect(),
             stale: found.stale.clone(),
-            notices: lock(&self.0.recent).notices.clone(),
+            notices: self.0.recent.lock().notices.clone(),
         }
     }
 
@@ -56,7 +56,7 @@ impl Monitor {
     pub(super) fn config_notices(&self, own: &str) -> Vec<Finding> {
         let mut reports =
             self.of_peers(|report| Some((report.member.name.clone(), report.files.notices.clone())));
-        reports.push((own.to_owned(), lock(&self.0.recent).notices.clone()));
+        reports.push((own.to_owned(), self.0.recent.lock().notices.clone()));
         let mut names = BTreeMap::<_, BTreeSet<_>>::new();
         for (name, notices) in reports {
             for notice in notices {

@@ -14,7 +14,7 @@ mod peer_port;
 mod probe;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -22,6 +22,7 @@ use keys::{KeyReport, PeerKeys};
 use member_config::{LiveConfig, Tally};
 use operator_api::config::Deployment;
 use operator_api::verdict::{ContinuousStatus, Finding, GroupOrigin, MemberReport, Verdict};
+use parking_lot::Mutex;
 use replication::{Node, NodeId, ReportError, Slowness};
 use tokio::sync::watch;
 
@@ -182,7 +183,7 @@ impl Monitor {
 
     /// A part of the last report of each member that this one reaches.
     fn of_peers<T>(&self, part: impl Fn(&Report) -> Option<T>) -> Vec<T> {
-        let peers = lock(&self.0.peers);
+        let peers = self.0.peers.lock();
         let parts = peers.values().filter_map(|peer| match peer {
             Peer::Reported(report, _) => part(report),
             Peer::Older | Peer::Unreachable(_) => None,
@@ -208,7 +209,7 @@ impl Monitor {
             agreeing: 1,
             ..Tally::default()
         };
-        for peer in lock(&self.0.peers).values() {
+        for peer in self.0.peers.lock().values() {
             match peer {
                 Peer::Reported(report, _) if report.member.is_witness => tally.witnesses += 1,
                 Peer::Reported(report, _) => {
@@ -223,7 +224,7 @@ impl Monitor {
 
     /// The credentials of the other members.
     pub fn peer_keys(&self) -> Vec<PeerKeys> {
-        let (status, peers) = (self.0.observed.node.status(), lock(&self.0.peers));
+        let (status, peers) = (self.0.observed.node.status(), self.0.peers.lock());
         let others = status
             .members
             .into_iter()
@@ -323,7 +324,7 @@ impl Monitor {
                     .map(|member| member.id)
                     .filter(|id| Some(*id) != status.node_id),
             );
-            lock(&self.0.peers).retain(|id, _| others.contains(id));
+            self.0.peers.lock().retain(|id, _| others.contains(id));
             let fetches = others
                 .iter()
                 .map(async |id| self.record(*id, node.fetch_report(*id).await));
@@ -332,7 +333,7 @@ impl Monitor {
     }
 
     fn record(&self, id: NodeId, fetched: Result<bytes::Bytes, ReportError>) {
-        let mut peers = lock(&self.0.peers);
+        let mut peers = self.0.peers.lock();
         let peer = match (fetched, peers.remove(&id)) {
             (Ok(bytes), _) => {
                 serde_json::from_slice(&bytes).map_or(Peer::Older, |report| Peer::Reported(report, 0))
@@ -358,10 +359,6 @@ impl Monitor {
         }
         peers.insert(id, peer);
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn unix_seconds() -> u64 {

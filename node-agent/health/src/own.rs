@@ -9,7 +9,7 @@ use replication::{MemberInfo, NodeStatus};
 use tokio::time::Instant;
 
 use super::client_port::FailedProbes;
-use super::{Monitor, Peer, lock};
+use super::{Monitor, Peer};
 
 /// A follower that lacks entries which were committed this long ago does not catch up. A member that has been ready may
 /// be unready for this long without a finding, as while it fetches a new file.
@@ -42,7 +42,7 @@ impl Monitor {
         let (status, lacks, now) = (observed.node.status(), (observed.lacks)(), Instant::now());
         let is_disk_full = observed.node.check_disk_full();
         let is_led = status.serving || self.reports().iter().any(|report| report.leads);
-        let mut recent = lock(&self.0.recent);
+        let mut recent = self.0.recent.lock();
         recent.leaderless_since = recent.leaderless_since.or(Some(now)).filter(|_| !is_led);
         recent.commits.push_back((now, status.commit_index));
         while recent.commits.get(1).is_some_and(|(at, _)| now - *at >= GRACE) {
@@ -59,7 +59,10 @@ impl Monitor {
         others
             .iter()
             .any(|other| other.node_id == own.leader_id && !other.leads)
-            && lock(&self.0.recent)
+            && self
+                .0
+                .recent
+                .lock()
                 .leaderless_since
                 .is_some_and(|since| since.elapsed() >= GRACE)
     }
@@ -69,7 +72,7 @@ impl Monitor {
         let (node, effective) = (&observed.node, observed.config.effective());
         let (status, health, config) = (node.status(), node.health(), &effective.config);
         let neighbours = observed.discovery.shown(&config.name);
-        let recent = lock(&self.0.recent);
+        let recent = self.0.recent.lock();
         let settled = recent
             .commits
             .front()
@@ -138,7 +141,7 @@ impl Monitor {
             .as_ref()
             .filter(|away| away.lasts >= super::REPORT_INTERVAL);
         away.map(|away| away.why.clone())
-            .or_else(|| match lock(&self.0.peers).get(&member.id) {
+            .or_else(|| match self.0.peers.lock().get(&member.id) {
                 Some(Peer::Reported(..) | Peer::Older) => None,
                 Some(Peer::Unreachable(why)) => Some(why.clone()),
                 None => Some("it has not been asked yet".to_owned()),

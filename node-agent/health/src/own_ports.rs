@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::join_all;
 use member_config::LiveConfig;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::Lacks;
 use super::probe::{self, Port};
-use super::{Lacks, lock};
 
 /// The interval between requests, and the timeout of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ impl Proof {
 impl OwnPorts {
     /// An alarm for each port without a recent proof.
     pub(super) fn failures(&self) -> Vec<String> {
-        let proofs = lock(&self.0);
+        let proofs = self.0.lock();
         proofs
             .iter()
             .filter_map(|(port, proof)| Some(format!("its {port} fails requests: {}", proof.failure()?)))
@@ -48,7 +48,7 @@ impl OwnPorts {
     /// Whether the main port responds at none of its addresses. One that refuses, as at its connection limit, still serves
     /// other clients.
     pub(super) fn are_reads_failing(&self) -> bool {
-        let proofs = lock(&self.0);
+        let proofs = self.0.lock();
         let mut main = proofs.values().filter(|proof| proof.is_main).peekable();
         main.peek().is_some()
             && main.all(|proof| {
@@ -64,7 +64,7 @@ impl OwnPorts {
             // A member that is not ready has its own finding.
             let is_ready = config.node().status().ready && lacks().is_none();
             let ports = if is_ready { due(config) } else { BTreeMap::new() };
-            lock(&self.0).retain(|port, _| ports.contains_key(port));
+            self.0.lock().retain(|port, _| ports.contains_key(port));
             let probes = ports
                 .into_iter()
                 .map(|(port, is_main)| self.probe(config, port, is_main));
@@ -77,7 +77,7 @@ impl OwnPorts {
         let error = probe::within(config.node(), PROBE_INTERVAL, port.request())
             .await
             .err();
-        let mut proofs = lock(&self.0);
+        let mut proofs = self.0.lock();
         let at = proofs
             .get(&port)
             .filter(|_| error.is_some())

@@ -20,8 +20,9 @@ mod label;
 pub mod rotation;
 pub mod secret;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use replication::{ConfigHistory, KeyChange, Node};
 use tokio::sync::watch;
 
@@ -121,7 +122,7 @@ impl Keys {
     /// Locks the state, and brings it up to date with the log. A task that did that could lag behind the first entry
     /// that needs a new data key.
     fn known(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.known.lock();
         let history = known.history.as_ref().map(|history| history.borrow().clone());
         if let Some(history) = history.filter(|history| history.keys() != known.stored_bytes) {
             known.stored_bytes = history.keys().to_vec();

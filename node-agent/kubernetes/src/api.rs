@@ -5,7 +5,6 @@
 //! connection that the watch keeps open.
 
 use std::path::PathBuf;
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -16,6 +15,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode, Version, header};
 use operator_api::config::KubernetesConfig;
 use operator_api::epoch::AGENT_FIELD_MANAGER;
+use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -131,7 +131,7 @@ impl ApiServer {
     /// Reconnects, reloading the CA certificates.
     pub(crate) fn reconnect(&self) {
         match connect(&self.service_account) {
-            Ok(client) => *self.client.write().unwrap_or_else(PoisonError::into_inner) = client,
+            Ok(client) => *self.client.write() = client,
             Err(error) => tracing::warn!(
                 error = format!("{error:#}"),
                 "cannot reload the API server's CA certificates; keeping the previous ones"
@@ -170,7 +170,7 @@ impl ApiServer {
             .header(header::ACCEPT, "application/json")
             .body(Full::new(body))
             .map_err(|error| ApiError::Refused(format!("the request cannot be built: {error}")))?;
-        let client = self.client.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let client = self.client.read().clone();
         let response = client
             .request(request)
             .await

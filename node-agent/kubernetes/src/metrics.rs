@@ -1,9 +1,10 @@
 //! Metrics that show how quickly and reliably the leader's address is written to an EndpointSlice.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use operator_api::LeaderEpoch;
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, Histogram, HistogramOpts, IntCounterVec, IntGauge, Opts, Registry};
@@ -101,7 +102,7 @@ impl RouteMetrics {
     /// Records since when this member has been the leader without being listed in the EndpointSlice. Pass `None` if it
     /// is listed, or does not lead.
     pub(super) fn unpublished_since(&self, since: Option<Instant>) {
-        *self.lag.since.lock().unwrap_or_else(PoisonError::into_inner) = since;
+        *self.lag.since.lock() = since;
     }
 }
 
@@ -127,7 +128,7 @@ impl Collector for Lag {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let since = *self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = *self.since.lock();
         self.gauge
             .set(since.map_or(0.0, |since| since.elapsed().as_secs_f64()));
         self.gauge.collect()

@@ -5,13 +5,13 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, bail};
 use base::atomic::Fsync;
 use base::small_file;
 use cli::group::{GroupDescription, MemberAddress};
 use operator_api::config::ServiceKind;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -80,7 +80,7 @@ impl Directory {
 
     /// Sets the members of `service`, and rewrites `group.json`.
     pub(crate) fn describe(&self, service: ServiceKind, members: Vec<MemberAddress>) -> anyhow::Result<()> {
-        let mut described = self.described.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut described = self.described.lock();
         described.insert(service, members);
         GroupDescription {
             members: described.values().flatten().cloned().collect(),

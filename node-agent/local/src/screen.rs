@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cli::status;
 use operator_api::{MemberStatus, Role, ServiceKind};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -81,16 +82,12 @@ impl Screen {
 
     /// Holds the table back until this group is [ready](Self::ready).
     pub(crate) fn expect(&self, service: ServiceKind) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .starting
-            .insert(service);
+        self.0.lock().starting.insert(service);
     }
 
     /// Shows `text` about a group that has become ready. After the last one, also suggests commands.
     pub(crate) fn ready(&self, service: ServiceKind, text: &str) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.say(text);
         if state.starting.remove(&service) && state.starting.is_empty() {
             state.say("try `quorate-agent status`, or `kill -9` a leader's process");
@@ -99,12 +96,12 @@ impl Screen {
 
     /// Shows a message about an event.
     pub(crate) fn say(&self, text: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).say(text);
+        self.0.lock().say(text);
     }
 
     /// Shows the state of one group's members, and what the group waits for.
     pub(crate) fn show(&self, service: ServiceKind, members: Vec<MemberStatus>, note: &str) {
-        let mut drawn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drawn = self.0.lock();
         drawn.groups.insert(service, (members, note.to_owned()));
         let members: Vec<_> = drawn
             .groups
@@ -313,7 +310,7 @@ mod tests {
     fn lines_have_one_table_and_then_only_changes_that_matter() {
         let screen = Screen::with_format(OutputFormat::Lines);
         screen.expect(ServiceKind::Tftp);
-        let mut state = screen.0.lock().unwrap();
+        let mut state = screen.0.lock();
         (state.members, state.note) = (members(), "waiting for tftp-2".to_owned());
         assert_eq!(state.news(&[], ""), "");
         state.starting.clear();

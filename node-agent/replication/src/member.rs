@@ -21,11 +21,12 @@ pub(crate) mod succession;
 pub(crate) mod take_backup;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -288,26 +289,18 @@ impl Member {
     }
 
     pub(crate) fn note_handed_over(&self, term: u64, by: NodeId) {
-        *self
-            .leader
-            .handed_over
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some((term, by));
+        *self.leader.handed_over.lock() = Some((term, by));
     }
 
     pub(crate) fn leader_history(&self) -> MutexGuard<'_, LeaderHistory> {
-        self.leader.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leader.history.lock()
     }
 
     /// Publishes the Raft term in which the service accepts clients, or `None` if it accepts none. Clients are routed
     /// to a new leader only after it has published its term.
     pub(crate) fn set_listening(&self, term: Option<u64>) {
         if let (Some(term), Some(running)) = (term, self.running()) {
-            let handed_over = *self
-                .leader
-                .handed_over
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let handed_over = *self.leader.handed_over.lock();
             let handed_over = handed_over.is_some_and(|(its_term, _)| its_term.checked_add(1) == Some(term));
             self.leader_history()
                 .serves(term, handed_over, running.since_leader_contact());
@@ -363,16 +356,12 @@ impl Member {
     }
 
     pub(crate) fn take_inbox(&self) -> Option<mpsc::Receiver<PeerMessage>> {
-        self.messages
-            .inbox_receiver
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.messages.inbox_receiver.lock().take()
     }
 
     pub(crate) fn set_alarm(&self, alarm: String) {
         warn!(alarm, "this member has raised an alarm");
-        *self.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = Some(alarm);
+        *self.faults.alarm.lock() = Some(alarm);
     }
 
     /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds

@@ -18,7 +18,7 @@ mod write_probe;
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -152,12 +152,7 @@ impl Node {
     #[must_use]
     pub fn handed_over_by(&self, term: u64) -> Option<NodeId> {
         let running = self.member.running()?;
-        let handed_over = *self
-            .member
-            .leader
-            .handed_over
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let handed_over = *self.member.leader.handed_over.lock();
         handed_over
             .filter(|(its_term, by)| its_term.checked_add(1) == Some(term) && !running.peers.is_away(*by))
             .map(|(_, by)| by)

@@ -3,9 +3,10 @@
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::proto::MetricFamily;
 use tokio::time::MissedTickBehavior;
 
@@ -54,8 +55,7 @@ impl History {
     }
 
     pub(super) fn kept(&self) -> MutexGuard<'_, Recorded> {
-        // Ignore a poisoned lock: after a panic, part of one sample may be missing, which does no harm.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -8,12 +8,12 @@ mod disk;
 mod process;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
 use operator_api::ServiceKind;
 use operator_api::admin::ProcessUse;
 use operator_api::config::LogFormat;
+use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
@@ -188,7 +188,7 @@ impl Metrics {
     /// Updates the gauges from `status`, and collects the current values of all metrics.
     pub fn gather(&self, status: &NodeStatus, ready: bool) -> Vec<MetricFamily> {
         // A panic while the lock was held does no harm: the gauges are all set again right here.
-        let gauges = self.gauges.lock().unwrap_or_else(PoisonError::into_inner);
+        let gauges = self.gauges.lock();
         gauges.set(status, ready);
         self.registry.gather()
     }

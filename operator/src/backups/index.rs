@@ -1,12 +1,13 @@
 //! Finds the backups of one group in a watch cache, without visiting those of all other groups.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kube::ResourceExt as _;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher::Event;
 use operator_api::resources::{BackupOf, QuorateBackup};
+use parking_lot::{Mutex, MutexGuard};
 
 /// A backup's namespace, its group's name, and its own name.
 type Key = (String, String, String);
@@ -51,7 +52,7 @@ impl ByGroup {
     }
 
     fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 }
 

@@ -1,12 +1,12 @@
 //! Hands out the slots of a fleet upgrade across all kinds and namespaces. `plan/fleet.rs` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use kube::runtime::reflector::Store;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::observe;
@@ -53,7 +53,7 @@ impl Fleet {
 
     /// Registers the StatefulSets of one controller, once they have been listed.
     pub(super) fn register(&self, stateful_sets: Store<StatefulSet>) {
-        self.lock().stateful_sets.push(stateful_sets);
+        self.state.lock().stateful_sets.push(stateful_sets);
     }
 
     /// Decides whether the pod templates with the hash `templates` may be applied, and updates the plan's progress.
@@ -74,7 +74,7 @@ impl Fleet {
             }
             Some(Slot::Running)
         } else {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.granted.remove(&key);
             if group.is_paused && found.is_some_and(|found| found.slot.is_some()) {
                 state.paused.insert(key);
@@ -95,7 +95,7 @@ impl Fleet {
         if is_paused {
             return Some("the group is upgraded when it is resumed".to_owned());
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.stateful_sets.len() < self.controllers {
             return Some("waiting until the operator has listed all groups".to_owned());
         }
@@ -111,10 +111,6 @@ impl Fleet {
             state.granted.insert(key, Instant::now());
         }
         refusal
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

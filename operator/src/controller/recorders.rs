@@ -1,10 +1,9 @@
 //! Publishes Kubernetes events.
 
-use std::sync::{Mutex, PoisonError};
-
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, Recorder, Reporter};
+use parking_lot::Mutex;
 
 /// Publishes events, and aggregates duplicates into an event series.
 ///
@@ -36,7 +35,7 @@ impl Recorders {
     }
 
     fn next(&self) -> Recorder {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if current.1 == EVENTS_MAX {
             *current = (Recorder::new(self.client.clone(), self.reporter.clone()), 0);
         }

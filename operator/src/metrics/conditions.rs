@@ -2,11 +2,12 @@
 //! operator's metrics can reveal a group that is completely down.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kube::ResourceExt;
 use kube::runtime::reflector::Store;
 use operator_api::resources::GroupStatus;
+use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
@@ -72,7 +73,7 @@ impl fmt::Debug for Conditions {
 impl Conditions {
     /// Forgets all registered resources.
     pub(super) fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.lock().clear();
     }
 
     /// Registers the watched resources of one kind, so that their conditions are exported.
@@ -91,10 +92,7 @@ impl Conditions {
                 );
             }
         };
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::new(write_gauges));
+        self.0.lock().push(Box::new(write_gauges));
     }
 
     /// See [`super::Metrics::show_records`].
@@ -103,23 +101,20 @@ impl Conditions {
         kind: String,
         each: impl Fn(&mut dyn FnMut(&str, &str, &str)) + Send + Sync + 'static,
     ) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::new(move |gauges| {
-                each(&mut |namespace, group, state| {
-                    gauges
-                        .records
-                        .with_label_values(&[namespace, &kind, group, state])
-                        .inc()
-                });
-            }));
+        self.0.lock().push(Box::new(move |gauges| {
+            each(&mut |namespace, group, state| {
+                gauges
+                    .records
+                    .with_label_values(&[namespace, &kind, group, state])
+                    .inc()
+            });
+        }));
     }
 
     /// The conditions as they are now. Deleted resources are not among them.
     pub(super) fn collect(&self) -> Vec<MetricFamily> {
         let gauges = Gauges::new();
-        for write_gauges in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for write_gauges in self.0.lock().iter() {
             write_gauges(&gauges);
         }
         [gauges.conditions, gauges.degraded, gauges.health, gauges.records]

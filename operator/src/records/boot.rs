@@ -4,7 +4,7 @@
 mod round;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::AdminClient;
@@ -13,6 +13,7 @@ use futures::StreamExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, Client, Resource as _};
 use operator_api::resources::{BootDevice, BootProfile, TftpResource};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -103,7 +104,7 @@ impl BootRecords {
     }
 
     fn workers(&self) -> MutexGuard<'_, BTreeMap<GroupKey, Worker>> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.workers.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The watch cache of one kind of record, arranged by group, so that no group visits the records of another.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::error_chain;
@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt as _};
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Resource as _, ResourceExt as _};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Record;
@@ -99,7 +100,7 @@ impl<R: Record> Index<R> {
     }
 
     fn apply(&self, event: Event<Decoded<R>>) -> Vec<GroupKey> {
-        let Groups { listed, listing } = &mut *self.lock();
+        let Groups { listed, listing } = &mut *self.0.lock();
         match (event, listed.as_mut()) {
             (Event::Init, _) => listing.clear(),
             (Event::InitApply(resource), _) => drop(insert(listing, resource)),
@@ -128,7 +129,7 @@ impl<R: Record> Index<R> {
 
     /// A group's resources; `None` until they are listed.
     pub(crate) fn of(&self, key: &GroupKey) -> Option<Listed<R>> {
-        let groups = self.lock();
+        let groups = self.0.lock();
         let resources = groups
             .listed
             .as_ref()?
@@ -144,7 +145,7 @@ impl<R: Record> Index<R> {
     /// Drops a resource whose deletion has taken effect, unless a new one has its name.
     pub(super) fn forget(&self, resource: &Decoded<R>) {
         let (key, name) = (key_of(resource), resource.name_any());
-        if let Some(groups) = self.lock().listed.as_mut()
+        if let Some(groups) = self.0.lock().listed.as_mut()
             && let Some(group) = groups.get_mut(&key)
             && group
                 .resources
@@ -160,7 +161,7 @@ impl<R: Record> Index<R> {
 
     /// The namespace, the group and the [state](operator_api::resources::RecordStatus::state) of each resource.
     fn states(&self, visit: &mut dyn FnMut(&str, &str, &str)) {
-        for (key, group) in self.lock().listed.iter().flatten() {
+        for (key, group) in self.0.lock().listed.iter().flatten() {
             for resource in group.resources.values() {
                 visit(
                     &key.namespace,
@@ -173,7 +174,13 @@ impl<R: Record> Index<R> {
 
     /// Records an attempt to compare a group with its resources.
     pub(crate) fn note(&self, key: &GroupKey, outcome: Result<(), String>) {
-        if let Some(group) = self.lock().listed.as_mut().and_then(|groups| groups.get_mut(key)) {
+        if let Some(group) = self
+            .0
+            .lock()
+            .listed
+            .as_mut()
+            .and_then(|groups| groups.get_mut(key))
+        {
             group.error = outcome.err();
             if group.error.is_none() {
                 group.observed = Instant::now();
@@ -183,7 +190,7 @@ impl<R: Record> Index<R> {
 
     /// The groups that have resources, and have not been observed for this long.
     pub(super) fn unobserved(&self, at_least: Duration) -> Vec<(GroupKey, Silence)> {
-        let groups = self.lock();
+        let groups = self.0.lock();
         let silent = groups
             .listed
             .iter()
@@ -194,10 +201,6 @@ impl<R: Record> Index<R> {
             error: group.error.clone(),
         };
         silent.map(|(key, group)| (key.clone(), silence(group))).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Groups<R>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

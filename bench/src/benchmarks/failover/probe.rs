@@ -1,14 +1,14 @@
 //! Sends requests to a Service in quick succession, each from its own source port, and records when responses arrive.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use e2e::clock::{eventually, now};
-use e2e::kv::load::lock;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -78,7 +78,7 @@ impl Probe {
         within: Duration,
     ) -> anyhow::Result<()> {
         eventually("the Service responds", within, || {
-            let requests = lock(&self.requests);
+            let requests = self.requests.lock();
             let answered = requests
                 .iter()
                 .filter(|request| request.sent >= since && request.answered.is_some());
@@ -94,7 +94,7 @@ impl Probe {
         if let Some(thread) = self.thread.take() {
             thread.join().map_err(|_| anyhow!("the probe panicked"))??;
         }
-        let mut requests = std::mem::take(&mut *lock(&self.requests));
+        let mut requests = std::mem::take(&mut *self.requests.lock());
         requests.sort_by_key(|request| request.sent);
         Ok(requests)
     }
@@ -115,7 +115,7 @@ async fn ask_on(address: SocketAddr, asked: &ProbeTarget, all: &Arc<Mutex<Vec<Re
             let sent = now();
             let answer = timeout(ANSWER_WITHIN, ask(address, &asked)).await;
             let answered = matches!(answer, Ok(Ok(()))).then(now);
-            lock(&all).push(Request { sent, answered });
+            all.lock().push(Request { sent, answered });
         });
         while in_flight.try_join_next().is_some() {}
         // If the probe falls behind, it lowers its rate instead of sending a burst.

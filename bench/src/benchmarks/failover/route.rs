@@ -2,8 +2,8 @@
 
 use std::io::BufReader;
 use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use anyhow::{Context, ensure};
 use e2e::Admin;
 use e2e::clock::{eventually, now};
 use e2e::kubernetes::{DEADLINE, Resource};
-use e2e::kv::load::lock;
 use operator_api::Role;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 /// Watches the EndpointSlice of a resource's leader with a long-running kubectl.
@@ -52,7 +52,7 @@ impl Route {
             let slices = serde_json::Deserializer::from_reader(BufReader::new(output)).into_iter::<Value>();
             for slice in slices.map_while(Result::ok) {
                 let uid = slice["endpoints"][0]["targetRef"]["uid"].as_str();
-                lock(&all).push((now(), uid.unwrap_or_default().to_owned()));
+                all.lock().push((now(), uid.unwrap_or_default().to_owned()));
             }
         });
         let route = Self {
@@ -61,7 +61,7 @@ impl Route {
             thread: Some(thread),
         };
         eventually("the slice is watched", DEADLINE, || {
-            ensure!(!lock(&route.seen).is_empty(), "nothing was seen");
+            ensure!(!route.seen.lock().is_empty(), "nothing was seen");
             Ok(())
         })?;
         Ok(route)
@@ -70,7 +70,7 @@ impl Route {
     /// The first time after `since` at which the slice pointed to a pod other than the one with this UID.
     #[must_use]
     pub(crate) fn moved(&self, since: Instant, uid: &str) -> Option<Instant> {
-        let seen = lock(&self.seen);
+        let seen = self.seen.lock();
         seen.iter()
             .find(|(at, to)| *at >= since && to != uid)
             .map(|(at, _)| *at)
@@ -113,7 +113,7 @@ impl Election {
                         status.role == Role::Leader && status.detail.is_some_and(|detail| detail.serving)
                     });
                     if leads {
-                        lock(&won).get_or_insert_with(now);
+                        won.lock().get_or_insert_with(now);
                         return;
                     }
                     std::thread::sleep(POLL_INTERVAL);
@@ -127,7 +127,7 @@ impl Election {
     /// When a member first reported that it is the serving leader.
     #[must_use]
     pub(crate) fn won(&self) -> Option<Instant> {
-        *lock(&self.won)
+        *self.won.lock()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream, ToSocketAddrs, UdpSocket};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustls::pki_types::ServerName;
@@ -73,7 +74,7 @@ impl Worker {
         if let Some(udp) = &udp {
             udp.set_nonblocking(true).context("preparing the UDP port")?;
             let port = udp.local_addr().context("reading the UDP port")?.port();
-            view.lock().unwrap_or_else(PoisonError::into_inner).udp_port = Some(port);
+            view.lock().udp_port = Some(port);
         }
         Ok(Self {
             options,
@@ -91,9 +92,9 @@ impl Worker {
             let end = match self.connect() {
                 Ok(stream) => self.converse(stream),
                 Err(error) => {
-                    self.view().note(format!("! {error:#}"));
+                    self.view.lock().note(format!("! {error:#}"));
                     // After a refused connection AirDC++ forgets the delay that the hub asked for.
-                    self.view().back = Reconnect::Later;
+                    self.view.lock().back = Reconnect::Later;
                     ConnectionEnd::Lost
                 }
             };
@@ -101,10 +102,6 @@ impl Worker {
                 return;
             }
         }
-    }
-
-    fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn connect(&mut self) -> anyhow::Result<Box<dyn Stream>> {
@@ -139,7 +136,7 @@ impl Worker {
     }
 
     fn converse(&mut self, mut stream: Box<dyn Stream>) -> ConnectionEnd {
-        let greeting = self.view().connected();
+        let greeting = self.view.lock().connected();
         let mut out = Vec::new();
         self.put(&mut out, &greeting);
         let mut unread = Vec::new();
@@ -152,7 +149,7 @@ impl Worker {
             if !out.is_empty() {
                 // Data that the socket does not accept in time stays in `out` for the next iteration.
                 if write(&mut *stream, &mut out).is_err() {
-                    self.view().lost();
+                    self.view.lock().lost();
                     return ConnectionEnd::Lost;
                 }
                 self.last_activity = now();
@@ -171,12 +168,12 @@ impl Worker {
                 Err(_) => None,
             };
             let Some(count) = read else {
-                self.view().lost();
+                self.view.lock().lost();
                 return ConnectionEnd::Lost;
             };
             unread.extend_from_slice(&chunk[..count]);
             if self.read_lines(&mut unread, &mut out) {
-                self.view().lost();
+                self.view.lock().lost();
                 return ConnectionEnd::Lost;
             }
             self.read_datagrams();
@@ -196,7 +193,7 @@ impl Worker {
         self.last_activity = now();
         for line in whole.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             let line = String::from_utf8_lossy(line).into_owned();
-            let reactions = self.view().received(&line, now());
+            let reactions = self.view.lock().received(&line, now());
             for reaction in reactions {
                 match reaction {
                     Reaction::Send(line) => self.put(out, &line),
@@ -212,12 +209,12 @@ impl Worker {
         let mut packet = [0; 2048];
         while let Some(Ok(length)) = self.udp.as_ref().map(|udp| udp.recv(&mut packet)) {
             let line = String::from_utf8_lossy(&packet[..length]).trim_end().to_owned();
-            self.view().note(format!("< {line}"));
+            self.view.lock().note(format!("< {line}"));
         }
     }
 
     fn throw(&self, line: &str, to: &str) {
-        self.view().sent(line);
+        self.view.lock().sent(line);
         if let (Ok(socket), Ok(Some(to))) = (
             UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)),
             to.to_socket_addrs().map(|mut all| all.next()),
@@ -227,7 +224,7 @@ impl Worker {
     }
 
     fn put(&self, out: &mut Vec<u8>, line: &str) {
-        self.view().sent(line);
+        self.view.lock().sent(line);
         out.extend_from_slice(line.as_bytes());
         out.push(b'\n');
     }
@@ -241,7 +238,7 @@ impl Worker {
             }
         }
         let (normal, sid) = {
-            let view = self.view();
+            let view = self.view.lock();
             (view.is_normal(), view.sid.clone().unwrap_or_default())
         };
         if normal {
@@ -258,7 +255,7 @@ impl Worker {
         match order {
             AirCommand::Say(text) => vec![format!("BMSG {sid} {}", escape(&text))],
             AirCommand::Tell { nick, text } => {
-                let to = self.view().user(&nick).map(|user| user.sid.clone());
+                let to = self.view.lock().user(&nick).map(|user| user.sid.clone());
                 // Nothing is sent if no user has that nick.
                 to.map(|to| format!("EMSG {sid} {to} {} PM{sid}", escape(&text)))
                     .into_iter()
@@ -283,7 +280,7 @@ impl Worker {
 
     /// Waits until it is time to reconnect. Returns false if the client is stopped first.
     fn rest(&mut self) -> bool {
-        let back = self.view().back;
+        let back = self.view.lock().back;
         let (since, delay) = match back {
             Reconnect::After(seconds) => (now(), Duration::from_secs(seconds)),
             Reconnect::Later => {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -13,6 +12,7 @@ use e2e::group::pid;
 use e2e::process::resident_bytes;
 use e2e::serving::{Claims, ServingWatch};
 use e2e::{Client, Group};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -116,7 +116,7 @@ fn kill_leaders(group: &Group, load: &Load, kills: u32, seed: u64) -> anyhow::Re
     let mut early = None;
     for kill in 1..=kills {
         group.all_ready().with_context(|| format!("before kill {kill}"))?;
-        let broken = load.broken.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let broken = load.broken.lock().clone();
         ensure!(broken.is_empty(), "before kill {kill}: {}", broken.join("; "));
         // Kill after a random number of further changes.
         await_changes(load, rng.random_range(0..4))?;
@@ -186,7 +186,7 @@ fn change_files(group: &Group, load: &Load, seed: u64) {
             format!("campaign/again-{}", rng.random_range(0..OVERWRITTEN_NAMES))
         };
         let present = {
-            let mut known = load.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = load.known.lock();
             let known = known.entry(name.clone()).or_default();
             matches!(known.acknowledged, Some(Change::Put(_))) && known.open.is_empty()
         };
@@ -215,7 +215,7 @@ fn change_files(group: &Group, load: &Load, seed: u64) {
 }
 
 fn note(load: &Load, name: &str, change: impl FnOnce(&mut FileStates)) {
-    let mut known = load.known.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = load.known.lock();
     change(known.entry(name.to_owned()).or_default());
 }
 
@@ -232,7 +232,7 @@ fn download_again_and_again(group: &Group, load: &Load, client: Client, seed: u6
         match client.fetch(group.tftp_port(), DOWNLOADED, &local, &expected, DOWNLOAD_WITHIN) {
             Ok(()) => drop(load.downloads.fetch_add(1, Ordering::Relaxed)),
             Err(error) => {
-                let mut broken = load.broken.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut broken = load.broken.lock();
                 broken.push(format!("{error:#}"));
                 return;
             }
@@ -247,7 +247,7 @@ fn check_files(group: &Group, load: &Load) -> anyhow::Result<()> {
         .into_iter()
         .map(|file| (file.path, file.sha256))
         .collect();
-    let known = load.known.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = load.known.lock();
     for (name, known) in known.iter() {
         let found = files.get(name);
         let allowed = known

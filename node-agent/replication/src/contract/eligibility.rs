@@ -3,7 +3,9 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::contract::health::Health;
 
@@ -99,7 +101,7 @@ impl Eligibility {
     }
 
     pub(crate) fn rank(&self) -> Rank {
-        let state = self.lock();
+        let state = self.state.lock();
         let has_fault = || {
             state.is_held_down
                 || state.is_disk_full
@@ -115,30 +117,26 @@ impl Eligibility {
     }
 
     pub(crate) fn is_witness(&self) -> bool {
-        self.lock().candidacy == Candidacy::Witness
+        self.state.lock().candidacy == Candidacy::Witness
     }
 
     /// Changes the candidacy. A witness stays one.
     pub(crate) fn set_candidacy(&self, candidacy: Candidacy) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.candidacy != Candidacy::Witness {
             state.candidacy = candidacy;
         }
     }
 
     pub(crate) fn hold_down(&self, is_held_down: bool) {
-        self.lock().is_held_down = is_held_down;
+        self.state.lock().is_held_down = is_held_down;
     }
 
     pub(crate) fn set_disk_full(&self, is_disk_full: bool) {
-        self.lock().is_disk_full = is_disk_full;
+        self.state.lock().is_disk_full = is_disk_full;
     }
 
     pub(crate) fn set_disk_damaged(&self, is_disk_damaged: bool) {
-        self.lock().is_disk_damaged = is_disk_damaged;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().is_disk_damaged = is_disk_damaged;
     }
 }

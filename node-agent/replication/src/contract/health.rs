@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 /// The current faults of a service, at most one for each named part. Clones share them.
@@ -31,6 +33,10 @@ enum Effect {
     Leading,
     Serving,
 }
+
+// Released programs may rely on these traits, which the lock of parking_lot lacks.
+impl UnwindSafe for Health {}
+impl RefUnwindSafe for Health {}
 
 impl Health {
     /// Reports a fault in `part` of the service that keeps this member from serving clients. Until [`Health::well`] is
@@ -62,7 +68,7 @@ impl Health {
 
     /// Clears the fault of `part`, and ends its start.
     pub fn well(&self, part: impl Into<Cow<'static, str>>) {
-        let (part, mut parts) = (part.into(), self.lock());
+        let (part, mut parts) = (part.into(), self.0.lock());
         parts.starting.remove(&*part);
         if parts.faults.remove(&part).is_some() {
             info!(part = &*part, "fault cleared");
@@ -71,13 +77,13 @@ impl Health {
 
     /// Marks `part` as starting, until it is reported as well or as faulty. Starting is no fault, and raises no alarm.
     pub fn expect_part(&self, part: &'static str) {
-        self.lock().starting.insert(part);
+        self.0.lock().starting.insert(part);
     }
 
     /// One of the parts that were passed to [`Health::expect_part`] and have not reported since.
     #[must_use]
     pub fn starting_part(&self) -> Option<&'static str> {
-        self.lock().starting.first().copied()
+        self.0.lock().starting.first().copied()
     }
 
     /// Whether any fault keeps this member from serving clients.
@@ -100,13 +106,13 @@ impl Health {
 
     /// The reason of a fault that keeps this member from serving clients.
     pub(crate) fn why_down(&self) -> Option<String> {
-        let faults = &self.lock().faults;
+        let faults = &self.0.lock().faults;
         let down = faults.values().find(|fault| fault.effect == Effect::Serving);
         down.map(|fault| fault.reason.clone())
     }
 
     fn has(&self, effect: Effect) -> bool {
-        self.lock().faults.values().any(|fault| fault.effect == effect)
+        self.0.lock().faults.values().any(|fault| fault.effect == effect)
     }
 
     /// The reasons of all faults in one string, starting with those that keep the member from serving clients. `None`
@@ -120,7 +126,7 @@ impl Health {
     /// The reason of each fault, starting with those that keep the member from serving clients.
     #[must_use]
     pub fn reasons(&self) -> Vec<String> {
-        let faults = &self.lock().faults;
+        let faults = &self.0.lock().faults;
         let mut faults: Vec<_> = faults.values().collect();
         faults.sort_by_key(|fault| std::cmp::Reverse(fault.effect));
         faults.iter().map(|fault| fault.reason.clone()).collect()
@@ -128,16 +134,12 @@ impl Health {
 
     fn report(&self, part: Cow<'static, str>, reason: String, effect: Effect) {
         let fault = Fault { reason, effect };
-        let Parts { faults, starting } = &mut *self.lock();
+        let Parts { faults, starting } = &mut *self.0.lock();
         starting.remove(&*part);
         if faults.get(&part) != Some(&fault) {
             warn!(part = &*part, reason = fault.reason, "fault reported");
             faults.insert(part, fault);
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Parts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

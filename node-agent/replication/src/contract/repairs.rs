@@ -1,9 +1,11 @@
 //! Counts what a member has repaired on its disk, and tells the administrator about that disk.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::contract::health::Health;
@@ -65,6 +67,10 @@ struct Done {
     last: Option<Instant>,
 }
 
+// Released programs may rely on these traits, which the lock of parking_lot lacks.
+impl UnwindSafe for Repairs {}
+impl RefUnwindSafe for Repairs {}
+
 impl Repairs {
     /// Starts counting for the data directory `disk`. The alarm goes to `health`.
     #[must_use]
@@ -78,7 +84,7 @@ impl Repairs {
 
     /// Counts a repair, and raises an alarm for an hour. `damage` says what was found.
     pub fn record(&self, what: Repaired, damage: &str) {
-        let mut done = self.done();
+        let mut done = self.done.lock();
         done.counts[what as usize] += 1;
         done.last = Some(Instant::now());
         let disk = self.disk.display();
@@ -90,7 +96,7 @@ impl Repairs {
 
     /// Corrects the alarm of the last repair, which was a salvage that has lost `loss`.
     pub(crate) fn report_loss(&self, loss: &str) {
-        if self.done().last.is_some() {
+        if self.done.lock().last.is_some() {
             let disk = self.disk.display();
             self.health.trouble(
                 HEALTH_PART,
@@ -104,18 +110,14 @@ impl Repairs {
     /// The number of repairs of this kind.
     #[must_use]
     pub fn count(&self, what: Repaired) -> u64 {
-        self.done().counts[what as usize]
+        self.done.lock().counts[what as usize]
     }
 
     /// Ends the alarm if it is old enough.
     pub(crate) fn expire(&self) {
-        let mut done = self.done();
+        let mut done = self.done.lock();
         if done.last.take_if(|at| at.elapsed() >= ALARM_FOR).is_some() {
             self.health.well(HEALTH_PART);
         }
-    }
-
-    fn done(&self) -> MutexGuard<'_, Done> {
-        self.done.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,9 +2,10 @@
 //! a lost one simply expires from the list.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::transport::proto;
@@ -70,17 +71,13 @@ pub(crate) struct ActiveRequest {
 }
 
 impl EdgeCacheRegistry {
-    fn seen(&self) -> MutexGuard<'_, BTreeMap<String, Listing>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Lists an edge cache, and counts it as active until the returned guard is dropped. `None` if the list is full.
     pub(crate) fn receive(&self, report: EdgeCacheReport) -> Option<ActiveRequest> {
         self.receive_at(Instant::now(), report)
     }
 
     fn receive_at(&self, now: Instant, report: EdgeCacheReport) -> Option<ActiveRequest> {
-        let mut seen = self.seen();
+        let mut seen = self.0.lock();
         seen.retain(|_, seen| seen.requests > 0 || now - seen.until < LISTED_FOR);
         if seen.len() >= LISTED_MAX && !seen.contains_key(&report.name) {
             return None;
@@ -104,7 +101,7 @@ impl EdgeCacheRegistry {
     }
 
     fn list_at(&self, now: Instant) -> Vec<(EdgeCacheReport, Duration)> {
-        let seen = self.seen();
+        let seen = self.0.lock();
         seen.values()
             .map(|seen| {
                 let idle_for = if seen.requests > 0 {
@@ -120,7 +117,7 @@ impl EdgeCacheRegistry {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        if let Some(seen) = self.edge_caches.seen().get_mut(&self.name) {
+        if let Some(seen) = self.edge_caches.0.lock().get_mut(&self.name) {
             seen.requests -= 1;
             seen.until = Instant::now();
         }

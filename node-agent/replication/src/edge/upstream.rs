@@ -8,13 +8,14 @@
 //! request fails over to the next seed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tonic::Status;
@@ -113,7 +114,7 @@ impl UpstreamLink {
     /// window then limits each response instead of the whole connection.
     pub fn expect_small_messages(&self) {
         self.0.is_per_stream.store(true, Ordering::Relaxed);
-        self.channels().clear();
+        self.0.channels.lock().clear();
     }
 
     /// The id by which the followed group identifies this cache's writes. It is unique among members and edge caches,
@@ -204,7 +205,7 @@ impl UpstreamLink {
     /// restarts. `None` if it is not known yet.
     #[must_use]
     pub fn followed_group(&self) -> Option<Uuid> {
-        *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.followed.lock()
     }
 
     /// Records that the cache copies its files or keys from `group`, and clears the alarm of
@@ -220,7 +221,7 @@ impl UpstreamLink {
         if let Some(former) = former {
             warn!(%former, %group, "the seeds belong to a different group; this edge cache now follows that group");
         }
-        *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
+        *self.0.followed.lock() = Some(group);
         if let Err(error) = self.0.cache.data.set_followed_group(group) {
             warn!(%error, "cannot record the followed group in followed.json; after a restart this edge cache may not \
                  notice that its upstream group was replaced");
@@ -297,7 +298,7 @@ impl UpstreamLink {
 
     /// Shares the connection of the service's first lane, because each connection costs keepalives.
     fn first_lane(&self, at: usize) -> Result<Channel, String> {
-        let shared = self.channels().get(&(at, 0)).cloned();
+        let shared = self.0.channels.lock().get(&(at, 0)).cloned();
         shared.map_or_else(|| self.dial(&self.0.seeds[at]), Ok)
     }
 
@@ -329,7 +330,7 @@ impl UpstreamLink {
     }
 
     async fn ask_at(&self, key: ConnectionKey, request: Question) -> Result<ReplyStream, String> {
-        let channel = match self.channels().get(&key) {
+        let channel = match self.0.channels.lock().get(&key) {
             Some(channel) => channel.clone(),
             None => self.dial(&self.0.seeds[key.0])?,
         };
@@ -339,7 +340,7 @@ impl UpstreamLink {
             .map_err(|_| late())
             .and_then(|answered| answered.map_err(|status| why(&status)));
         let replies = answered.inspect_err(|_| self.disconnect(key))?.into_inner();
-        self.channels().entry(key).or_insert(channel);
+        self.0.channels.lock().entry(key).or_insert(channel);
         let line = self.clone();
         Ok(replies
             .map(move |part| {
@@ -363,11 +364,7 @@ impl UpstreamLink {
 
     /// Makes the next request open a new connection. Responses in progress on the old one continue.
     fn disconnect(&self, key: ConnectionKey) {
-        self.channels().remove(&key);
-    }
-
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<ConnectionKey, Channel>> {
-        self.0.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.channels.lock().remove(&key);
     }
 }
 

@@ -5,9 +5,9 @@
 //! members send to seeds outside their group (`membership/bootstrap/announce.rs`).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -50,8 +50,8 @@ impl SeedDiscovery {
         }
     }
 
-    pub(crate) fn waiting_reason(&self) -> std::sync::MutexGuard<'_, Option<String>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn waiting_reason(&self) -> MutexGuard<'_, Option<String>> {
+        self.waiting.lock()
     }
 }
 
@@ -72,7 +72,7 @@ impl Sightings {
 
     /// Records that a member of `group` has its peer port at `address`.
     pub(crate) fn note(&self, group: Uuid, address: String) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         seen.retain(|_, (_, at)| at.elapsed() < KEPT_FOR);
         if seen.len() < SIGHTINGS_MAX || seen.contains_key(&address) {
             seen.insert(address, (group, Instant::now()));
@@ -81,7 +81,7 @@ impl Sightings {
 
     /// The group of each recently seen address.
     pub(crate) fn recent(&self) -> BTreeMap<String, Uuid> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         let recent = seen.iter().filter(|(_, (_, at))| at.elapsed() < KEPT_FOR);
         recent
             .map(|(address, (group, _))| (address.clone(), *group))

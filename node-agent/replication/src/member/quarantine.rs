@@ -4,8 +4,8 @@
 //! The member reports its group but no node id, and bootstraps no other group. It leaves quarantine when a leader admits
 //! it as a new member, or when `membership/repair.rs` has rebuilt its files.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use tracing::warn;
 use uuid::Uuid;
@@ -23,15 +23,11 @@ pub const KEEPS_NODE_ID: &str = "The member keeps its node ID";
 
 impl Member {
     pub(crate) fn disk(&self) -> Disk {
-        self.faults
-            .disk
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.faults.disk.lock().clone()
     }
 
     pub(crate) fn set_disk(&self, disk: Disk) {
-        *self.faults.disk.lock().unwrap_or_else(PoisonError::into_inner) = disk;
+        *self.faults.disk.lock() = disk;
     }
 
     /// The data that this member keeps in quarantine.
@@ -48,7 +44,7 @@ impl Member {
             self.data.path().display(),
             remains.cause.sentence(remains.identity),
         );
-        let prospect = remains.prospect.lock().unwrap_or_else(PoisonError::into_inner);
+        let prospect = remains.prospect.lock();
         let advice = match prospect.advice.as_str() {
             "" => "The member is asking the others for intact copies",
             advice => advice,
@@ -73,23 +69,14 @@ impl Member {
                 Cause::Diverged => self.faults.repairs.record(Repaired::State, &why),
                 _ => {}
             }
-            *self
-                .faults
-                .rebuilding
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) =
-                Some(format!("this member is being rebuilt: {why}"));
+            *self.faults.rebuilding.lock() = Some(format!("this member is being rebuilt: {why}"));
         }
         self.set_disk(Disk::Trusted);
     }
 
     /// The alarm that explains why this member is being rebuilt. It clears when the member first becomes ready.
     pub(crate) fn rebuilding_alarm(&self, is_ready: bool) -> Option<String> {
-        let mut alarm = self
-            .faults
-            .rebuilding
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut alarm = self.faults.rebuilding.lock();
         alarm.take_if(|_| is_ready);
         alarm.clone()
     }

@@ -1,9 +1,10 @@
 //! The data on a disk that its member distrusts, and the reason for that.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use wal::{Position, Salvage, is_damage};
 
 use crate::contract::group::Identity;

@@ -1,7 +1,6 @@
 //! Builds [`NodeStatus`]: a member's own view of itself and its group.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -83,12 +82,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
 
 /// The member's alarms, except those about disk space.
 fn alarm(member: &Member) -> Option<String> {
-    let own = member
-        .faults
-        .alarm
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone();
+    let own = member.faults.alarm.lock().clone();
     let own = own
         .into_iter()
         .chain(member.quarantine_alarm())

@@ -14,8 +14,8 @@
 
 pub(crate) mod disk;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -44,7 +44,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) fn log_end(member: &Member) -> LogEnd {
     let last = member.running().and_then(|running| running.wal.last());
-    let last = last.or_else(|| member.quarantined()?.prospect.lock().ok()?.last);
+    let last = last.or_else(|| member.quarantined()?.prospect.lock().last);
     last.map_or_else(LogEnd::default, |last| LogEnd {
         term: last.term,
         leader: last.node,
@@ -59,7 +59,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
         .quarantined()
         .filter(|kept| kept.identity.group_id == group)
     {
-        *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *member.faults.alarm.lock() = None;
         remains.is_recovery_requested.store(true, Ordering::Relaxed);
         return Ok(());
     }
@@ -85,7 +85,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
         return refuse(format!("cannot write recovery.json: {error}"));
     }
     // Clear the alarm, so that the failure of an earlier recovery is not mistaken for the outcome of this one.
-    *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *member.faults.alarm.lock() = None;
     end(
         member,
         format!("it restarts as a new group with the data of the group {group}"),

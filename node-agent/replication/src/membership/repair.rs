@@ -10,7 +10,7 @@ pub(crate) mod source;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use base::blocking;
 use futures::future::join_all;
@@ -232,7 +232,7 @@ fn publish(member: &Member, remains: &Remains, survey: &Survey) {
         keeps_node_id: survey.keeps_node_id(),
         last: survey.salvage().last,
     };
-    let mut prospect = remains.prospect.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut prospect = remains.prospect.lock();
     if *prospect != next {
         if prospect.advice != next.advice {
             warn!(advice = next.advice, "this member's data is in quarantine");

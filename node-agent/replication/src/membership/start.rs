@@ -1,11 +1,12 @@
 //! Starts Raft under a member's stored identity, together with its background tasks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::info;
@@ -50,7 +51,7 @@ pub(crate) async fn start_replaced(member: &Arc<Member>, stored: StoredIdentity)
         .await?
         .map_err(StartError)?;
     start_raft(member, stored, (wal, None)).await?;
-    *member.faults.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *member.faults.alarm.lock() = None;
     Ok(())
 }
 

@@ -5,9 +5,9 @@
 //! with a member before format 13, whose log cannot record the group's format.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tracing::warn;
@@ -58,10 +58,6 @@ impl Capabilities {
         }
     }
 
-    fn peers(&self) -> MutexGuard<'_, PeerCapabilities> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds this member's capabilities to a response to its leader.
     pub(crate) fn write_response(&self, metadata: &mut MetadataMap) {
         let promise_ms = u64::try_from(self.own_promise.as_millis()).unwrap_or(u64::MAX);
@@ -79,7 +75,7 @@ impl Capabilities {
     /// Like [`Capabilities::read_response`], for a response on a stream that was opened with `metadata`.
     pub(crate) fn read_streamed(&self, follower: NodeId, metadata: &MetadataMap, rank: &str) {
         let format = text(metadata, FORMAT).parse().unwrap_or(UNSTATED_FORMAT);
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         peers.formats.insert(follower, format);
         let rank = rank.parse().unwrap_or_default();
         peers.ranks.insert(follower, (rank, Instant::now()));
@@ -98,7 +94,7 @@ impl Capabilities {
     /// The known formats, as heartbeats list them.
     pub(crate) fn formats(&self) -> String {
         let mut list = format!("{}={LOG_FORMAT}", self.own_id);
-        for (id, format) in &self.peers().formats {
+        for (id, format) in &self.peers.lock().formats {
             list += &format!(",{id}={format}");
         }
         list
@@ -127,17 +123,17 @@ impl Capabilities {
         });
         let mut formats: BTreeMap<NodeId, u32> = pairs.filter(|(id, _)| *id != self.own_id).collect();
         formats.entry(leader).or_insert(UNSTATED_FORMAT);
-        self.peers().formats = formats;
+        self.peers.lock().formats = formats;
     }
 
     /// The format that `peer` has stated; `None` if it has not responded.
     pub(crate) fn format_of(&self, peer: NodeId) -> Option<u32> {
-        self.peers().formats.get(&peer).copied()
+        self.peers.lock().formats.get(&peer).copied()
     }
 
     /// The newest format that all of these members are known to read.
     pub(crate) fn common_format(&self, members: impl Iterator<Item = NodeId>) -> u32 {
-        let peers = self.peers();
+        let peers = self.peers.lock();
         let others = members.filter(|id| *id != self.own_id);
         let formats = others.map(|id| peers.formats.get(&id).copied().unwrap_or(UNSTATED_FORMAT));
         formats.fold(LOG_FORMAT, u32::min)
@@ -149,20 +145,20 @@ impl Capabilities {
         if voter == self.own_id {
             return self.own_promise;
         }
-        let stated = self.peers().promises.get(&voter).copied();
+        let stated = self.peers.lock().promises.get(&voter).copied();
         self.own_promise
             .min(stated.unwrap_or_else(Timers::shortest_promise))
     }
 
     /// The rank of a follower; `None` if it has not responded `within` that time, and so may be down.
     pub(crate) fn rank_of(&self, follower: NodeId, within: Duration) -> Option<Rank> {
-        let (rank, at) = *self.peers().ranks.get(&follower)?;
+        let (rank, at) = *self.peers.lock().ranks.get(&follower)?;
         (at.elapsed() <= within).then_some(rank)
     }
 
     /// Forgets the members that have left.
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         peers.formats.retain(|id, _| keep(*id));
         peers.promises.retain(|id, _| keep(*id));
         peers.ranks.retain(|id, _| keep(*id));
@@ -216,7 +212,13 @@ mod tests {
         assert_eq!(response(&witness).get(RANK).unwrap(), "witness");
         leader.read_response(2, &response(&witness));
         leader.read_response(3, &MetadataMap::new());
-        let ranks: Vec<_> = leader.peers().ranks.values().map(|(rank, _)| *rank).collect();
+        let ranks: Vec<_> = leader
+            .peers
+            .lock()
+            .ranks
+            .values()
+            .map(|(rank, _)| *rank)
+            .collect();
         assert_eq!(ranks, [Rank::Witness, Rank::Able(100)]);
     }
 

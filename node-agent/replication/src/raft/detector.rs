@@ -1,8 +1,9 @@
 //! Decides when a follower suspects its leader.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -69,10 +70,6 @@ impl FailureDetector {
         )
     }
 
-    fn gaps(&self) -> MutexGuard<'_, Intervals> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until a stream of heartbeats has ended.
     pub(crate) async fn stream_ended(&self) {
         self.1.notified().await;
@@ -80,18 +77,18 @@ impl FailureDetector {
 
     /// Records the arrival of a heartbeat.
     pub(crate) fn heard(&self, now: Instant) {
-        self.gaps().add(now);
+        self.0.lock().add(now);
     }
 
     /// Records that this member is the leader. The time until it next receives a heartbeat does not count as an
     /// interval.
     pub(crate) fn leads(&self) {
-        self.gaps().last = None;
+        self.0.lock().last = None;
     }
 
     /// The time without heartbeats after which the leader is suspected.
     pub(crate) fn suspicious(&self) -> Duration {
-        Duration::from_secs_f64(self.gaps().suspicious())
+        Duration::from_secs_f64(self.0.lock().suspicious())
     }
 
     /// The time without heartbeats after which this member campaigns. `pause` is the randomised part of the timeout.

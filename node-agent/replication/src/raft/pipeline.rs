@@ -1,11 +1,12 @@
 //! Pipelined appends: many requests are in flight, and the responses arrive in order.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::transport::proto::{self, Appended};
@@ -70,7 +71,7 @@ impl InFlight {
             self.is_behind.store(true, Ordering::Relaxed);
             return false;
         }
-        self.sizes().push_back(prost::Message::encoded_len(request));
+        self.sizes.lock().push_back(prost::Message::encoded_len(request));
         true
     }
 
@@ -83,7 +84,7 @@ impl InFlight {
             let (allowed, drained) = (self.timeout(), self.drains.count());
             match tokio::time::timeout(allowed.unwrap_or(APPEND_STALL), replies.next()).await {
                 Ok(Some(reply)) => {
-                    self.sizes().pop_front();
+                    self.sizes.lock().pop_front();
                     return reply.and_then(Appended::try_from).map_err(NoResponse::Failed);
                 }
                 Ok(None) if self.is_behind.load(Ordering::Relaxed) => return Err(NoResponse::Behind),
@@ -97,12 +98,8 @@ impl InFlight {
 
     /// The timeout for the next response; `None` if no request is in flight.
     fn timeout(&self) -> Option<Duration> {
-        let bytes = self.sizes().iter().copied().reduce(usize::saturating_add)? as u64;
+        let bytes = self.sizes.lock().iter().copied().reduce(usize::saturating_add)? as u64;
         Some(APPEND_STALL + Duration::from_millis(bytes * 1000 / APPEND_BYTES_PER_SECOND_MIN))
-    }
-
-    fn sizes(&self) -> MutexGuard<'_, VecDeque<usize>> {
-        self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -142,10 +139,10 @@ mod tests {
     fn large_entries_have_time_to_arrive() {
         let in_flight = InFlight::default();
         assert_eq!(in_flight.timeout(), None);
-        in_flight.sizes().extend([8 << 20, 0]);
+        in_flight.sizes.lock().extend([8 << 20, 0]);
         // A megabit a second is enough for the largest entry.
         assert!(in_flight.timeout() > Some(Duration::from_secs(64)));
-        in_flight.sizes().pop_front();
+        in_flight.sizes.lock().pop_front();
         assert_eq!(in_flight.timeout(), Some(APPEND_STALL));
     }
 }

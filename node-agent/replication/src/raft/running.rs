@@ -1,11 +1,12 @@
 //! A running Raft instance, with its log, its connections, and what it has learned from its leader.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, RaftMetrics};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::debug;
@@ -127,7 +128,7 @@ impl Running {
         if leader < self.vote() {
             return Duration::ZERO;
         }
-        *self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.heard_leader.lock() = Instant::now();
         self.promise
             .renew(leader, asked.max(self.delays.timers.promise()))
             .await
@@ -170,7 +171,7 @@ impl Running {
 
     /// Tracks whether this follower has applied the recent commits.
     pub(crate) fn freshness(&self) -> MutexGuard<'_, Freshness> {
-        self.freshness.lock().unwrap_or_else(PoisonError::into_inner)
+        self.freshness.lock()
     }
 
     /// Records that this member's disk was not rolled back ([`Running::is_log_confirmed`]). Returns true the first
@@ -182,7 +183,7 @@ impl Running {
 
     /// Time since the last RPC from a leader.
     pub(crate) fn since_leader_contact(&self) -> Duration {
-        let heard = self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard_leader.lock();
         heard.elapsed()
     }
 

@@ -1,14 +1,14 @@
 //! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, mem};
 
 use base::{blocking, is_disk_full};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::warn;
@@ -165,10 +165,7 @@ impl<S: State> Applied<S> {
         let reply = held.apply(id, payload, change);
         self.publish_facts(held);
         if let Some(garbage) = held.state.take_garbage() {
-            self.garbage
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(garbage);
+            self.garbage.lock().push(garbage);
         }
         reply
     }
@@ -194,7 +191,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn clock(&self) -> MutexGuard<'_, Clock> {
-        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clock.lock()
     }
 
     fn position(&self) -> (Option<LogId>, StoredMembership) {
@@ -227,7 +224,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn take_garbage(&self) -> Vec<Garbage> {
-        mem::take(&mut self.garbage.lock().unwrap_or_else(PoisonError::into_inner))
+        mem::take(&mut self.garbage.lock())
     }
 
     fn is_busy(&self) -> &watch::Sender<bool> {
@@ -305,7 +302,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn at_next_blank(&self) -> MutexGuard<'_, Option<oneshot::Sender<StateView>>> {
-        self.at_next_blank.lock().unwrap_or_else(PoisonError::into_inner)
+        self.at_next_blank.lock()
     }
 
     fn describe(&self, command: &[u8]) -> EntrySummary {

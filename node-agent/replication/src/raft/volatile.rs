@@ -7,13 +7,14 @@
 mod copy;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -50,7 +51,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn copy(&self) -> MutexGuard<'_, TableCopy> {
-        self.copy.lock().unwrap_or_else(PoisonError::into_inner)
+        self.copy.lock()
     }
 
     pub(crate) fn whole(&self) -> VolatileChange {
@@ -203,7 +204,7 @@ impl Streams<'_> {
 
     /// Records that a member has `version`. Returns false if a quorum had it before, so that batches suffice for it.
     fn acknowledge(&self, member: NodeId, version: u64) -> bool {
-        let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acknowledged = self.acknowledged.lock();
         acknowledged.insert(member, version);
         let is_stored = |version: &&u64| {
             is_quorum(self.members, |id| {

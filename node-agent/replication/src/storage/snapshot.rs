@@ -15,12 +15,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::atomic::{FileMode, Fsync, StagedFile};
 use base::is_disk_full;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -202,16 +203,16 @@ impl SnapshotData {
 
     /// Stores the decoded state for the installation.
     pub(crate) fn prepare(&self, install: InstallState) {
-        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some(install);
+        *self.ready.lock() = Some(install);
     }
 
     /// Takes the decoded state that [`SnapshotData::prepare`] stored.
     pub(crate) fn prepared(&self) -> Option<InstallState> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.ready.lock().take()
     }
 
     fn take_staged(&self) -> Option<StagedFile> {
-        self.staged.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.staged.lock().take()
     }
 }
 
@@ -334,7 +335,7 @@ impl SnapshotFile {
     /// Makes [`SnapshotFile::open`] return `verified` without a check, until this is called with `None` or the file is
     /// replaced. A starting Raft opens the snapshot twice, right after the member has checked it.
     pub(crate) fn assume_intact(&self, verified: Option<SnapshotData>) {
-        *self.verified.lock().unwrap_or_else(PoisonError::into_inner) = verified;
+        *self.verified.lock() = verified;
     }
 
     /// The current snapshot; none before the first. The whole file is read, to check it.
@@ -342,11 +343,7 @@ impl SnapshotFile {
         let Some(file) = self.open_unchecked()? else {
             return Ok(None);
         };
-        let verified = self
-            .verified
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let verified = self.verified.lock().clone();
         let data = match verified {
             Some(data) => data,
             None => {
@@ -355,7 +352,9 @@ impl SnapshotFile {
                 SnapshotData::new(file, &check, None)?
             }
         };
-        self.newest().get_or_insert(data.position().unwrap_or_default());
+        self.newest
+            .lock()
+            .get_or_insert(data.position().unwrap_or_default());
         Ok(Some(data))
     }
 
@@ -370,11 +369,7 @@ impl SnapshotFile {
 
     /// The last entry of the newest snapshot that this value has read or written. May block.
     pub(crate) fn position(&self) -> Option<wal::Position> {
-        *self.newest()
-    }
-
-    fn newest(&self) -> MutexGuard<'_, Option<wal::Position>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.newest.lock()
     }
 
     /// Starts to receive a snapshot.
@@ -433,7 +428,7 @@ impl SnapshotFile {
     /// Makes `data` the current snapshot, unless the current one is newer. This member may be writing its own snapshot
     /// while the leader sends one, and the log starts after the newer of the two.
     pub(crate) fn place(&self, data: &SnapshotData) -> io::Result<()> {
-        let mut newest = self.newest();
+        let mut newest = self.newest.lock();
         let present = newest.map(|last| last.index);
         if Some(data.last_index()) < present {
             info!("discarding a snapshot, because a newer one exists");
@@ -460,7 +455,7 @@ impl SnapshotFile {
     /// Stores a snapshot, even if the current one is newer. On failure the current one remains.
     pub(crate) fn replace(&self, view: &StateView) -> io::Result<()> {
         let data = self.write_staged(view)?;
-        *self.newest() = None;
+        *self.newest.lock() = None;
         self.place(&data)
     }
 }

@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Uri;
 
@@ -46,7 +46,7 @@ type LastSeen = BTreeMap<AddressSource, (IpAddr, Instant)>;
 impl AddressBook {
     /// Records a peer's current address.
     pub(crate) fn heard(&self, peer: NodeId, source: AddressSource, address: IpAddr) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.len() < PEERS_MAX || all.contains_key(&peer) {
             let known = all.entry(peer).or_default();
             known.insert(source, (address.to_canonical(), Instant::now()));
@@ -56,7 +56,7 @@ impl AddressBook {
     /// The peer's last address, if it was seen within [`RECENT`]. `has_name` is true if the membership records the peer
     /// by DNS name.
     fn recent(&self, peer: NodeId, has_name: bool, now: Instant) -> Option<IpAddr> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let known = all.get(&peer)?.iter();
         let counting = known.filter(|(source, _)| has_name || **source == AddressSource::Gossip);
         let (address, at) = counting.map(|(_, known)| *known).max_by_key(|(_, at)| *at)?;
@@ -65,7 +65,7 @@ impl AddressBook {
 
     /// Forgets members that left.
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|peer, _| keep(*peer));
     }
 

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -91,7 +92,7 @@ pub(crate) struct Peers {
     failures: Mutex<BTreeMap<NodeId, PeerFailure>>,
     address_book: Arc<AddressBook>,
     /// Those of each peer's connection for log entries.
-    log_drains: parking_lot::Mutex<BTreeMap<NodeId, Drains>>,
+    log_drains: Mutex<BTreeMap<NodeId, Drains>>,
     /// Raft's runtime, on which its connections run.
     runtime: Handle,
     tasks: TaskTracker,
@@ -125,7 +126,7 @@ impl Peers {
             links: Mutex::default(),
             failures: Mutex::default(),
             address_book: Arc::default(),
-            log_drains: parking_lot::Mutex::default(),
+            log_drains: Mutex::default(),
             runtime,
             tasks,
             stop,
@@ -142,13 +143,9 @@ impl Peers {
         self.log_drains.lock().entry(peer).or_default().clone()
     }
 
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerFailure>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that an RPC to this peer succeeded.
     pub(crate) fn note_answer(&self, peer: NodeId) {
-        let Some(ended) = self.failures().remove(&peer) else {
+        let Some(ended) = self.failures.lock().remove(&peer) else {
             return;
         };
         if ended.is_logged {
@@ -162,7 +159,7 @@ impl Peers {
     /// Replaces the connection for service messages. The messages stuck in the old one are stale, and would delay new
     /// ones. A recently opened connection is kept, so that a busy machine does not reconnect all the time.
     fn reopen_message_stream(&self, to: NodeId) {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let Some(link) = links.get_mut(&to) else {
             return;
         };
@@ -200,7 +197,7 @@ impl Peers {
 
     /// Records that an RPC to this peer failed. `is_away` is true if the peer was unreachable.
     pub(crate) fn note_failure(&self, peer: NodeId, is_away: bool, why: &str) {
-        let mut failures = self.failures();
+        let mut failures = self.failures.lock();
         let failure = failures.entry(peer).or_insert_with(|| PeerFailure {
             since: Instant::now(),
             why: String::new(),
@@ -220,19 +217,14 @@ impl Peers {
 
     /// Records a request of this peer's service.
     pub(crate) fn note_asked(&self, peer: NodeId) {
-        if let Some(link) = self
-            .links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_mut(&peer)
-        {
+        if let Some(link) = self.links.lock().get_mut(&peer) {
             link.asked_at = Some(Instant::now());
         }
     }
 
     /// Whether this peer forwards the requests of clients, which then wait until it has applied the log.
     pub(crate) fn has_clients(&self, peer: NodeId) -> bool {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         links
             .get(&peer)
             .and_then(|link| link.asked_at)
@@ -241,12 +233,15 @@ impl Peers {
 
     /// Whether this peer was unreachable at the last RPC.
     pub(crate) fn is_away(&self, peer: NodeId) -> bool {
-        self.failures().get(&peer).is_some_and(|failure| failure.is_away)
+        self.failures
+            .lock()
+            .get(&peer)
+            .is_some_and(|failure| failure.is_away)
     }
 
     /// How long RPCs to this peer have been failing, and the last error; `None` if the last RPC succeeded.
     pub(crate) fn away(&self, peer: NodeId) -> Option<PeerOutage> {
-        self.failures().get(&peer).map(|failure| PeerOutage {
+        self.failures.lock().get(&peer).map(|failure| PeerOutage {
             lasts: failure.since.elapsed(),
             why: failure.why.clone(),
         })
@@ -275,7 +270,7 @@ impl Peers {
         address: &str,
         with: impl FnOnce(&PeerChannels) -> T,
     ) -> Result<T, AskError> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         if links.get(&to).is_none_or(|link| link.address != address) {
             let open = |lane| {
                 self.channel(address, lane, to)
@@ -305,7 +300,7 @@ impl Peers {
     /// resolves the address again. Recently opened connections are kept. Otherwise every heartbeat to a member that has
     /// lost its disk, and so its node id, would cause a reconnect.
     pub(crate) fn reconnect(&self, to: NodeId) {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let is_old = |link: &PeerChannels| link.opened.elapsed() >= RECONNECT_AFTER;
         if links.get(&to).is_some_and(is_old) {
             links.remove(&to);
@@ -373,7 +368,7 @@ impl Peers {
             .client(to, address, Lane::Heartbeat)
             .map_err(|error| Status::unavailable(error.0))?;
         let swap = |open| {
-            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut links = self.links.lock();
             std::mem::replace(&mut links.get_mut(&to)?.reports, open)
         };
         match exchange(swap(None), proto::Empty {}, |requests| client.reports(requests)).await {
@@ -420,12 +415,9 @@ impl Peers {
     /// Forgets the connections of members that left.
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
         self.address_book.retain(&keep);
-        self.failures().retain(|id, _| keep(*id));
+        self.failures.lock().retain(|id, _| keep(*id));
         self.log_drains.lock().retain(|id, _| keep(*id));
-        self.links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|id, _| keep(*id));
+        self.links.lock().retain(|id, _| keep(*id));
     }
 }
 
@@ -524,10 +516,10 @@ mod tests {
             TaskTracker::new(),
             CancellationToken::new(),
         );
-        let sending = || peers.links.lock().unwrap()[&PEER].sending.clone();
+        let sending = || peers.links.lock()[&PEER].sending.clone();
         let breaks = || {
             peers.note_failure(PEER, true, "no answer");
-            peers.failures().get_mut(&PEER).unwrap().since = Instant::now() - STALLED_AFTER;
+            peers.failures.lock().get_mut(&PEER).unwrap().since = Instant::now() - STALLED_AFTER;
             peers.note_answer(PEER);
         };
 
@@ -535,7 +527,7 @@ mod tests {
         let young = sending();
         breaks();
         assert!(!young.is_cancelled());
-        peers.links.lock().unwrap().get_mut(&PEER).unwrap().sending_since -= RECONNECT_AFTER;
+        peers.links.lock().get_mut(&PEER).unwrap().sending_since -= RECONNECT_AFTER;
         breaks();
         assert!(young.is_cancelled() && !sending().is_cancelled());
         peers.tell(PEER, &address, Message::default());

@@ -2,7 +2,7 @@
 //! spare files.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use crate::segment::{self, Fill, Segment, spare_name, used_name};
 use crate::shared::{Shared, State};
@@ -82,11 +82,7 @@ impl Preparer {
             let freed = state.freed.len();
             let wait = self.shared.options.retry_after;
             let waiting = |state: &mut State| state.freed.len() == freed && !state.stopped;
-            state = self
-                .shared
-                .prepare
-                .wait_timeout_while(state, wait, waiting)
-                .map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state);
+            self.shared.prepare.wait_while_for(&mut state, waiting, wait);
         }
         loop {
             if state.stopped {
@@ -95,11 +91,7 @@ impl Preparer {
             if let Some(job) = Job::take(&mut state) {
                 return Some(job);
             }
-            state = self
-                .shared
-                .prepare
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            self.shared.prepare.wait(&mut state);
         }
     }
 

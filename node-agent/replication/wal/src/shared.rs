@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::disk::Disk;
 use crate::index::Index;
@@ -132,8 +134,7 @@ impl Shared {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        // A poisoned lock means a bug in this crate. The writer's exit then marks the log as failed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Marks the log as permanently failed, and fails all queued operations.
@@ -154,14 +155,13 @@ impl Shared {
     }
 
     /// Waits until the preparer has a segment, or has failed.
-    pub(crate) fn await_prepared<'a>(&'a self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    pub(crate) fn await_prepared(&self, state: &mut MutexGuard<'_, State>) {
         #[cfg(simulation)]
         if let Some(stepper) = self.stepper.get() {
-            drop(state);
-            stepper.prepare(self);
-            return self.lock();
+            MutexGuard::unlocked(state, || stepper.prepare(self));
+            return;
         }
-        self.prepared.wait(state).unwrap_or_else(PoisonError::into_inner)
+        self.prepared.wait(state);
     }
 
     /// Bytes reserved for votes, truncations and purges when no further segment can be prepared.

@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{Disk, File};
 
@@ -88,7 +90,7 @@ impl SimDisk {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Sim> {
-        self.0.lock().expect("no thread panics while it holds the lock")
+        self.0.lock()
     }
 
     pub(crate) fn note(&self, event: Event) {

@@ -5,8 +5,10 @@
 //! random.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{self, File};
 use crate::handle::Handle;
@@ -71,7 +73,7 @@ impl Disk {
     }
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Simulates a killed process or a power failure. `keep` decides for each unsynced sector whether it reached the
@@ -344,7 +346,7 @@ impl Stepper {
     /// Frees and prepares segments until nothing is left to do. After a failure the rest waits for the next
     /// call.
     pub(crate) fn prepare(&self, shared: &Shared) {
-        let mut preparer = self.preparer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut preparer = self.preparer.lock();
         let next = || Job::take(&mut shared.lock());
         while let Some(job) = next() {
             if preparer.carry_out(job).is_err() {
@@ -361,7 +363,7 @@ impl Stepper {
         }
         let work = Work::take(&mut state);
         drop(state);
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         writer.round(work);
     }
 }
@@ -383,7 +385,7 @@ impl Shared {
         }
         let answers = stepper.answers.clone();
         Box::new(move |result| {
-            let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut answers = answers.lock();
             answers.push((result, done));
         })
     }
@@ -438,7 +440,7 @@ impl Wal {
         } else {
             stepper.disk.busy_until()
         };
-        let mut answers = stepper.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = stepper.answers.lock();
         let completion = |(result, done): (io::Result<()>, Done)| Completion {
             at,
             done: Box::new(move || done(result)),

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use crate::record::{self, BATCH_HEAD, Batch, Record};
 use crate::recovery::RecoveredLog;
@@ -136,14 +136,12 @@ impl Writer {
         loop {
             // Wait with a timeout first. The commit index changes soon after each batch; the writer checks it after
             // this wait, so that change need not wake it.
-            let waited = work.wait_timeout_while(state, idle, |state| is_quiet(state));
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            work.wait_while_for(&mut state, |state| is_quiet(state), idle);
             if !is_idle(&state) {
                 return Work::take(&mut state);
             }
             state.is_asleep = true;
-            let woken = work.wait_while(state, |state| is_idle(state));
-            state = woken.unwrap_or_else(PoisonError::into_inner);
+            work.wait_while(&mut state, |state| is_idle(state));
             state.is_asleep = false;
         }
     }
@@ -353,7 +351,7 @@ impl Writer {
             if let Some(reason) = &state.full {
                 return Err(Refusal::Full(reason.clone()));
             }
-            state = self.shared.await_prepared(state);
+            self.shared.await_prepared(&mut state);
         };
         state.segments.insert(next.sequence, next.clone());
         drop(state);

@@ -46,12 +46,8 @@ impl Writer {
             (request.done)(Err(storage_full(Some(&error.to_string()))));
         }
         let is_running = |state: &mut State| !state.stopping && state.failed.is_none();
-        let waited = self.shared.work.wait_timeout_while(
-            self.shared.lock(),
-            self.shared.options.retry_after,
-            is_running,
-        );
-        let mut state = waited.map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state);
+        let (mut state, wait) = (self.shared.lock(), self.shared.options.retry_after);
+        self.shared.work.wait_while_for(&mut state, is_running, wait);
         is_running(&mut state)
     }
 }

@@ -2,7 +2,7 @@
 //! may be slow, lossy or down.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use kv_requests::deadline::now;
 use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
+use parking_lot::Mutex;
 use replication::edge::UpstreamLink;
 use replication::{AskError, Leadership, NodeId, Replica, ReplyStream, same_lineage};
 use serde::de::DeserializeOwned;
@@ -85,7 +86,7 @@ impl KvCacheLink {
     /// For how long the feed from the group has been failing, and why; `None` while it works.
     #[must_use]
     pub fn trouble(&self) -> Option<(Duration, String)> {
-        let link_state = self.link_state();
+        let link_state = self.0.link_state.lock();
         let trouble = link_state.trouble.as_ref();
         trouble.map(|(since, why)| (since.elapsed(), why.clone()))
     }
@@ -120,10 +121,6 @@ impl KvCacheLink {
     /// The ID under which the group tracks this edge cache's offline writes.
     pub(crate) fn id(&self) -> NodeId {
         self.0.line.cache_id()
-    }
-
-    fn link_state(&self) -> MutexGuard<'_, LinkState> {
-        self.0.link_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps the cached keys in sync with the group. Never returns.
@@ -227,7 +224,7 @@ impl KvCacheLink {
             _ => known,
         };
         if has_keys && !same_lineage(known, group) {
-            self.link_state().doubts_group = true;
+            self.0.link_state.lock().doubts_group = true;
             let request = peer::encode(&PeerRequest::Follow(sync.first_keys(group.as_u128())));
             let asked = self.0.line.ask(FEED_CONNECTION, request, None).await;
             let first = asked.map_err(|error| describe_error(&error))?.next().await;
@@ -238,7 +235,7 @@ impl KvCacheLink {
                 return Err(self.0.line.refuse_empty_group());
             }
         }
-        self.link_state().doubts_group = false;
+        self.0.link_state.lock().doubts_group = false;
         self.0.line.accept_group(Some(group));
         Ok(())
     }
@@ -252,7 +249,7 @@ impl KvCacheLink {
     }
 
     fn record_feed_failure(&self, why: &str) {
-        let mut link_state = self.link_state();
+        let mut link_state = self.0.link_state.lock();
         if link_state.trouble.is_none() {
             warn!(
                 why,
@@ -263,7 +260,7 @@ impl KvCacheLink {
     }
 
     fn record_feed_progress(&self) {
-        let mut link_state = self.link_state();
+        let mut link_state = self.0.link_state.lock();
         link_state.at = Some(now());
         if let Some((since, _)) = link_state.trouble.take() {
             info!(after = ?since.elapsed(), "the feed from the group has resumed");
@@ -273,7 +270,7 @@ impl KvCacheLink {
     /// Waits until the link is up: a member has responded recently, or responds now.
     pub(crate) async fn reach(&self) {
         loop {
-            let heard_at = self.link_state().at;
+            let heard_at = self.0.link_state.lock().at;
             if heard_at.is_some_and(|at| at.elapsed() < LINK_UP_WITHIN) {
                 return;
             }
@@ -293,7 +290,7 @@ impl KvCacheLink {
     ) -> Option<Outcome> {
         // Do not send queued writes to an unrelated group. They would make that empty group look as if it were in use,
         // and this cache would then accept it as its upstream.
-        let doubts_group = self.link_state().doubts_group;
+        let doubts_group = self.0.link_state.lock().doubts_group;
         let reply = match doubts_group {
             true => None,
             false => self.ask_any(&PeerRequest::Merge { member, remembered }).await,
@@ -309,7 +306,7 @@ impl KvCacheLink {
 
     /// Forwards a login. Returns `None` if no member responded. An unrelated group gets no password.
     pub(crate) async fn login(&self, login: Login) -> Option<LoginOutcome> {
-        if self.link_state().doubts_group {
+        if self.0.link_state.lock().doubts_group {
             return None;
         }
         let PeerResponse::Login(outcome) = self.ask_any(&PeerRequest::Login(login)).await? else {
@@ -367,12 +364,12 @@ impl KvCacheLink {
 
     /// Records that a member has just responded.
     pub(crate) fn record_response(&self) {
-        self.link_state().at = Some(now());
+        self.0.link_state.lock().at = Some(now());
     }
 
     /// Marks the link as down, and fails over to the next member.
     pub(crate) fn fail_over(&self) {
-        self.link_state().at = None;
+        self.0.link_state.lock().at = None;
         self.0.line.turn();
     }
 }

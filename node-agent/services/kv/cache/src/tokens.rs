@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -13,6 +13,7 @@ use hyper::Method;
 use kv_api::Value;
 use kv_requests::peer::{ForwardedRequest, GroupTokens, PeerRequest, TokensCopy};
 use kv_store::KvState;
+use parking_lot::Mutex;
 use replication::{AskError, Replica};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -85,7 +86,7 @@ impl CopiedTokens {
 
     /// The current copy; `None` until one has been loaded or fetched.
     pub(crate) fn get(&self) -> Option<Arc<TokensCopy>> {
-        self.state().copy.clone()
+        self.0.state.lock().copy.clone()
     }
 
     /// The channel that is notified when the copy changes.
@@ -96,13 +97,13 @@ impl CopiedTokens {
     /// Whether all members accept token digests and check the owners of offline writes; see
     /// [`TokensCopy::is_upgraded`].
     pub(crate) fn is_upgraded(&self) -> bool {
-        let state = self.state();
+        let state = self.0.state.lock();
         state.was_upgraded || state.copy.as_ref().is_some_and(|copy| copy.is_upgraded)
     }
 
     /// Why the group's tokens are not fully enforced here, and the consequence; `None` if they are.
     pub(crate) fn alarm(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.0.state.lock();
         let why = match state.copy.as_ref().map(|copy| &copy.tokens) {
             None => "no member has sent them yet",
             Some(GroupTokens::Unlisted) => "the members are too old to list them: upgrade them",
@@ -129,7 +130,7 @@ impl CopiedTokens {
             };
             if self.activate(fetched).await.is_err() {
                 sleep(RETRY_AFTER).await;
-            } else if self.state().old_responses > 0 {
+            } else if self.0.state.lock().old_responses > 0 {
                 sleep(POLL_EVERY).await;
                 if self.get().is_some_and(|copy| copy.tokens != GroupTokens::Open) {
                     // Another member may be upgraded already.
@@ -156,13 +157,13 @@ impl CopiedTokens {
         {
             // Older members respond with this text to a request that they cannot decode.
             Err(error) if error.0.contains("no question: ") => self.fetch_from_old_member().await.map(Some),
-            fetched => fetched.inspect(|_| self.state().old_responses = 0),
+            fetched => fetched.inspect(|_| self.0.state.lock().old_responses = 0),
         }
     }
 
     async fn fetch_from_old_member(&self) -> Result<TokensCopy, AskError> {
         let asks_for_tokens = is_token_required(&self.0.cache).await?;
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.old_responses = state.old_responses.saturating_add(1);
         let tokens = match state.copy.as_ref().map(|copy| &copy.tokens) {
             Some(listed @ GroupTokens::Listed(_))
@@ -184,7 +185,7 @@ impl CopiedTokens {
         if let Ok(Some(copy)) = &fetched
             && self.get().as_deref() != Some(copy)
         {
-            let mut state = self.state();
+            let mut state = self.0.state.lock();
             let former = state.copy.replace(Arc::new(copy.clone()));
             state.was_upgraded |= former.is_some_and(|former| former.is_upgraded);
             drop(state);
@@ -192,7 +193,7 @@ impl CopiedTokens {
         }
         self.store().await;
         let alarm = self.alarm();
-        let logged = std::mem::replace(&mut self.state().logged, alarm.clone());
+        let logged = std::mem::replace(&mut self.0.state.lock().logged, alarm.clone());
         match alarm {
             alarm if alarm == logged => {}
             Some(alarm) => warn!("{alarm}"),
@@ -215,17 +216,13 @@ impl CopiedTokens {
         });
         let written = written.await.and_then(|written| written);
         *stored = written.is_ok().then_some(copy);
-        self.state().unstored = written.err().map(|error| {
+        self.0.state.lock().unstored = written.err().map(|error| {
             format!(
                 "the group's tokens cannot be stored in {} ({error}): after a restart, this edge cache needs the WAN link \
                  to learn them",
                 self.0.path.display()
             )
         });
-    }
-
-    fn state(&self) -> MutexGuard<'_, CopyState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Request IDs for idempotent writes. A client has one session, which its first write opens.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kv_api::Ticket;
+use parking_lot::Mutex;
 
 /// The session of one client.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(crate) struct InFlightRequest<'a> {
 
 impl Drop for InFlightRequest<'_> {
     fn drop(&mut self) {
-        let mut numbers = self.session.numbers();
+        let mut numbers = self.session.numbers.lock();
         if numbers.id == Some(self.ticket.session) {
             numbers.in_flight.remove(&self.ticket.seq);
         }
@@ -37,13 +37,9 @@ impl Drop for InFlightRequest<'_> {
 }
 
 impl Session {
-    fn numbers(&self) -> MutexGuard<'_, SessionState> {
-        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Allocates the next request ID; `None` if no session is open.
     pub(crate) fn next(&self) -> Option<InFlightRequest<'_>> {
-        let mut numbers = self.numbers();
+        let mut numbers = self.numbers.lock();
         let session = numbers.id?;
         numbers.last += 1;
         let seq = numbers.last;
@@ -56,13 +52,13 @@ impl Session {
 
     /// The lowest sequence number that is still in flight. The store may drop the outcomes of lower ones.
     pub(crate) fn floor(&self, number: &InFlightRequest<'_>) -> u64 {
-        let first = self.numbers().in_flight.first().copied();
+        let first = self.numbers.lock().in_flight.first().copied();
         first.map_or(number.ticket.seq, |first| first.min(number.ticket.seq))
     }
 
     /// Switches to a newly opened session.
     pub(crate) fn opened(&self, id: u64) {
-        let mut numbers = self.numbers();
+        let mut numbers = self.numbers.lock();
         *numbers = SessionState {
             id: Some(id),
             ..SessionState::default()
@@ -71,7 +67,7 @@ impl Session {
 
     /// Discards the session with this ID, which the store no longer has.
     pub(crate) fn lost(&self, id: u64) {
-        let mut numbers = self.numbers();
+        let mut numbers = self.numbers.lock();
         if numbers.id == Some(id) {
             *numbers = SessionState::default();
         }

@@ -1,6 +1,6 @@
 //! Watches and lease renewals of the JSON gateway over WebSocket (RFC 6455), with one JSON object in each message.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use etcd_api::{Method, gateway};
 use futures::future::BoxFuture;
@@ -12,6 +12,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, SEC_WEBSOCKET_PROTOCO
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use kv_transport::http::HttpResponse;
+use parking_lot::Mutex;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
@@ -35,9 +36,8 @@ pub struct WebSocketSession(Arc<Mutex<BoxFuture<'static, ()>>>);
 impl WebSocketSession {
     /// Serves the connection until it ends. Does nothing if this has been cloned.
     pub async fn run(self) {
-        let session = Arc::into_inner(self.0).and_then(|session| session.into_inner().ok());
-        if let Some(session) = session {
-            session.await;
+        if let Some(session) = Arc::into_inner(self.0) {
+            session.into_inner().await;
         }
     }
 }

@@ -8,11 +8,12 @@ mod claim;
 mod transfer;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
 use kv_api::Refusal;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -148,7 +149,7 @@ impl Budget {
         let Some((pool, bytes)) = self.charge(bytes) else {
             return Ok(None);
         };
-        let mut ledger = pool.ledger();
+        let mut ledger = pool.ledger.lock();
         let first = ledger.waiting.first_key_value();
         let is_first = first.is_none_or(|((rank, _), _)| pool.rank(bytes) < *rank);
         if is_first && ledger.used + bytes <= pool.bytes_max {
@@ -162,7 +163,7 @@ impl Budget {
     /// Reserves memory that is already in use, even beyond the budget. Other requests then wait longer.
     pub fn overdraw(&self, bytes: usize) -> Reserved {
         let (pool, bytes) = self.charge(bytes)?;
-        Some(Arc::new(pool.take(&mut pool.ledger(), bytes)))
+        Some(Arc::new(pool.take(&mut pool.ledger.lock(), bytes)))
     }
 
     /// Waits for a reservation until `deadline`, and for at most 30 s.
@@ -174,7 +175,7 @@ impl Budget {
         let Some((pool, _)) = self.charge(bytes) else {
             return Ok(None);
         };
-        if pool.ledger().waiting.len() < WAITING_MAX {
+        if pool.ledger.lock().waiting.len() < WAITING_MAX {
             let latest = now() + WAIT_MAX;
             tokio::select! {
                 biased;
@@ -204,10 +205,6 @@ impl Budget {
 }
 
 impl Pool {
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     const fn rank(&self, bytes: usize) -> usize {
         if self.smallest_first { bytes } else { 0 }
     }
@@ -220,7 +217,7 @@ impl Pool {
     }
 
     fn enqueue<'a>(self: &'a Arc<Self>, bytes: usize, sender: oneshot::Sender<Reservation>) -> Queued<'a> {
-        let mut ledger = self.ledger();
+        let mut ledger = self.ledger.lock();
         ledger.last += 1;
         let place = (self.rank(bytes), ledger.last);
         ledger.waiting.insert(place, (bytes, sender));
@@ -230,7 +227,7 @@ impl Pool {
 
     /// Grants reservations to the waiting requests in order, as long as they fit.
     fn grant(self: &Arc<Self>) {
-        let (mut ledger, mut granted) = (self.ledger(), Vec::new());
+        let (mut ledger, mut granted) = (self.ledger.lock(), Vec::new());
         loop {
             let left = self.bytes_max.saturating_sub(ledger.used);
             let Some(first) = ledger.waiting.first_entry().filter(|first| first.get().0 <= left) else {
@@ -249,7 +246,7 @@ impl Pool {
 
     /// Evicts the slow transfers that hold reservations in this pool.
     fn evict_slow(&self) {
-        let (mut ledger, now) = (self.ledger(), now());
+        let (mut ledger, now) = (self.ledger.lock(), now());
         if ledger.evict_at.is_some_and(|at| now < at) {
             return;
         }
@@ -267,7 +264,7 @@ impl Pool {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.pool.ledger().used -= self.bytes;
+        self.pool.ledger.lock().used -= self.bytes;
         self.pool.metrics.bytes.sub(gauged(self.bytes));
         self.pool.grant();
     }
@@ -275,7 +272,7 @@ impl Drop for Reservation {
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        self.pool.ledger().waiting.remove(&self.place);
+        self.pool.ledger.lock().waiting.remove(&self.place);
         self.pool.metrics.waiting.dec();
         // The next waiting request may be small enough to fit.
         self.pool.grant();

@@ -3,11 +3,12 @@
 mod peer_server;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use kv_store::KvState;
+use parking_lot::Mutex;
 use replication::{Leadership, NodeId, Peer, Replica};
 use tokio::time::timeout;
 
@@ -107,7 +108,7 @@ impl Cluster {
     /// The client endpoint of a member, even of an unreachable one: health checks must find that one, and fail.
     pub async fn listed_endpoint(&self, member: &Peer) -> ClientEndpoint {
         let (reported, members) = (self.endpoint(member).await, self.replica.members());
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.extend(reported.map(|reported| (member.id, reported)));
         known.retain(|id, _| members.iter().any(|member| member.id == *id));
         known.get(&member.id).copied().unwrap_or_else(|| {

@@ -8,12 +8,13 @@ pub mod queue;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::blocking;
 use kv_api::{OutboxWrite, Value};
 use kv_store::{Change, Item, KvState, OfflineWrite, Outcome, Owner};
+use parking_lot::Mutex;
 use replication::{NodeId, Replica};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
@@ -104,13 +105,7 @@ pub(crate) struct OutboxSlot {
 
 impl Drop for OutboxSlot {
     fn drop(&mut self) {
-        self.shared.locked().writes.release(self.bytes);
-    }
-}
-
-impl OutboxShared {
-    fn locked(&self) -> MutexGuard<'_, OutboxState> {
-        self.locked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.locked.lock().writes.release(self.bytes);
     }
 }
 
@@ -155,7 +150,7 @@ impl Outbox {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.shared.locked().writes.is_empty()
+        self.shared.locked.lock().writes.is_empty()
     }
 
     /// Reserves space for a write. The error says why there is none.
@@ -163,7 +158,7 @@ impl Outbox {
         if bytes > WRITE_BYTES_MAX {
             return Err("an offline write may have at most 3 MiB".to_owned());
         }
-        let mut locked = self.shared.locked();
+        let mut locked = self.shared.locked.lock();
         if let Some(failed) = &locked.failed {
             return Err(failed.clone());
         }
@@ -192,7 +187,7 @@ impl Outbox {
         let stopping = || "this member is stopping".to_owned();
         let place = self.writer.reserve().await.map_err(|_| stopping())?;
         let at = self.replica.local(|state| {
-            let mut locked = self.shared.locked();
+            let mut locked = self.shared.locked.lock();
             let merged = state.merged(draft.member);
             let present = state.get(&*draft.key);
             let entry = locked.writes.draw_up(draft, present, merged);
@@ -218,13 +213,13 @@ impl Outbox {
 
     /// The first view of [`Outbox::shows`], for a caller that holds the state's lock.
     pub(crate) fn shows_in(&self, state: &KvState, key: &str) -> Option<PendingItem> {
-        let locked = self.shared.locked();
+        let locked = self.shared.locked.lock();
         locked.writes.shows(key, state.get(key), locked.synced)
     }
 
     /// The keys of the queued writes that match `is_wanted`.
     pub(crate) fn keys(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<Arc<str>> {
-        let locked = self.shared.locked();
+        let locked = self.shared.locked.lock();
         let keys = locked.writes.iter().map(|entry| &entry.write.key);
         keys.filter(|key| is_wanted(key)).cloned().collect()
     }
@@ -233,7 +228,8 @@ impl Outbox {
     pub async fn merged(&self) {
         let last = self
             .shared
-            .locked()
+            .locked
+            .lock()
             .writes
             .iter()
             .last()
@@ -249,7 +245,8 @@ impl Outbox {
         loop {
             let first = self
                 .shared
-                .locked()
+                .locked
+                .lock()
                 .writes
                 .iter()
                 .next()
@@ -269,7 +266,7 @@ impl Outbox {
         let (mut applied, mut queued) = (self.replica.applied(), self.shared.changed.subscribe());
         loop {
             let is_empty_now = self.replica.local(|state| {
-                let mut locked = self.shared.locked();
+                let mut locked = self.shared.locked.lock();
                 let done = locked.writes.merged(|member| state.merged(member));
                 for number in &done {
                     locked.writes.forget(*number);
@@ -305,7 +302,7 @@ impl Outbox {
         loop {
             changed.mark_unchanged();
             let batch = {
-                let locked = self.shared.locked();
+                let locked = self.shared.locked.lock();
                 locked.writes.first_batch(locked.synced)
             };
             let Some((member, remembered)) = batch else {
@@ -340,7 +337,7 @@ impl Outbox {
 
     /// Describes the outbox, listing at most `rows_max` writes.
     pub fn describe(&self, rows_max: usize) -> kv_api::Outbox {
-        let locked = self.shared.locked();
+        let locked = self.shared.locked.lock();
         let row = |entry: &QueuedWrite| OutboxWrite {
             bytes: entry.write.value.as_ref().map_or(0, Value::len),
             deletes: entry.write.value.is_none(),
@@ -361,7 +358,7 @@ impl Outbox {
 
     /// The number and total size of the queued writes, and an alarm if the outbox has failed or was damaged.
     pub fn summary(&self) -> (usize, usize, Option<String>) {
-        let locked = self.shared.locked();
+        let locked = self.shared.locked.lock();
         let alarm = locked.failed.clone().or_else(|| {
             self.shared
                 .is_damaged
@@ -398,7 +395,7 @@ async fn write(
             }
         }
         let outcome = match disk.take() {
-            None => Err(shared.locked().failed.clone().unwrap_or_default()),
+            None => Err(shared.locked.lock().failed.clone().unwrap_or_default()),
             Some(mut taken) => {
                 let rewrite_records = match shared.rewrite_records(clears, taken.wants_rewrite(), last) {
                     // Sync the Raft log before the outbox file is rewritten without the merged writes. After a restart
@@ -436,7 +433,7 @@ async fn write(
 impl OutboxShared {
     /// Releases the writes up to the number `last` for the merge, or drops them. Their clients may have disconnected.
     fn settle(&self, last: u64, is_stored: bool) {
-        let mut locked = self.locked();
+        let mut locked = self.locked.lock();
         if is_stored {
             locked.synced = locked.synced.max(last);
         } else {
@@ -453,7 +450,7 @@ impl OutboxShared {
 
     /// The records for a rewritten outbox file: the stored writes, and those up to `last`; `None` if no rewrite is due.
     fn rewrite_records(&self, clears: bool, wants_rewrite: bool, last: u64) -> Option<Vec<OutboxRecord>> {
-        let locked = self.locked();
+        let locked = self.locked.lock();
         let is_due = wants_rewrite || (clears && locked.writes.is_empty());
         is_due.then(|| {
             let writes = locked
@@ -472,7 +469,7 @@ impl OutboxShared {
     fn fail(&self, reason: &str) -> String {
         let failed = format!("cannot queue offline writes until this member is restarted: {reason}");
         error!(failed, "cannot write the outbox file: offline writes are refused");
-        self.locked().failed = Some(failed.clone());
+        self.locked.lock().failed = Some(failed.clone());
         failed
     }
 }

@@ -1,7 +1,7 @@
 //! Client connections: the TLS handshake, HTTP/1.1, and the choice of front end for each request.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use front::{Serve, common_name, handshake_refusal, is_valid_for_any};
@@ -19,6 +19,7 @@ use kv_requests::Handles;
 use kv_requests::access::CLIENT_ADDRESS;
 use kv_requests::budget::EvictionSignal;
 use kv_transport::http::{ConnectionSignals, HttpResponse, without_body};
+use parking_lot::Mutex;
 use replication::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -223,7 +224,7 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
 /// Serves the requests of an HTTP/1.1 connection, one at a time.
 async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, client: ClientConnection) {
     let (until, upgraded) = (client.signals.until.clone(), Mutex::new(None::<WebSocketSession>));
-    let upgraded = || upgraded.lock().unwrap_or_else(PoisonError::into_inner);
+    let upgraded = || upgraded.lock();
     let service = service_fn(move |request| {
         let client = client.clone();
         async move {

@@ -24,12 +24,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 
 use crate::state::ContentHash;
 use cache::{ChunkCache, ChunkKey};
@@ -194,7 +195,7 @@ impl ContentStore {
     }
 
     fn of_size(&self, size: u64) -> Option<ContentHash> {
-        let blobs = lock(&self.inner.blobs);
+        let blobs = self.inner.blobs.lock();
         blobs.iter().find_map(|(key, length)| match key {
             BlobKey::Raw(hash) if *length == size => Some(*hash),
             _ => None,
@@ -267,13 +268,15 @@ impl ContentStore {
     /// The length of the blob, if the store has it.
     #[must_use]
     pub fn length(&self, key: &BlobKey) -> Option<u64> {
-        lock(&self.inner.blobs).get(key).copied()
+        self.inner.blobs.lock().get(key).copied()
     }
 
     /// Lists all stored blobs with their lengths.
     #[must_use]
     pub fn list(&self) -> Vec<(BlobKey, u64)> {
-        lock(&self.inner.blobs)
+        self.inner
+            .blobs
+            .lock()
             .iter()
             .map(|(key, length)| (*key, *length))
             .collect()
@@ -308,7 +311,7 @@ impl ContentStore {
     /// short. Does not allocate.
     #[must_use]
     pub fn chunk(&self, key: &BlobKey, index: u64) -> Option<Bytes> {
-        lock(&self.inner.cache).get(&(*key, index)).cloned()
+        self.inner.cache.lock().get(&(*key, index)).cloned()
     }
 
     /// Appends `length` bytes from `offset` to `out`, or fewer at the end of the blob. Reads only from the memory
@@ -319,7 +322,7 @@ impl ContentStore {
     pub fn append_to(&self, key: &BlobKey, offset: u64, length: usize, out: &mut Vec<u8>) -> Result<(), u64> {
         let start = out.len();
         let mut offset = offset;
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         while out.len() - start < length {
             let index = offset / CHUNK_BYTES;
             let Some(chunk) = cache.get(&(*key, index)) else {
@@ -371,7 +374,7 @@ impl ContentStore {
             // Move the lock into the blocking task, because that task keeps running even if the caller is cancelled.
             let _one = one;
             let length = derive::derive(&store, hash)?;
-            lock(&store.inner.blobs).insert(key, length);
+            store.inner.blobs.lock().insert(key, length);
             Ok(length)
         })
         .await
@@ -396,11 +399,11 @@ impl ContentStore {
     /// Current size of the chunk cache in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
-        lock(&self.inner.cache).bytes()
+        self.inner.cache.lock().bytes()
     }
 
     fn loading(&self, key: ChunkKey) -> Loading {
-        let mut loading = lock(&self.inner.loading);
+        let mut loading = self.inner.loading.lock();
         if let Some(running) = loading.get(&key) {
             return running.clone();
         }
@@ -409,9 +412,9 @@ impl ContentStore {
         let read = blocking(move || {
             let chunk = store.read_chunk(&key);
             if let Ok(chunk) = &chunk {
-                lock(&store.inner.cache).insert(key, chunk.clone());
+                store.inner.cache.lock().insert(key, chunk.clone());
             }
-            lock(&store.inner.loading).remove(&key);
+            store.inner.loading.lock().remove(&key);
             chunk
         });
         loading.entry(key).or_insert(read.boxed().shared()).clone()
@@ -424,7 +427,7 @@ impl ContentStore {
     }
 
     fn open_file(&self, key: &BlobKey) -> Result<Arc<File>, ContentError> {
-        let mut open_files = lock(&self.inner.open_files);
+        let mut open_files = self.inner.open_files.lock();
         let file = match open_files.iter().position(|(open, _)| open == key) {
             Some(index) => open_files.remove(index).1,
             None => match File::open(self.path(key)) {
@@ -446,13 +449,13 @@ impl ContentStore {
     fn mark_stored(&self, hash: ContentHash, size: u64) {
         self.note_replaced(hash, size);
         self.forget(&BlobKey::Raw(hash));
-        lock(&self.inner.blobs).insert(BlobKey::Raw(hash), size);
+        self.inner.blobs.lock().insert(BlobKey::Raw(hash), size);
     }
 
     fn forget(&self, key: &BlobKey) {
-        lock(&self.inner.blobs).remove(key);
-        lock(&self.inner.open_files).retain(|(open, _)| open != key);
-        lock(&self.inner.cache).forget(key);
+        self.inner.blobs.lock().remove(key);
+        self.inner.open_files.lock().retain(|(open, _)| open != key);
+        self.inner.cache.lock().forget(key);
     }
 
     fn path(&self, key: &BlobKey) -> PathBuf {
@@ -506,12 +509,6 @@ where
             Err(_) => Err(ContentError::Stopping),
         },
     }
-}
-
-/// Locks a mutex and ignores poisoning. Each update of our maps is a single call, so a panic cannot leave them
-/// inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[expect(

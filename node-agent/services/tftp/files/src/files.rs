@@ -35,12 +35,13 @@ mod trash;
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::error_chain;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use replication::{Leadership, ProposeError, Replica};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 
@@ -558,7 +559,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     fn pin(&self, hash: ContentHash) -> Pin<G> {
-        lock(&self.inner.pins).pin(hash);
+        self.inner.pins.lock().pin(hash);
         Pin {
             inner: Arc::clone(&self.inner),
             hash,
@@ -576,12 +577,6 @@ impl<G: Group> Clone for FilesOf<G> {
 
 impl<G: Group> Drop for Pin<G> {
     fn drop(&mut self) {
-        lock(&self.inner.pins).unpin(self.hash);
+        self.inner.pins.lock().unpin(self.hash);
     }
-}
-
-/// Locks a mutex and ignores poisoning. Each update of our maps is a single call, so a panic cannot leave them
-/// inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,9 +6,10 @@
 //! position, the new leader must probe more blocks to find the client (see [`tftp_protocol::transfer`]).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use replication::PeerMessage;
 use serde::{Deserialize, Serialize};
 use tftp_files::state::SessionId;
@@ -95,13 +96,9 @@ struct Positions {
 }
 
 impl PositionTable {
-    fn lock(&self) -> MutexGuard<'_, Positions> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records one session's position on the leader itself.
     pub fn note(&self, id: SessionId, acked: u64) {
-        self.lock().update(id, acked, Instant::now());
+        self.0.lock().update(id, acked, Instant::now());
     }
 
     /// Applies a message from a leader. Late messages from an earlier term are ignored.
@@ -112,7 +109,7 @@ impl PositionTable {
         let Ok(message) = postcard::from_bytes::<Message>(body) else {
             return;
         };
-        let mut positions = self.lock();
+        let mut positions = self.0.lock();
         if told.term < positions.term {
             return;
         }
@@ -131,18 +128,18 @@ impl PositionTable {
 
     /// The last known position of a session's client.
     pub fn get(&self, id: SessionId) -> Option<ClientPosition> {
-        self.lock().by_session.get(&id).copied()
+        self.0.lock().by_session.get(&id).copied()
     }
 
     /// Whether the leader of `term` knows the exact download positions. It does if the leader of the previous term
     /// published its final positions.
     pub fn is_exact_for(&self, term: u64) -> bool {
-        self.lock().exact_term.is_some_and(|exact| exact + 1 == term)
+        self.0.lock().exact_term.is_some_and(|exact| exact + 1 == term)
     }
 
     /// Prunes the sessions for which `lives` is false, once enough of them have accumulated.
     pub fn forget_unless(&self, running: usize, lives: impl Fn(SessionId) -> bool) {
-        let mut positions = self.lock();
+        let mut positions = self.0.lock();
         if positions.by_session.len() > 2 * running + SLACK {
             positions.by_session.retain(|id, _| lives(*id));
         }
@@ -237,7 +234,7 @@ mod tests {
                 message: Bytes::copy_from_slice(bytes),
             });
         }
-        assert_eq!(position_table.lock().term, 0);
+        assert_eq!(position_table.0.lock().term, 0);
     }
 
     #[test]

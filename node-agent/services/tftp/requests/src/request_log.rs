@@ -4,11 +4,12 @@
 //! failover. Delivery is best effort. A member that starts copies the history of another.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use replication::{AskError, NodeId, PeerMessage, Replica, RequestHandler};
 use tftp_boot::history::{History, Protocol, RequestRecord, STARTED};
 use tftp_files::state::{NewSession, SessionKey, TftpState};
@@ -82,18 +83,18 @@ impl RequestLog {
     /// Adds a record to the history of all members.
     pub fn note(&self, record: RequestRecord) {
         let record = record.bounded();
-        let mut unsent = lock(&self.0.unsent);
+        let mut unsent = self.0.unsent.lock();
         if unsent.len() < RECORDS_PER_MESSAGE_MAX {
             unsent.push(record.clone());
         }
         drop(unsent);
-        lock(&self.0.history).note(record);
+        self.0.history.lock().note(record);
         self.0.noted.notify_one();
     }
 
     /// A copy of the history, so that its readers hold up no request.
     pub(crate) fn history(&self) -> History {
-        lock(&self.0.history).clone()
+        self.0.history.lock().clone()
     }
 
     /// Records the start of a TFTP download. The log entry lacks the requested `name`, so a new leader finds it here.
@@ -104,7 +105,10 @@ impl RequestLog {
     /// Logs and records the end of a TFTP download.
     pub fn download_ended(&self, ended: &EndedDownload<'_>) {
         let EndedDownload { id, fixed, end, .. } = *ended;
-        let started = lock(&self.0.history)
+        let started = self
+            .0
+            .history
+            .lock()
             .find(fixed.key.client().to_canonical(), id)
             .cloned();
         let mut record = started.unwrap_or_else(|| download(id, fixed.path.as_str(), fixed));
@@ -161,7 +165,7 @@ impl RequestLog {
     fn add(&self, message: &[u8]) {
         if let Some((&MESSAGE_VERSION, body)) = message.split_first() {
             let records: Vec<RequestRecord> = postcard::from_bytes(body).unwrap_or_default();
-            let mut history = lock(&self.0.history);
+            let mut history = self.0.history.lock();
             records.into_iter().for_each(|record| history.note(record));
         }
     }
@@ -179,7 +183,7 @@ impl RequestLog {
         let send = async {
             loop {
                 self.0.noted.notified().await;
-                let unsent = std::mem::take(&mut *lock(&self.0.unsent));
+                let unsent = std::mem::take(&mut *self.0.unsent.lock());
                 if !unsent.is_empty() {
                     replica.tell(message(&unsent));
                     sleep(MESSAGE_INTERVAL).await;
@@ -205,7 +209,7 @@ impl RequestLog {
             if request != COPY_REQUEST {
                 return others(request);
             }
-            let records: Vec<_> = lock(&self.0.history).records().cloned().collect();
+            let records: Vec<_> = self.0.history.lock().records().cloned().collect();
             let parts = stream::iter(records).chunks(RECORDS_PER_MESSAGE_MAX);
             parts.map(|part| Ok(message(&part))).boxed()
         })
@@ -224,10 +228,6 @@ fn download(id: u64, name: &str, fixed: &NewSession) -> RequestRecord {
 fn message(records: &[RequestRecord]) -> Bytes {
     let bytes = postcard::to_extend(records, vec![MESSAGE_VERSION]);
     bytes.expect("serializing into a Vec cannot fail").into()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The value of the label `end` for a finished download.

@@ -22,9 +22,10 @@ mod text;
 pub(crate) mod trial;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tftp_files::path::FilePath;
 
@@ -213,7 +214,7 @@ impl Template {
 
     fn render(&mut self, variables: &Variables<'_>) -> Rendering {
         // Each device may include files of its own, and those of earlier requests must not use up its limit.
-        let mut included = lock(&self.included.sources);
+        let mut included = self.included.sources.lock();
         if included.len() > INCLUDES_MAX / 4 {
             included.clear();
             self.engines = [None, None];
@@ -301,7 +302,7 @@ impl Template {
     /// `misses` are the keys that the template has looked up in its tables in vain.
     fn explain(&self, error: &Error, asked: &Asked, misses: &[String]) -> TemplateError {
         let cause = error::innermost(error);
-        let sources = lock(&self.included.sources);
+        let sources = self.included.sources.lock();
         let included = cause
             .name()
             .and_then(|name| Some((name, sources.get(name)?.as_ref()?)));
@@ -323,7 +324,7 @@ impl Template {
     }
 
     fn has_xml_declaration(&self) -> bool {
-        let included = lock(&self.included.sources);
+        let included = self.included.sources.lock();
         let mut sources = included.values().flatten().chain([&self.source]);
         sources.any(|source| source.lowered.text.contains(XML_DECLARATION))
     }
@@ -348,7 +349,7 @@ impl Variables<'_> {
 impl Included {
     fn load(&self, name: &str) -> Result<Option<String>, Error> {
         let failed = |reason: String| Error::new(ErrorKind::BadInclude, format!("{name}: {reason}"));
-        let mut sources = lock(&self.sources);
+        let mut sources = self.sources.lock();
         if !sources.contains_key(name) {
             if sources.len() == INCLUDES_MAX {
                 return Err(failed(format!("more than {INCLUDES_MAX} files are included")));
@@ -400,9 +401,4 @@ fn variable(path: &FilePath) -> String {
     let name = path.as_str().rsplit('/').next().unwrap_or_default();
     let stem = name.split('.').next().unwrap_or_default();
     stem.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
-}
-
-/// The engine requires shared values to be `Sync`, although one thread renders.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

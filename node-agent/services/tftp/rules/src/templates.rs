@@ -12,7 +12,7 @@ mod review;
 mod worker;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use replication::Replica;
@@ -156,9 +156,4 @@ impl Naming {
         };
         Preview { file, rendered }
     }
-}
-
-/// Locks a mutex and ignores poisoning: a panic cannot leave these collections inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -22,10 +22,11 @@ mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use replication::Replica;
 use tftp_files::files::Files;
@@ -57,12 +58,12 @@ type SourcesByName = BTreeMap<String, Source>;
 impl SourceUpdates {
     /// Sets the sources, keyed by their unique names. Those whose settings are unchanged are not interrupted.
     pub fn set(&self, configured: BTreeMap<String, Source>) {
-        *self.0.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(configured);
+        *self.0.0.lock() = Some(configured);
         self.0.1.notify_one();
     }
 
     fn take(&self) -> Option<BTreeMap<String, Source>> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.0.lock().take()
     }
 }
 
@@ -82,7 +83,7 @@ impl PendingSources {
         if !leads(&self.replica.leadership().borrow()) {
             return None;
         }
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.names.lock();
         let mut pending = names.iter();
         self.replica.local(|state| {
             let is_new = |name: &&String| !state.sourced().any(|(_, _, source)| source == name.as_str());
@@ -91,7 +92,7 @@ impl PendingSources {
     }
 
     fn finish(&self, name: &str) {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         names.remove(name);
     }
 }

@@ -2,8 +2,9 @@
 //! eviction empties and closes the queue.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::{MeteredTransfer, ReservationHold, Reserved};
@@ -27,7 +28,7 @@ impl<T: Send + 'static> Backlog<T> {
         let queue = Arc::downgrade(&receiver);
         let transfer = MeteredTransfer::new(move || {
             if let Some(queue) = queue.upgrade() {
-                let mut queue = locked(&queue);
+                let mut queue = queue.lock();
                 queue.close();
                 // A sender on another thread may be just about to add its entry.
                 while !matches!(queue.try_recv(), Err(mpsc::error::TryRecvError::Disconnected)) {}
@@ -38,7 +39,7 @@ impl<T: Send + 'static> Backlog<T> {
 
     /// The next entry; `None` once the queue is closed. Cancel-safe.
     pub async fn next(&self) -> Option<T> {
-        let (entry, hold) = poll_fn(|context| locked(&self.0).poll_recv(context)).await?;
+        let (entry, hold) = poll_fn(|context| self.0.lock().poll_recv(context)).await?;
         if let Some(hold) = hold {
             hold.moved(hold.bytes());
         }
@@ -57,8 +58,4 @@ impl<T> BacklogSender<T> {
     pub async fn closed(&self) {
         self.entries.closed().await;
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,8 +3,7 @@
 //! A read that gets no reservation drops its result, waits, and reads again. Otherwise the waiting requests would hold
 //! the very memory that the budget limits.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Budget, BudgetExhausted, Reserved};
@@ -36,7 +35,7 @@ impl ResponseClaim<'_> {
     /// Returns `true` if enough memory is reserved for a response of this size. Reserves more if that is possible
     /// without waiting. On `false`, drop the response and call [`ResponseClaim::wait`].
     pub fn covers(&self, bytes: usize) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if bytes <= self.budget.free_bytes {
             state.reserved = None;
             return true;
@@ -57,15 +56,15 @@ impl ResponseClaim<'_> {
 
     /// Waits for the memory that [`ResponseClaim::covers`] did not get. The next call of `covers` then succeeds.
     pub async fn wait(&self, deadline: Option<Instant>) -> Result<(), BudgetExhausted> {
-        let bytes = self.state().bytes;
+        let bytes = self.state.lock().bytes;
         let reserved = self.budget.take_by(bytes, deadline).await?;
-        self.state().reserved = reserved;
+        self.state.lock().reserved = reserved;
         Ok(())
     }
 
     /// Takes the reservation out of the claim.
     pub fn reserved(&self) -> Reserved {
-        self.state().reserved.take()
+        self.state.lock().reserved.take()
     }
 
     /// Reserves memory for the response to a committed write. That response cannot be refused, so this may exceed the
@@ -75,9 +74,5 @@ impl ResponseClaim<'_> {
             true => self.reserved(),
             false => self.budget.overdraw(bytes),
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, ClaimState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

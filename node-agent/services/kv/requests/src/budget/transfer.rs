@@ -1,9 +1,10 @@
 //! Tracks the throughput of clients that hold reservations. A slow client is evicted only when another request needs
 //! its memory.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -76,13 +77,13 @@ impl MeteredTransfer {
 
     /// Keeps the reservation until the returned hold is dropped.
     pub fn hold(self: &Arc<Self>, reserved: Arc<Reservation>) -> ReservationHold {
-        let mut pace = self.pace();
+        let mut pace = self.pace.lock();
         if pace.holds == 0 {
             pace.due = now() + STALL_MAX;
         }
         pace.holds += 1;
         drop(pace);
-        let mut ledger = reserved.pool.ledger();
+        let mut ledger = reserved.pool.ledger.lock();
         ledger.last += 1;
         let number = ledger.last;
         ledger.holders.insert(number, self.clone());
@@ -100,25 +101,21 @@ impl MeteredTransfer {
     /// slow client.
     pub(super) fn moved(&self, bytes: usize) {
         let earned = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
-        let mut pace = self.pace();
+        let mut pace = self.pace.lock();
         pace.due = (pace.due + earned).min(now() + STALL_MAX);
     }
 
     pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.pace().due < now
+        self.pace.lock().due < now
     }
 
     /// Evicts the transfer. Returns `false` if it was already evicted.
     pub(super) fn evict(&self) -> bool {
-        let was_running = !std::mem::replace(&mut self.pace().is_evicted, true);
+        let was_running = !std::mem::replace(&mut self.pace.lock().is_evicted, true);
         if was_running {
             (self.end)();
         }
         was_running
-    }
-
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -135,7 +132,7 @@ impl ReservationHold {
 
 impl Drop for ReservationHold {
     fn drop(&mut self) {
-        self.reserved.pool.ledger().holders.remove(&self.number);
-        self.transfer.pace().holds -= 1;
+        self.reserved.pool.ledger.lock().holders.remove(&self.number);
+        self.transfer.pace.lock().holds -= 1;
     }
 }

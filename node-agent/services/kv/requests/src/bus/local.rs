@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kv_api::Token;
 use kv_store::Value;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -66,10 +67,6 @@ pub(super) struct PendingReply {
     pub(super) reply: oneshot::Receiver<Value>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LocalBus {
     pub(crate) fn new(responses: Budget) -> Self {
         Self {
@@ -104,7 +101,8 @@ impl LocalBus {
     pub(super) fn subscribe(self: &Arc<Self>, address: Arc<str>) -> Subscription {
         let (queue, messages) = Backlog::new(QUEUE_MAX);
         let id = self.next();
-        locked(&self.subscribers)
+        self.subscribers
+            .lock()
             .entry(address.clone())
             .or_default()
             .push(Subscriber { id, queue });
@@ -118,14 +116,15 @@ impl LocalBus {
 
     /// The number of local subscribers of an address.
     pub(super) fn count(&self, address: &str) -> u64 {
-        locked(&self.subscribers)
+        self.subscribers
+            .lock()
             .get(address)
             .map_or(0, |all| all.len() as u64)
     }
 
     /// Delivers a message to all local subscribers of an address. Returns how many accepted it.
     pub(super) fn publish(&self, address: &str, message: &BusMessage) -> u64 {
-        let mut subscribers = locked(&self.subscribers);
+        let mut subscribers = self.subscribers.lock();
         let Some(all) = subscribers.get_mut(address) else {
             return 0;
         };
@@ -137,7 +136,7 @@ impl LocalBus {
     /// Delivers a message to the subscriber at this index in the address's list. Returns whether it exists and accepted
     /// the message.
     pub(super) fn send(&self, address: &str, place: u64, message: BusMessage) -> bool {
-        let mut subscribers = locked(&self.subscribers);
+        let mut subscribers = self.subscribers.lock();
         let Some(all) = subscribers.get_mut(address) else {
             return false;
         };
@@ -155,7 +154,7 @@ impl LocalBus {
 
     /// Advances the round-robin cursor of an address, and returns its previous value.
     pub(super) fn turn(&self, address: &Arc<str>) -> u64 {
-        let mut turns = locked(&self.turns);
+        let mut turns = self.turns.lock();
         if turns.len() >= TURNS_MAX && !turns.contains_key(address) {
             turns.clear();
         }
@@ -166,7 +165,7 @@ impl LocalBus {
 
     /// Registers a sender that awaits a reply, under an unguessable token; `None` if too many senders are waiting.
     pub(super) fn wait(self: &Arc<Self>, member: u64) -> Option<PendingReply> {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.len() >= WAITING_MAX {
             return None;
         }
@@ -196,7 +195,7 @@ impl LocalBus {
 
     /// Delivers a reply to its sender. Returns whether the sender was still waiting.
     pub(super) fn reply(&self, token: Token, value: Value) -> bool {
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         let is_known = waiting
             .get(&token.number)
             .is_some_and(|one| one.secret == token.secret);
@@ -211,7 +210,7 @@ impl LocalBus {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut subscribers = locked(&self.local.subscribers);
+        let mut subscribers = self.local.subscribers.lock();
         if let Some(all) = subscribers.get_mut(&self.address) {
             all.retain(|one| one.id != self.id);
             if all.is_empty() {
@@ -223,7 +222,7 @@ impl Drop for Subscription {
 
 impl Drop for PendingReply {
     fn drop(&mut self) {
-        locked(&self.local.waiting).remove(&self.number);
+        self.local.waiting.lock().remove(&self.number);
     }
 }
 

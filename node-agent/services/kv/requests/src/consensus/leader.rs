@@ -1,12 +1,13 @@
 //! Sends proposals and read-index requests to the leader, whether that is this member or another one.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use front::{Leader, Peers};
 use kv_store::{Change, Command, KvState, Outcome, Request};
+use parking_lot::Mutex;
 use replication::{Leadership, NodeId, ProposeError, ReadError, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -201,7 +202,7 @@ impl LeaderClient {
         };
         // The state is locked first. Otherwise Raft's thread could wait for the timers while a long entry is applied.
         self.replica.local(|state| {
-            let (timers, clock) = &mut *self.timers.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let (timers, clock) = &mut *self.timers.0.lock();
             let now = clock.read(self.uptime_ms());
             timers.follow(state, term, now);
             Some(work(timers, state, now))
@@ -210,7 +211,7 @@ impl LeaderClient {
 
     /// Keeps the clock of the lease timers running. Call it regularly while this member leads a quorum.
     pub(crate) fn note_quorum_contact(&self) {
-        let (_, clock) = &mut *self.timers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, clock) = &mut *self.timers.0.lock();
         clock.contact(self.uptime_ms());
     }
 

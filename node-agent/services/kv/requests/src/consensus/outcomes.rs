@@ -2,11 +2,12 @@
 //! values with the store, and never cross the network.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_store::{KvState, Outcome, OutcomeSink, RequestId};
+use parking_lot::Mutex;
 use replication::Replica;
 
 use crate::deadline::{Deadline, now, reached};
@@ -48,12 +49,8 @@ impl OutcomeCollector {
         replica.local(|state| state.attach(self));
         let key = (request, self.next.fetch_add(1, Ordering::Relaxed));
         let outcome = None;
-        self.slots().insert(key, OutcomeSlot { bytes_left, outcome });
+        self.slots.lock().insert(key, OutcomeSlot { bytes_left, outcome });
         ExpectedOutcome { outcomes: self, key }
-    }
-
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<(RequestId, u64), OutcomeSlot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -66,14 +63,14 @@ impl OutcomeSlot {
 
 impl OutcomeSink for OutcomeCollector {
     fn bytes_wanted(&self, request: RequestId) -> usize {
-        let slots = self.slots();
+        let slots = self.slots.lock();
         let waiting = slots.range((request, 0)..=(request, u64::MAX));
         waiting.map(|(_, slot)| slot.bytes_wanted()).max().unwrap_or(0)
     }
 
     fn deliver(&self, request: RequestId, index: u64, outcome: &Outcome) {
         let bytes = outcome.bytes_read();
-        for (_, slot) in self.slots().range_mut((request, 0)..=(request, u64::MAX)) {
+        for (_, slot) in self.slots.lock().range_mut((request, 0)..=(request, u64::MAX)) {
             if bytes > slot.bytes_wanted() {
                 continue;
             }
@@ -88,7 +85,7 @@ impl OutcomeSink for OutcomeCollector {
 impl ExpectedOutcome<'_> {
     /// The outcome of the log entry at `index`, if this member has applied the entry and collected its outcome.
     pub(crate) fn take(&self, index: u64) -> Option<Outcome> {
-        let mut slots = self.outcomes.slots();
+        let mut slots = self.outcomes.slots.lock();
         let outcome = &mut slots.get_mut(&self.key)?.outcome;
         // Accept only the outcome from the log entry at `index`. An earlier attempt of the request may have a different
         // outcome, because an attempt that changed nothing is not recorded and is executed again.
@@ -118,6 +115,6 @@ impl ExpectedOutcome<'_> {
 
 impl Drop for ExpectedOutcome<'_> {
     fn drop(&mut self) {
-        self.outcomes.slots().remove(&self.key);
+        self.outcomes.slots.lock().remove(&self.key);
     }
 }

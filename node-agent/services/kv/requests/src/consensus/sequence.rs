@@ -2,9 +2,10 @@
 //! deduplication records for the rest.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kv_store::Owner;
+use parking_lot::Mutex;
 
 /// Maximum number of requests whose client was told `unknown` and has not looked the outcome up yet. The group keeps
 /// the outcomes of these requests. At the limit, the oldest one is released.
@@ -33,18 +34,14 @@ pub(crate) struct SequenceNumber {
 }
 
 impl SequenceTracker {
-    fn state(&self) -> MutexGuard<'_, SequenceState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The session's ID; 0 until one is open.
     pub(crate) fn session(&self) -> u64 {
-        self.state().session
+        self.0.lock().session
     }
 
     /// Switches to a new session.
     pub(crate) fn begin(&self, session: u64) {
-        *self.state() = SequenceState {
+        *self.0.lock() = SequenceState {
             session,
             ..SequenceState::default()
         };
@@ -52,7 +49,7 @@ impl SequenceTracker {
 
     /// Assigns the next sequence number; `None` until a session is open.
     pub(crate) fn next(self: &Arc<Self>, owner: Owner) -> Option<SequenceNumber> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.session == 0 {
             return None;
         }
@@ -69,7 +66,7 @@ impl SequenceTracker {
 
     /// The session's ID and its lowest pending sequence number.
     pub(crate) fn floor(&self) -> (u64, u64) {
-        let state = self.state();
+        let state = self.0.lock();
         let lowest = state.pending.first().copied().unwrap_or(state.next + 1);
         (state.session, lowest)
     }
@@ -77,7 +74,7 @@ impl SequenceTracker {
     /// Lets the group drop the outcome of a request whose client was told `unknown`, because the client has now learned
     /// that outcome.
     pub(crate) fn settle(&self, owner: Owner, session: u64, seq: u64) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.session == session && state.unknown.contains(&(seq, owner)) {
             state.unknown.retain(|unknown| *unknown != (seq, owner));
             state.pending.remove(&seq);
@@ -88,7 +85,7 @@ impl SequenceTracker {
 impl SequenceNumber {
     /// Keeps the request pending after this is dropped: its client got `unknown`, and may look the outcome up later.
     pub(crate) fn leave_unknown(&self) {
-        let mut state = self.numbers.state();
+        let mut state = self.numbers.0.lock();
         if state.session != self.session {
             return;
         }
@@ -103,7 +100,7 @@ impl SequenceNumber {
 
 impl Drop for SequenceNumber {
     fn drop(&mut self) {
-        let mut state = self.numbers.state();
+        let mut state = self.numbers.0.lock();
         if state.session == self.session && !state.unknown.contains(&(self.seq, self.owner)) {
             state.pending.remove(&self.seq);
         }

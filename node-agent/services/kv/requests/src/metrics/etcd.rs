@@ -2,10 +2,11 @@
 //! admin port serve them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_store::KvState;
+use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{
@@ -138,13 +139,7 @@ impl EtcdMetrics {
             seconds.observe(took.as_secs_f64());
         };
         match code {
-            "OK" => record(
-                self.successes
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .entry(path)
-                    .or_insert_with(series),
-            ),
+            "OK" => record(self.successes.lock().entry(path).or_insert_with(series)),
             _ => record(&series()),
         }
     }

@@ -1,8 +1,9 @@
 //! etcd's metrics on the disk and on the network between members, fed by Raft's measurements.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, exponential_buckets,
 };
@@ -78,7 +79,7 @@ impl RaftMetrics {
     }
 
     fn of_peer(&self, id: NodeId, record: impl FnOnce(&PeerMetrics)) {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         record(peers.entry(id).or_insert_with(|| {
             PeerMetrics {
                 round_trips: self.round_trips.with_label_values(&label(id)),
@@ -92,7 +93,7 @@ impl RaftMetrics {
 
     /// Removes the series of former members.
     pub(super) fn retain(&self, members: &[Peer]) {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         for (id, _) in peers.extract_if(.., |id, _| members.iter().all(|member| member.id != *id)) {
             self.round_trips.remove_label_values(&label(id)).ok();
             for counter in &self.counters {

@@ -2,10 +2,11 @@
 //! to the memory budget once, and is shared by all streams, which filter it while they send it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kv_store::etcd::Span;
 use kv_store::{Compacted, Event, KvState};
+use parking_lot::Mutex;
 use replication::Replica;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::sync::OnceCell;
@@ -137,7 +138,7 @@ fn of_revision(state: &KvState, revision: u64) -> Result<impl Iterator<Item = &E
 
 impl LargeRevisions {
     fn batch(&self, revision: u64) -> EventBatch {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if let Some(shared) = all.get(&revision).and_then(Weak::upgrade) {
             return EventBatch(shared);
         }

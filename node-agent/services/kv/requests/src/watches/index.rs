@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kv_store::KvState;
 use kv_store::etcd::Span;
+use parking_lot::Mutex;
 use replication::Replica;
 use tokio::sync::{Notify, watch};
 
@@ -76,7 +77,7 @@ impl WatchIndex {
 
     /// The number of watches on all streams.
     pub(super) fn watches(&self) -> usize {
-        self.spans().watched.len()
+        self.spans.lock().watched.len()
     }
 
     async fn run(
@@ -92,7 +93,7 @@ impl WatchIndex {
             };
             let Some(index) = index.upgrade() else { return };
             if changed.is_err() {
-                return index.spans().wake_all();
+                return index.spans.lock().wake_all();
             }
             while !index.check() {
                 tokio::task::yield_now().await;
@@ -101,16 +102,12 @@ impl WatchIndex {
     }
 
     fn check(&self) -> bool {
-        let mut spans = self.spans();
+        let mut spans = self.spans.lock();
         self.replica.local(|state| spans.check(state))
     }
 
-    fn spans(&self) -> MutexGuard<'_, Spans> {
-        self.spans.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn subscribe(self: &Arc<Self>) -> Subscription {
-        let mut spans = self.spans();
+        let mut spans = self.spans.lock();
         if spans.streams.is_empty() {
             spans.next = self.replica.local(KvState::revision) + 1;
             self.has_streams.send_replace(true);
@@ -127,7 +124,7 @@ impl WatchIndex {
 impl Subscription {
     /// Adds a span, and wakes the stream. Returns [`Subscription::take_quiet`] of the spans that it had before.
     pub(super) fn insert(&self, id: i64, span: &Span) -> Range<u64> {
-        let mut spans = self.index.spans();
+        let mut spans = self.index.spans.lock();
         spans.watched.insert((self.stream, id), span);
         // The task may have checked the new watch's first revisions already, so the stream must scan once by itself.
         self.wake.notify_one();
@@ -135,13 +132,13 @@ impl Subscription {
     }
 
     pub(super) fn remove(&self, id: i64, span: &Span) {
-        self.index.spans().watched.remove((self.stream, id), span);
+        self.index.spans.lock().watched.remove((self.stream, id), span);
     }
 
     /// The revisions since the last call that are known to have no event for this stream. The stream must scan the history
     /// afterwards, because it is woken again only for later revisions.
     pub(super) fn take_quiet(&self) -> Range<u64> {
-        self.index.spans().take_quiet(self.stream)
+        self.index.spans.lock().take_quiet(self.stream)
     }
 
     /// Waits until the stream may have new events. Cancel-safe.
@@ -152,7 +149,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut spans = self.index.spans();
+        let mut spans = self.index.spans.lock();
         spans.streams.remove(&self.stream);
         if spans.streams.is_empty() {
             self.index.has_streams.send_replace(false);

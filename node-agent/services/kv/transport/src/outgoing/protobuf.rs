@@ -4,13 +4,14 @@
 //! the response's extensions ([`streamed`]), and [`with_streamed_body`] swaps it in.
 
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::header::HeaderMap;
+use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tonic::body::Body;
@@ -136,7 +137,7 @@ fn beside<T>(
 /// Takes the body that [`streamed`] or [`streamed_all`] stored in a response's extensions.
 pub fn streamed_body(extensions: &mut Extensions) -> Option<Body> {
     let Streamed(body) = extensions.remove()?;
-    Arc::into_inner(body)?.into_inner().ok()
+    Arc::into_inner(body).map(Mutex::into_inner)
 }
 
 /// Replaces the body of a generated server's response with the streamed one, if there is one.

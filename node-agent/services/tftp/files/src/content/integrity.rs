@@ -7,16 +7,17 @@ use std::io::{self, Read as _};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use replication::{Repaired, Repairs, is_damage};
 use rustix::fs::{Advice, fadvise};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::checksums::{self, ContentHasher};
-use super::{BlobKey, CHUNK_BYTES, ContentError, ContentStore, blocking, lock};
+use super::{BlobKey, CHUNK_BYTES, ContentError, ContentStore, blocking};
 use crate::state::ContentHash;
 
 /// For how long a chunk of an unmodified file needs no second verification before `sendfile`. It stays in the page
@@ -64,7 +65,7 @@ impl ContentStore {
     /// The content that was found damaged, and has not been replaced yet.
     #[must_use]
     pub fn damaged(&self) -> BTreeSet<ContentHash> {
-        lock(&self.inner.integrity.damaged).keys().copied().collect()
+        self.inner.integrity.damaged.lock().keys().copied().collect()
     }
 
     /// Waits until further damage is found.
@@ -114,7 +115,10 @@ impl ContentStore {
         let modified = modified.map_err(|error| self.read_error(&key, error))?;
         let chunks = range.start / CHUNK_BYTES..range.end.div_ceil(CHUNK_BYTES);
         let is_verified = |index| {
-            lock(&self.inner.integrity.verified)
+            self.inner
+                .integrity
+                .verified
+                .lock()
                 .recent()
                 .contains(&(hash, index, modified))
         };
@@ -126,7 +130,11 @@ impl ContentStore {
             let mut chunk = Vec::new();
             for index in chunks {
                 store.read_verified(&key, &file, index, &mut chunk)?;
-                lock(&store.inner.integrity.verified)
+                store
+                    .inner
+                    .integrity
+                    .verified
+                    .lock()
                     .recent()
                     .insert((hash, index, modified));
             }
@@ -158,7 +166,7 @@ impl ContentStore {
     fn check(&self, key: &BlobKey, length: u64, index: u64, chunk: &[u8]) -> io::Result<()> {
         let (integrity, crc) = (&self.inner.integrity, crc32c::crc32c(chunk));
         let matches = || {
-            lock(&integrity.crcs).get(key).is_some_and(|crcs| {
+            integrity.crcs.lock().get(key).is_some_and(|crcs| {
                 let expected = usize::try_from(index).ok().and_then(|index| crcs.get(index));
                 crcs.len() as u64 == length.div_ceil(CHUNK_BYTES)
                     && expected.is_none_or(|expected| *expected == crc)
@@ -169,12 +177,14 @@ impl ContentStore {
                 .ok()
                 .filter(|bytes| !bytes.is_empty());
             if let Some(bytes) = stored {
-                lock(&integrity.crcs)
+                integrity
+                    .crcs
+                    .lock()
                     .entry(*key)
                     .or_insert_with(|| checksums::decode(&bytes));
             }
             // The checksums may be missing or damaged themselves.
-            let _one = (length > CHUNK_BYTES && !matches()).then(|| lock(&integrity.hashing));
+            let _one = (length > CHUNK_BYTES && !matches()).then(|| integrity.hashing.lock());
             if !matches() && self.contains(hash) {
                 self.rehash(*hash)?;
             }
@@ -210,13 +220,13 @@ impl ContentStore {
                     .ok();
             }
         }
-        lock(&self.inner.integrity.crcs).insert(key, crcs);
+        self.inner.integrity.crcs.lock().insert(key, crcs);
     }
 
     pub(super) fn forget_checksums(&self, key: &BlobKey) {
-        lock(&self.inner.integrity.crcs).remove(key);
+        self.inner.integrity.crcs.lock().remove(key);
         if let BlobKey::Raw(hash) = key {
-            lock(&self.inner.integrity.damaged).remove(hash);
+            self.inner.integrity.damaged.lock().remove(hash);
         }
     }
 
@@ -232,7 +242,11 @@ impl ContentStore {
         }
         if let (BlobKey::Raw(hash), Some(_)) = (key, self.length(key)) {
             tracing::error!(path = %path.display(), %error, "a file's content is damaged; fetching it again");
-            lock(&self.inner.integrity.damaged).insert(*hash, error.to_string());
+            self.inner
+                .integrity
+                .damaged
+                .lock()
+                .insert(*hash, error.to_string());
         }
         if self.length(key).is_some() {
             self.forget(key);
@@ -248,7 +262,7 @@ impl ContentStore {
             .size(&hash)
             .filter(|found| *found != size)
             .map(|_| "wrong size".to_owned());
-        let damage = lock(&integrity.damaged).remove(&hash).or(wrong_size);
+        let damage = integrity.damaged.lock().remove(&hash).or(wrong_size);
         if let Some((damage, repairs)) = damage.zip(integrity.repairs.get()) {
             repairs.record(Repaired::Content, &format!("file content {hash}: {damage}"));
         }

@@ -219,7 +219,7 @@ async fn concurrent_loads_share_one_read() {
     assert_eq!(chunks[0].len(), 300_000 - 262_144);
     assert!(chunks.iter().all(|chunk| chunk.as_ptr() == chunks[0].as_ptr()));
     assert_eq!(fixture.store.chunk(&key, 1).unwrap().as_ptr(), chunks[0].as_ptr());
-    assert!(lock(&fixture.store.inner.loading).is_empty());
+    assert!(fixture.store.inner.loading.lock().is_empty());
 }
 
 #[tokio::test]
@@ -352,13 +352,13 @@ async fn more_files_than_stay_open_are_read() {
         hashes.push(fixture.write(number.to_string().as_bytes()).await.unwrap());
     }
     for (number, hash) in hashes.iter().enumerate().chain(hashes.iter().enumerate().rev()) {
-        lock(&fixture.store.inner.cache).forget(&BlobKey::Raw(*hash));
+        fixture.store.inner.cache.lock().forget(&BlobKey::Raw(*hash));
         assert_eq!(
             fixture.store.load(&BlobKey::Raw(*hash), 0).await.unwrap(),
             number.to_string()
         );
     }
-    assert_eq!(lock(&fixture.store.inner.open_files).len(), OPEN_FILES_MAX);
+    assert_eq!(fixture.store.inner.open_files.lock().len(), OPEN_FILES_MAX);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use replication::Shutdown;
 use tokio::time::sleep;
 
-use super::{FetchError, FilesOf, Group, lock};
+use super::{FetchError, FilesOf, Group};
 use crate::content::ContentError;
 use crate::state::{ContentHash, TftpState};
 
@@ -83,11 +83,11 @@ impl<G: Group> FilesOf<G> {
     #[must_use]
     pub fn lacking(&self) -> usize {
         let changed = self.inner.group.local(TftpState::content_changed);
-        if lock(&self.inner.lag).is_complete_at(changed) {
+        if self.inner.lag.lock().is_complete_at(changed) {
             return 0;
         }
         let missing = self.needed();
-        lock(&self.inner.lag).lacking(&missing, changed, now())
+        self.inner.lag.lock().lacking(&missing, changed, now())
     }
 
     /// The missing content that this member needs to be ready.

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::forward::{DeclineKind, Declined};
 use super::peer::{ContentResponse, Request, encode_request, next_response};
-use super::{FilesOf, Group, lock};
+use super::{FilesOf, Group};
 use crate::state::{Actor, Command, Outcome, TftpState};
 
 /// How long a change waits for the members' log formats, which a new leader learns within a few heartbeats.
@@ -155,7 +155,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// [`Refusal::Void`] for a confirmation that does not apply; otherwise the machine should retry.
     pub async fn report_boot(&self, report: BootReport) -> Result<(), BootError> {
-        let upstream = lock(&self.inner.upstream).clone();
+        let upstream = self.inner.upstream.lock().clone();
         let role = *self.inner.group.leadership().borrow();
         let relayed = match (upstream, role) {
             (Some(upstream), _) => relay(&upstream, report).await,
@@ -191,7 +191,7 @@ impl<G: Group> FilesOf<G> {
 
     /// Handles [`Request::Report`], or with `is_from_cache` [`Request::RelayReport`].
     pub(super) async fn handle_report(self, report: BootReport, is_from_cache: bool) -> ContentResponse {
-        let committed = match lock(&self.inner.upstream).is_some() {
+        let committed = match self.inner.upstream.lock().is_some() {
             true => return ContentResponse::Declined(Declined::no_leader()),
             false => {
                 async {

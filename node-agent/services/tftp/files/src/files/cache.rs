@@ -19,13 +19,14 @@ mod rate_limit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::error_chain;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use replication::{AskError, Leadership, ProposeError, ReplyStream, same_lineage};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -34,7 +35,7 @@ use uuid::Uuid;
 use super::boot::Upstream;
 use super::list::{self, List, Part};
 use super::peer::{ContentResponse, Request, decode_listed, decode_response, encode_request};
-use super::{FilesOf, Group, lock};
+use super::{FilesOf, Group};
 use crate::content::{BlobWriter, ContentError};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, NewFile};
@@ -199,7 +200,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         options: FileCacheOptions,
     ) -> Self {
         let upstream = link.clone();
-        *lock(&files.inner.upstream) = Some(Upstream(Arc::new(move |request| {
+        *files.inner.upstream.lock() = Some(Upstream(Arc::new(move |request| {
             let link = upstream.clone();
             Box::pin(async move { link.ask(0, request, None).await })
         })));
@@ -239,7 +240,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     #[must_use]
     pub fn progress(&self) -> FileCacheStatus {
         let own = self.own_list();
-        let cache = lock(&self.inner.cache);
+        let cache = self.inner.cache.lock();
         let trouble = cache.trouble.as_ref();
         FileCacheStatus {
             files: own.len(),
@@ -253,7 +254,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     /// The reason why the cache is not ready, if it has no files and has not reached the upstream group yet.
     #[must_use]
     pub fn not_ready(&self) -> Option<String> {
-        let cache = lock(&self.inner.cache);
+        let cache = self.inner.cache.lock();
         if cache.has_connected
             || self
                 .inner
@@ -278,7 +279,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         if !self.inner.list.borrow().contains_key(path) {
             return None;
         }
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         if cache.left_out.contains(path) {
             return Some(
                 "the file does not fit into this edge cache: download it from the upstream group".to_owned(),
@@ -368,7 +369,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         self.inner.link.accept_group(group);
         self.expect_rules(&list, knows_rules, stamp)?;
         self.take_list(list, index);
-        lock(&self.inner.cache).has_list |= heard.is_ok();
+        self.inner.cache.lock().has_list |= heard.is_ok();
         heard
     }
 
@@ -387,7 +388,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
 
     fn list_request(&self, list: &List, parts: usize, is_retry: bool) -> Bytes {
         let mut known = list::digests(list, parts);
-        if list.is_empty() && !lock(&self.inner.cache).has_connected {
+        if list.is_empty() && !self.inner.cache.lock().has_connected {
             // Force an immediate response. If the upstream group is empty too, the first poll would otherwise wait a
             // minute.
             known.fill(NO_DIGEST);
@@ -420,7 +421,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             }
             is_new
         });
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         (cache.index, cache.is_behind) = (index, false);
     }
 
@@ -429,20 +430,20 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     fn is_unrelated(&self, index: u64, group: Option<Uuid>) -> bool {
         match (self.inner.link.followed_group(), group) {
             (Some(followed), Some(group)) => !same_lineage(followed, group),
-            _ => index < lock(&self.inner.cache).index.max(1),
+            _ => index < self.inner.cache.lock().index.max(1),
         }
     }
 
     /// Whether to ignore this response because it is older than the accepted list, as happens when a lagging member
     /// responds. A second older response in a row is accepted: the group was probably bootstrapped again.
     fn is_behind(&self, index: u64) -> bool {
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         let is_older = index < cache.index;
         !std::mem::replace(&mut cache.is_behind, is_older) && is_older
     }
 
     fn note_failure(&self, why: &str) {
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         if cache.trouble.is_none() {
             tracing::warn!(why, "the upstream group is unreachable; serving cached files");
             cache.trouble = Some((Instant::now(), why.to_owned()));
@@ -450,7 +451,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     }
 
     fn note_success(&self) {
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         cache.has_connected = true;
         if let Some((since, _)) = cache.trouble.take() {
             tracing::info!(after = ?since.elapsed(), "the upstream group is reachable again");
@@ -498,7 +499,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let options = plan::CachePolicy {
             prefixes: &options.prefixes,
             bytes_max: options.bytes_max,
-            asked: &lock(cache).asked,
+            asked: &cache.lock().asked,
         };
         let is_here = |content: &ContentHash, size| files.inner.store.size(content) == Some(size);
         plan(list, own, &options, is_here)
@@ -517,7 +518,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let files = &self.inner.files;
         let lacking: BTreeMap<_, _> = fetch.iter().copied().collect();
         // Keep all partial downloads until the upstream list has arrived: any of them may still be needed.
-        let has_list = lock(&self.inner.cache).has_list;
+        let has_list = self.inner.cache.lock().has_list;
         let unfinished = files
             .inner
             .store
@@ -534,7 +535,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         } else if entered + removed > 0 {
             tracing::info!(entered, removed, "cached files updated from the upstream group");
         }
-        let mut cache = lock(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         let is_awaited = |path: &FilePath| {
             list.get(path)
                 .is_some_and(|file| lacking.contains_key(&file.content))
@@ -549,7 +550,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     }
 
     fn is_wanted(&self, content: &ContentHash) -> bool {
-        lock(&self.inner.cache).lacking.contains_key(content)
+        self.inner.cache.lock().lacking.contains_key(content)
     }
 
     /// Fetches content, retrying after failures, until it is stored or no longer needed.

@@ -9,7 +9,7 @@ use replication::Leadership;
 use tokio::time::sleep;
 
 use super::background::now;
-use super::{FilesOf, Group, Inner, lock};
+use super::{FilesOf, Group, Inner};
 use crate::content::BlobKey;
 
 /// How often garbage collection runs; short compared with the grace period.
@@ -79,7 +79,7 @@ impl<G: Group> FilesOf<G> {
             group, store, pins, ..
         } = &*self.inner;
         if !knows_leader {
-            lock(pins).restart_grace();
+            pins.lock().restart_grace();
             return Vec::new();
         }
         let used: BTreeSet<_> = group.local(|state| {
@@ -94,7 +94,7 @@ impl<G: Group> FilesOf<G> {
             .chain(store.damaged().into_iter().map(BlobKey::Raw))
             .filter(|key| !used.contains(key))
             .collect();
-        let expired = lock(pins).expired(&idle, now);
+        let expired = pins.lock().expired(&idle, now);
         let (trash, garbage): (Vec<_>, _) = expired.into_iter().partition(
             |key| matches!(key, BlobKey::Raw(hash) if group.local(|state| state.is_in_trash(hash))),
         );
@@ -133,7 +133,7 @@ impl<G: Group> FilesOf<G> {
     /// Returns the number of bytes that were freed.
     fn delete_if_idle(&self, key: BlobKey) -> u64 {
         // Hold the lock until the blob is deleted, so that no task can pin it between the check and the deletion.
-        let pins = lock(&self.inner.pins);
+        let pins = self.inner.pins.lock();
         let is_used = self.inner.group.local(|state| match key {
             BlobKey::Raw(hash) => state.content_size(&hash).is_some(),
             BlobKey::Netascii(hash) => state.netascii_contents().any(|used| used == hash),

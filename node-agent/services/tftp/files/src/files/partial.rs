@@ -8,19 +8,20 @@ mod replicate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use replication::{NodeId, Shutdown};
 use serde::{Deserialize, Serialize};
 use tftp_protocol::netascii::Decoder;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::{ExpectedContent, FilesOf, Group, Pin, PutError, PutMode, lock, peer};
+use super::{ExpectedContent, FilesOf, Group, Pin, PutError, PutMode, peer};
 use crate::content::{ContentError, WrittenReader};
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, SessionKey};
@@ -189,7 +190,7 @@ impl PartialUpload {
 
     /// Appends the new part of `bytes`, which start at `offset`. Data that would leave a gap is ignored.
     fn add(&self, offset: u64, bytes: &[u8], is_whole: bool) {
-        let mut tail = lock(&self.tail);
+        let mut tail = self.tail.lock();
         let known = tail.extent().bytes.checked_sub(offset);
         let new = known.and_then(|known| bytes.get(usize::try_from(known).ok()?..));
         if let Some(new) = new
@@ -208,7 +209,7 @@ impl PartialUpload {
     async fn unwritten(&self) -> (Bytes, bool) {
         loop {
             {
-                let tail = lock(&self.tail);
+                let tail = self.tail.lock();
                 if tail.is_whole || tail.bytes.len() >= self.buffer.flush_bytes {
                     return (Bytes::copy_from_slice(&tail.bytes), tail.is_whole);
                 }
@@ -218,7 +219,7 @@ impl PartialUpload {
     }
 
     fn wrote(&self, length: usize) {
-        let mut tail = lock(&self.tail);
+        let mut tail = self.tail.lock();
         tail.bytes.advance(length);
         tail.from += length as u64;
         if tail.is_whole && tail.bytes.is_empty() {
@@ -245,7 +246,7 @@ impl PartialUpload {
         let block = usize::from(self.spec.block_size);
         let most = PART_BYTES_MAX / block * block;
         let (before, length) = {
-            let tail = lock(&self.tail);
+            let tail = self.tail.lock();
             let in_tail = offset.checked_sub(tail.from);
             match (in_tail.map(usize::try_from), &tail.before) {
                 (Some(skipped), _) => {
@@ -306,7 +307,7 @@ impl<G: Group> FilesOf<G> {
     /// # Errors
     /// A message for the log when there are too many partial uploads.
     pub fn partial_upload(&self, id: UploadId, spec: &UploadSpec) -> Result<Arc<PartialUpload>, String> {
-        let mut partials = lock(&self.inner.partials);
+        let mut partials = self.inner.partials.lock();
         if let Some(partial) = partials.get(&id) {
             partial.refreshed.notify_one();
             return Ok(Arc::clone(partial));
@@ -343,7 +344,7 @@ impl<G: Group> FilesOf<G> {
         let mut kept = BTreeSet::new();
         let mut keeping = FuturesUnordered::new();
         loop {
-            let partials: Vec<_> = lock(&self.inner.partials).values().cloned().collect();
+            let partials: Vec<_> = self.inner.partials.lock().values().cloned().collect();
             for partial in partials.into_iter().filter(|partial| kept.insert(partial.id)) {
                 keeping.push(self.persist_upload(partial));
             }
@@ -376,7 +377,7 @@ impl<G: Group> FilesOf<G> {
             () = kept => {}
         }
         partial.over.request();
-        lock(&self.inner.partials).remove(&partial.id);
+        self.inner.partials.lock().remove(&partial.id);
         partial.id
     }
 
@@ -398,7 +399,7 @@ impl<G: Group> FilesOf<G> {
 
     async fn write_upload(&self, partial: &PartialUpload) -> Result<(Pin<G>, u64), ContentError> {
         let mut writer = self.inner.store.writer(self.room_for(&partial.spec.path)).await?;
-        lock(&partial.tail).before = Some(writer.written()?);
+        partial.tail.lock().before = Some(writer.written()?);
         loop {
             let (bytes, is_whole) = partial.unwritten().await;
             let length = bytes.len();

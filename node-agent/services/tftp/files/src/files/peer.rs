@@ -610,14 +610,14 @@ struct SharedFetch<'a, G: Group> {
 
 impl<'a, G: Group> SharedFetch<'a, G> {
     fn join(inner: &'a Inner<G>, content: ContentHash) -> Self {
-        let lock = super::lock(&inner.flights).entry(content).or_default().clone();
+        let lock = inner.flights.lock().entry(content).or_default().clone();
         Self { inner, content, lock }
     }
 }
 
 impl<G: Group> Drop for SharedFetch<'_, G> {
     fn drop(&mut self) {
-        let mut flights = super::lock(&self.inner.flights);
+        let mut flights = self.inner.flights.lock();
         // Drop this task's reference while the map is locked. If two tasks finish at once, the second then sees that
         // only the map still holds a reference, and removes the entry.
         drop(std::mem::take(&mut self.lock));

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use replication::{Leadership, NodeId, ProposeError};
 use tokio::time::sleep;
 
-use super::{FilesOf, Group, PutError, lock, pins};
+use super::{FilesOf, Group, PutError, pins};
 use crate::state::{ContentHash, NewFile};
 
 /// Base timeout for a quorum to store content. It covers several elections and the restart of a member.
@@ -65,7 +65,7 @@ impl<G: Group> FilesOf<G> {
             () = sleep(time) => {}
         }
         drop(requests);
-        let failures = failures.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let failures = failures.into_inner();
         let failures = failures
             .iter()
             .map(|(id, reason)| format!("member {id}: {reason}"))
@@ -124,7 +124,7 @@ impl<G: Group> FilesOf<G> {
         }
         while let Err(reason) = self.request_hold(peer, content, size).await {
             tracing::debug!(peer, %content, reason, "member does not hold content yet");
-            lock(failures).insert(peer, reason);
+            failures.lock().insert(peer, reason);
             sleep(HOLD_RETRY).await;
         }
         peer

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use tokio::sync::watch;
 
 use super::list::{self, Part};
-use super::{FilesOf, Group, Sharing, lock};
+use super::{FilesOf, Group, Sharing};
 
 /// The number of comparisons that are kept, and the most files in the result of one.
 const KEPT_MAX: usize = 8;
@@ -36,13 +36,13 @@ impl<G: Group> FilesOf<G> {
     pub(super) fn differing(&self, query: Query) -> Vec<Part> {
         let is_valid =
             |kept: &&Comparison| kept.query == query && matches!(kept.sharing.has_changed(), Ok(false));
-        if let Some(kept) = lock(&self.inner.recent_lists).iter().find(is_valid) {
+        if let Some(kept) = self.inner.recent_lists.lock().iter().find(is_valid) {
             return kept.parts.clone();
         }
         let sharing = self.inner.sharing.subscribe();
         let parts = list::differing(&self.shared(&query.prefixes, query.has_rules), &query.known);
         if parts.iter().map(|part| part.files.len()).sum::<usize>() <= FILES_MAX {
-            let mut recent = lock(&self.inner.recent_lists);
+            let mut recent = self.inner.recent_lists.lock();
             recent.push_front(Comparison {
                 query,
                 sharing,

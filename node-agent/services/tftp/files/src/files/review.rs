@@ -9,7 +9,7 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{ExpectedContent, FilesOf, Group, OpenFileOf, PutError, PutMode, lock};
+use super::{ExpectedContent, FilesOf, Group, OpenFileOf, PutError, PutMode};
 use crate::path::FilePath;
 use crate::state::{FileVersion, NewFile};
 
@@ -50,7 +50,7 @@ impl<G: Group> fmt::Debug for Reviewer<G> {
 impl<G: Group> FilesOf<G> {
     /// Passes every later put to `review`, instead of to the former one.
     pub fn review_changes(&self, review: Review<G>) {
-        *lock(&self.inner.reviewer) = Some(Reviewer(review));
+        *self.inner.reviewer.lock() = Some(Reviewer(review));
     }
 
     /// Like [`FilesOf::put`], and also returns the review's warnings. If the put `is_forced`, a reason to refuse it is
@@ -86,7 +86,10 @@ impl<G: Group> FilesOf<G> {
         removed: &[FilePath],
         mode: PutMode<'_>,
     ) -> Result<Accepted, PutError> {
-        let review = lock(&self.inner.reviewer)
+        let review = self
+            .inner
+            .reviewer
+            .lock()
             .as_ref()
             .map(|reviewer| reviewer.0.clone());
         let Some(review) = review.filter(|_| !matches!(mode, PutMode::New)) else {

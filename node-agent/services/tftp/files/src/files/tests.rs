@@ -85,14 +85,14 @@ impl Net {
     }
 
     fn apply(&self, command: &Command) -> Outcome {
-        let mut index = lock(&self.index);
+        let mut index = self.index.lock();
         *index += 1;
         let at = LogTime {
             unix_ms: 1000 + *index,
             index: *index,
         };
         let mut outcomes = self.members.values().map(|member| {
-            let outcome = lock(&member.state).apply(at, command.clone());
+            let outcome = member.state.lock().apply(at, command.clone());
             member.applied.send_replace(at.index);
             outcome
         });
@@ -102,14 +102,14 @@ impl Net {
     }
 
     fn fail(&self, id: NodeId, fault: Fault) {
-        *lock(&self.members[&id].fault) = fault;
+        *self.members[&id].fault.lock() = fault;
     }
 }
 
 impl Member {
     /// The content of a file, as this member knows it.
     fn has(&self, name: &str) -> Option<ContentHash> {
-        let version = lock(&self.state).lookup(&path(name));
+        let version = self.state.lock().lookup(&path(name));
         version.map(|version| version.content)
     }
 }
@@ -150,19 +150,19 @@ impl Group for TestGroup {
         self.member().leadership.subscribe()
     }
     fn config_stamp(&self) -> Option<(u64, u64)> {
-        *lock(&self.net.config_stamp)
+        *self.net.config_stamp.lock()
     }
     fn is_current(&self) -> bool {
-        !*lock(&self.net.lacks_rules)
+        !*self.net.lacks_rules.lock()
     }
     fn format(&self) -> u32 {
-        self.local(State::format).max(*lock(&self.net.format))
+        self.local(State::format).max(*self.net.format.lock())
     }
     fn applied(&self) -> watch::Receiver<u64> {
         self.member().applied.subscribe()
     }
     fn local<T>(&self, read: impl FnOnce(&TftpState) -> T) -> T {
-        read(&lock(&self.member().state))
+        read(&self.member().state.lock())
     }
     async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         if self.id == self.net.leader {
@@ -173,10 +173,10 @@ impl Group for TestGroup {
         })
     }
     async fn ask(&self, peer: NodeId, request: Bytes) -> Result<ReplyStream, AskError> {
-        lock(&self.net.asked).push(peer);
+        self.net.asked.lock().push(peer);
         let member = &self.net.members[&peer];
-        let fault = *lock(&member.fault);
-        let answerer = lock(&member.answerer).clone();
+        let fault = *member.fault.lock();
+        let answerer = member.answerer.lock().clone();
         let (Some(answerer), true) = (answerer, fault != Fault::Down) else {
             return Err(AskError("connection refused".to_owned()));
         };
@@ -227,7 +227,7 @@ async fn fixture(members: NodeId) -> Fixture {
             store,
             LIMITS,
         );
-        *lock(&member.answerer) = Some(of_member.answerer());
+        *member.answerer.lock() = Some(of_member.answerer());
         files.insert(*id, of_member);
     }
     Fixture { net, files, dir }
@@ -337,7 +337,7 @@ async fn put_waits_for_a_majority() {
     fixture.net.fail(2, Fault::Down);
     fixture.net.fail(3, Fault::Down);
     let mut put = Box::pin(fixture.put("a", b"bytes"));
-    let asked_both = until_true(|| lock(&fixture.net.asked).len() >= 4);
+    let asked_both = until_true(|| fixture.net.asked.lock().len() >= 4);
     tokio::select! {
         done = &mut put => panic!("put without a majority: {done:?}"),
         () = asked_both => {}
@@ -356,7 +356,7 @@ async fn deposed_leader_gives_a_put_up() {
     let mut put = Box::pin(fixture.put("a", b"bytes"));
     tokio::select! {
         done = &mut put => panic!("put without a majority: {done:?}"),
-        () = until_true(|| lock(&fixture.net.asked).len() >= 2) => {}
+        () = until_true(|| fixture.net.asked.lock().len() >= 2) => {}
     }
     fixture.net.members[&1]
         .leadership
@@ -495,7 +495,7 @@ async fn check_fetch_despite(fault: Fault) {
     );
     assert!(fixture.read(1, content).await == bytes, "{fault:?}");
     assert!(fixture.store(1).verify(content).await.unwrap());
-    let asked = lock(&fixture.net.asked).clone();
+    let asked = fixture.net.asked.lock().clone();
     assert_eq!(asked[..2], [2, 3], "{fault:?}");
 }
 
@@ -524,7 +524,7 @@ async fn fetch_fails_when_no_peer_has_intact_content() {
     assert!(text.contains("member 2: file content has the SHA-256"), "{text}");
     assert!(text.contains("member 3: does not have it"), "{text}");
     assert!(fixture.store(1).list().is_empty());
-    assert!(lock(&fixture.files[&1].inner.flights).is_empty());
+    assert!(fixture.files[&1].inner.flights.lock().is_empty());
 }
 
 #[tokio::test]
@@ -535,8 +535,8 @@ async fn concurrent_requests_share_one_fetch() {
     fixture.enter("a", content, bytes.len());
     let wishes = (0..20).map(|_| fixture.files[&2].ensure(content));
     futures::future::try_join_all(wishes).await.unwrap();
-    assert_eq!(*lock(&fixture.net.asked), [1]);
-    assert!(lock(&fixture.files[&2].inner.flights).is_empty());
+    assert_eq!(*fixture.net.asked.lock(), [1]);
+    assert!(fixture.files[&2].inner.flights.lock().is_empty());
 }
 
 #[tokio::test]
@@ -544,7 +544,10 @@ async fn hold_sends_keepalives_while_it_works() {
     let fixture = fixture(2).await;
     let content = ContentHash([7; 32]);
     // Simulate a slow fetch of the same content that is already running.
-    let flight = lock(&fixture.files[&2].inner.flights)
+    let flight = fixture.files[&2]
+        .inner
+        .flights
+        .lock()
         .entry(content)
         .or_default()
         .clone();
@@ -559,7 +562,7 @@ async fn hold_sends_keepalives_while_it_works() {
         replies.next().await.unwrap().unwrap(),
         peer::encode_response(&peer::ContentResponse::Working)
     );
-    assert!(lock(&fixture.files[&2].inner.pins).is_pinned(&content));
+    assert!(fixture.files[&2].inner.pins.lock().is_pinned(&content));
     drop(running);
     let message = replies.next().await.unwrap().unwrap();
     assert!(
@@ -567,7 +570,7 @@ async fn hold_sends_keepalives_while_it_works() {
         "{message:?}"
     );
     assert!(replies.next().await.is_none());
-    assert!(!lock(&fixture.files[&2].inner.pins).is_pinned(&content));
+    assert!(!fixture.files[&2].inner.pins.lock().is_pinned(&content));
 }
 
 /// Opens a netascii session for a file of 5 bytes.
@@ -679,7 +682,7 @@ async fn failed_fetch_is_tried_again() {
     fixture.enter("a", content, 5);
     let until = Shutdown::new();
     let test = async {
-        until_true(|| !lock(&fixture.net.asked).is_empty()).await;
+        until_true(|| !fixture.net.asked.lock().is_empty()).await;
         fixture.net.fail(1, Fault::None);
         until_true(|| fixture.store(2).contains(&content)).await;
         until.request();

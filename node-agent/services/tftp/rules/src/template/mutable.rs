@@ -2,14 +2,15 @@
 //! creates one gives these. Tables stay immutable, because all requests share them. Pure.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use minijinja::value::{Enumerator, Object, ObjectRepr, ValueKind, from_args};
 use minijinja::{Error, ErrorKind, State, Value};
+use parking_lot::Mutex;
 
 use super::arguments::bind;
 use super::error::{invalid, wrong_kind};
-use super::{lock, text};
+use super::text;
 
 /// Maximum number of items in a list. They take 48 MB.
 const ITEMS_MAX: usize = 2_000_000;
@@ -129,11 +130,11 @@ impl Object for List {
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let index = key.as_usize()?;
-        lock(&self.0).get(index).cloned()
+        self.0.lock().get(index).cloned()
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Seq(lock(&self.0).len())
+        Enumerator::Seq(self.0.lock().len())
     }
 
     fn call_method(
@@ -142,47 +143,53 @@ impl Object for List {
         method: &str,
         arguments: &[Value],
     ) -> Result<Value, Error> {
-        let length = lock(&self.0).len();
+        let length = self.0.lock().len();
         // A negative index counts from the end.
         let position = |index: isize| usize::try_from(index).ok().or(length.checked_add_signed(index));
         match method {
             "append" => {
                 let (item,): (Value,) = from_args(arguments)?;
-                lock(&self.0).push(item);
+                self.0.lock().push(item);
             }
             "extend" => {
                 let (items,): (Value,) = from_args(arguments)?;
                 let items = self::items(state, &items)?;
                 check_length(length + items.len())?;
-                lock(&self.0).extend(items);
+                self.0.lock().extend(items);
             }
             "insert" => {
                 let (index, item): (isize, Value) = from_args(arguments)?;
-                lock(&self.0).insert(position(index).unwrap_or(0).min(length), item);
+                self.0
+                    .lock()
+                    .insert(position(index).unwrap_or(0).min(length), item);
             }
             "pop" => {
                 let (index,): (Option<isize>,) = from_args(arguments)?;
                 let index = position(index.unwrap_or(-1)).filter(|index| *index < length);
                 let index = index.ok_or_else(|| invalid("the list has no such item"))?;
-                return Ok(lock(&self.0).remove(index));
+                return Ok(self.0.lock().remove(index));
             }
             "remove" => {
                 let (wanted,): (&Value,) = from_args(arguments)?;
-                let items = lock(&self.0).clone();
+                let items = self.0.lock().clone();
                 let index = items.iter().position(|item| item == wanted);
-                lock(&self.0).remove(index.ok_or_else(|| invalid("the list does not contain it"))?);
+                self.0
+                    .lock()
+                    .remove(index.ok_or_else(|| invalid("the list does not contain it"))?);
             }
             "sort" => {
                 let [reverse] = bind(arguments, ["reverse"])?;
-                let keyed = lock(&self.0)
+                let keyed = self
+                    .0
+                    .lock()
                     .iter()
                     .map(|item| (item.clone(), item.clone()))
                     .collect();
                 let sorted = super::filters::sorted(state, keyed, reverse.flag(false))?;
-                *lock(&self.0) = sorted.into_iter().map(|(_, item)| item).collect();
+                *self.0.lock() = sorted.into_iter().map(|(_, item)| item).collect();
             }
-            "reverse" => lock(&self.0).reverse(),
-            "clear" => lock(&self.0).clear(),
+            "reverse" => self.0.lock().reverse(),
+            "clear" => self.0.lock().clear(),
             _ => return Err(ErrorKind::UnknownMethod.into()),
         }
         Ok(Value::from(()))
@@ -202,7 +209,7 @@ impl Dictionary {
 
     fn insert(&self, key: Value, value: Value) -> Result<(), Error> {
         check_key(&key)?;
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         entries.inserted += 1;
         let order = entries
             .values
@@ -215,11 +222,11 @@ impl Dictionary {
 
 impl Object for Dictionary {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        lock(&self.0).values.get(key).map(|(_, value)| value.clone())
+        self.0.lock().values.get(key).map(|(_, value)| value.clone())
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        let entries = lock(&self.0);
+        let entries = self.0.lock();
         let keys = entries
             .values
             .iter()
@@ -228,7 +235,7 @@ impl Object for Dictionary {
     }
 
     fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
-        Some(lock(&self.0).values.len())
+        Some(self.0.lock().values.len())
     }
 
     fn call_method(
@@ -240,7 +247,7 @@ impl Object for Dictionary {
         match (method, arguments) {
             ("update", _) => self.update(state, arguments).map(Value::from),
             ("clear", []) => {
-                lock(&self.0).values.clear();
+                self.0.lock().values.clear();
                 Ok(Value::from(()))
             }
             ("setdefault", [key, default @ ..]) => {
@@ -249,7 +256,7 @@ impl Object for Dictionary {
                 self.insert(key.clone(), value.clone()).map(|()| value)
             }
             ("pop", [key, default @ ..]) => {
-                let removed = lock(&self.0).values.remove(key).map(|(_, value)| value);
+                let removed = self.0.lock().values.remove(key).map(|(_, value)| value);
                 let value = removed.or(default.first().cloned());
                 value.ok_or_else(|| invalid("the mapping has no such key"))
             }

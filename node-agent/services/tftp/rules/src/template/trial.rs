@@ -14,7 +14,7 @@ use tftp_files::path::FilePath;
 
 use super::error::shorten;
 use super::table::{Row, fold, has_same_cells, parse_mac};
-use super::{Rendered, Rendering, Table, Template, TemplateError, Variables, lock};
+use super::{Rendered, Rendering, Table, Template, TemplateError, Variables};
 pub(crate) use requests::Route;
 use requests::{Request, Requests, address};
 
@@ -152,7 +152,7 @@ impl Version<'_> {
 
     /// The [`fold`]ed fields of the template, and of the files that it has included.
     fn fields(&self) -> BTreeSet<String> {
-        let included = lock(&self.template.included.sources);
+        let included = self.template.included.sources.lock();
         let sources = included.values().flatten().chain([&self.template.source]);
         let fields = sources.flat_map(|source| &source.lowered.fields);
         fields.filter_map(|field| fold(field)).collect()

@@ -1,15 +1,13 @@
 //! What requests and puts have shown about templates: recent faults, and which files are templates.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tftp_files::path::FilePath;
 use tftp_files::state::TftpState;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use super::lock;
 
 /// Maximum number of files with a recent fault. The alarm names only a few anyway.
 const RECENT_MAX: usize = 64;
@@ -42,7 +40,7 @@ struct Fault {
 impl Faults {
     /// Records a fault of `path`, which lasts until one of `files` changes.
     pub(super) fn report(&self, path: &FilePath, reason: String, files: Versions) {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         if recent.len() < RECENT_MAX || recent.contains_key(path) {
             let seen = Instant::now();
             recent.insert(path.clone(), Fault { reason, files, seen });
@@ -52,7 +50,9 @@ impl Faults {
 
     /// Like [`Faults::report`], but does not replace a fault of `path` that has another reason.
     pub(super) fn report_minor(&self, path: &FilePath, reason: String, files: Versions) {
-        let has_other = lock(&self.recent)
+        let has_other = self
+            .recent
+            .lock()
             .get(path)
             .is_some_and(|fault| fault.reason != reason);
         if !has_other {
@@ -65,7 +65,7 @@ impl Faults {
         let is_unchanged = |(path, version): &(FilePath, Option<u64>)| {
             state.lookup(path).map(|file| file.version) == *version
         };
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         recent
             .retain(|_, fault| fault.seen.elapsed() < RECENT_AGE_MAX && fault.files.iter().all(is_unchanged));
         recent.values().map(|fault| fault.reason.clone()).collect()
@@ -73,7 +73,7 @@ impl Faults {
 
     /// Records that these files are templates.
     pub(super) fn learn<'a>(&self, templates: impl Iterator<Item = &'a FilePath>) {
-        let mut learned = lock(&self.learned);
+        let mut learned = self.learned.lock();
         for path in templates {
             if learned.len() < LEARNED_MAX && !learned.contains(path) {
                 learned.insert(path.clone());
@@ -83,7 +83,7 @@ impl Faults {
 
     /// Records that templates include files whose names start and end like this.
     pub(super) fn learn_includes<'a>(&self, forms: impl Iterator<Item = (&'a str, &'a str)>) {
-        let mut includes = lock(&self.includes);
+        let mut includes = self.includes.lock();
         for (start, end) in
             forms.map(|(start, end)| (start.trim_start_matches('/'), end.trim_start_matches('/')))
         {
@@ -98,16 +98,16 @@ impl Faults {
     pub(super) fn may_be_included(&self, path: &FilePath) -> bool {
         let fits =
             |(start, end): &(String, String)| path.as_str().contains(start) && path.as_str().ends_with(end);
-        lock(&self.includes).iter().any(fits)
+        self.includes.lock().iter().any(fits)
     }
 
     pub(super) fn has_learned(&self, path: &FilePath) -> bool {
-        lock(&self.learned).contains(path)
+        self.learned.lock().contains(path)
     }
 
     /// The learned templates that still exist. The others are forgotten.
     pub(super) fn learned(&self, state: &TftpState) -> Vec<FilePath> {
-        let mut learned = lock(&self.learned);
+        let mut learned = self.learned.lock();
         learned.retain(|path| state.lookup(path).is_some());
         learned.iter().cloned().collect()
     }

@@ -4,20 +4,20 @@
 use std::convert::Infallible;
 use std::io;
 use std::process::Command;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tftp_files::files::OpenFile;
 use tftp_files::path::FilePath;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
+use super::RenderError;
 use super::inputs::{Inputs, oversize};
 use super::render::{Job, Role, Trial};
 use super::worker::{Worker, WorkerFailure};
-use super::{RenderError, lock};
 use crate::memory::ResponseMemory;
 use crate::template::trial::Verdict;
 use crate::template::{Finding, Rendered, TemplateError};
@@ -157,7 +157,7 @@ impl TemplatePool {
     }
 
     fn take_idle(&self) -> Option<Worker> {
-        lock(&self.idle).pop().map(|(worker, _)| worker)
+        self.idle.lock().pop().map(|(worker, _)| worker)
     }
 
     /// Takes a worker back after its job. Returns `None` if the job should be retried with a new worker: a reused one
@@ -170,7 +170,7 @@ impl TemplatePool {
     ) -> Option<Result<T, WorkerFailure>> {
         match result {
             Ok(done) => {
-                lock(&self.idle).push((worker, Instant::now()));
+                self.idle.lock().push((worker, Instant::now()));
                 Some(Ok(done))
             }
             Err(error) => {
@@ -201,7 +201,7 @@ impl TemplatePool {
     pub async fn stop_idle_workers(&self) -> Infallible {
         loop {
             sleep(IDLE_MAX).await;
-            lock(&self.idle).retain(|(_, since)| since.elapsed() < IDLE_MAX);
+            self.idle.lock().retain(|(_, since)| since.elapsed() < IDLE_MAX);
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Detects that this process was paused. Datagrams that queued in its socket meanwhile are stale, and their clients may
 //! be gone.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How often the clock is sampled.
@@ -43,10 +44,7 @@ impl PauseDetector {
 
     /// Whether datagrams received now may have been queued during a pause.
     pub(super) fn was_just_paused(&self) -> bool {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .observe(Instant::now())
+        self.0.lock().observe(Instant::now())
     }
 
     /// Samples the clock regularly, so that idle time is not mistaken for a pause. Never returns.

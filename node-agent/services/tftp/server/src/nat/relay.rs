@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use replication::{AskError, NodeId, Replica, ReplyStream, RequestHandler};
 use serde::{Deserialize, Serialize};
 use tftp_files::files::Files;
@@ -113,7 +114,7 @@ struct RelayEndpoint {
 
 impl RelayEndpoint {
     fn handle(&self, request: &[u8]) -> Result<ReplyStream, String> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         match postcard::from_bytes(request).map_err(|error| format!("request does not decode: {error}"))? {
             Request::Open { from } => {
                 open.retain(|_, back| !back.is_closed());

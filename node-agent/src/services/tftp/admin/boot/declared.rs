@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin_server::files::FileError;
@@ -13,6 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use operator_api::admin::boot::{
     AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, Marked, ProfileProgress,
 };
+use parking_lot::Mutex;
 use tftp::boot::content::{Content, HEAD_BYTES};
 use tftp::boot::inventory::{Change, Declared, Profile, is_name_character};
 use tftp::boot::{Platform, ProfileName};
@@ -64,11 +65,7 @@ struct Wanted {
 
 impl Fetches {
     pub(super) fn cancel(&self, name: &ProfileName) {
-        self.lock().remove(name);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ProfileName, Fetch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(name);
     }
 }
 
@@ -95,7 +92,7 @@ impl Adapter {
             self.fetches.cancel(&name);
             return Ok(ProfileProgress::Stored);
         }
-        let mut fetches = self.fetches.lock();
+        let mut fetches = self.fetches.0.lock();
         fetches.retain(|other, fetch| {
             let is_recent = fetch
                 .failure
@@ -119,6 +116,7 @@ impl Adapter {
                     .await;
                 if let Some(fetch) = adapter
                     .fetches
+                    .0
                     .lock()
                     .get_mut(&own)
                     .filter(|fetch| fetch.digest == version)

@@ -3,9 +3,9 @@
 //! Rendezvous hashing ranks the caches for each blob. The first reachable cache fetches it from upstream. The others
 //! wait while that cache makes progress, then copy the blob from it.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::files::list::{START, hash};
@@ -75,19 +75,13 @@ impl<L> Neighbours<L> {
 
 impl<L> Neighbour<L> {
     fn is_unreachable(&self, now: Instant) -> bool {
-        let unreachable_until = self
-            .unreachable_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let unreachable_until = self.unreachable_until.lock();
         unreachable_until.is_some_and(|until| now < until)
     }
 
     /// Marks this neighbour as unreachable for [`UNREACHABLE_FOR`].
     pub(super) fn mark_unreachable(&self) {
-        let mut unreachable_until = self
-            .unreachable_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut unreachable_until = self.unreachable_until.lock();
         *unreachable_until = Some(Instant::now() + UNREACHABLE_FOR);
     }
 }

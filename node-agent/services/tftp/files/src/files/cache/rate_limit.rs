@@ -1,8 +1,8 @@
 //! Limits the download rate of an edge cache.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// A rate limiter shared by all downloads.
@@ -33,7 +33,7 @@ impl RateLimiter {
     /// Accounts for `bytes` received at `now` and returns when the next read is allowed; `None` without a limit.
     fn plan(&self, bytes: usize, now: Instant) -> Option<Instant> {
         let time = (bytes as u64).saturating_mul(1_000_000) / self.rate_max?.max(1);
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         // Idle time earns no credit for a later burst.
         *free_at = (*free_at).max(now) + Duration::from_micros(time);
         Some(*free_at)

@@ -18,7 +18,7 @@ use replication::{AskError, NodeId, ReplyStream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::{Extent, FilesOf, Group, PartialUpload, PeerCopy, UploadId, UploadSpec, lock};
+use super::{Extent, FilesOf, Group, PartialUpload, PeerCopy, UploadId, UploadSpec};
 use crate::files::peer;
 
 /// The first byte of a request, which distinguishes it from the other peer protocols.
@@ -207,7 +207,7 @@ impl<G: Group> FilesOf<G> {
     /// Recovers the unfinished uploads of previous leaders, the newest for each client, so that this leader can resume
     /// them. Returns once it has everything that a majority had.
     pub async fn recover_uploads(&self) -> Vec<Arc<PartialUpload>> {
-        let here: Vec<_> = lock(&self.inner.partials).values().cloned().collect();
+        let here: Vec<_> = self.inner.partials.lock().values().cloned().collect();
         let mut found: BTreeMap<UploadId, (UploadSpec, Extent, Option<NodeId>)> = here
             .into_iter()
             .map(|partial| (partial.id, (partial.spec.clone(), partial.extent(), None)))
@@ -325,19 +325,19 @@ impl<G: Group> FilesOf<G> {
                 stream::once(kept).boxed()
             }
             UploadRequest::List => {
-                let partials = lock(&self.inner.partials);
+                let partials = self.inner.partials.lock();
                 let partials = partials
                     .values()
                     .filter(|partial| !partial.is_committed())
                     .map(|partial| (partial.id, partial.spec.clone(), partial.extent()));
                 stream::iter([encode_response(&UploadResponse::Uploads(partials.collect()))]).boxed()
             }
-            UploadRequest::Send { id, offset } => match lock(&self.inner.partials).get(&id).cloned() {
+            UploadRequest::Send { id, offset } => match self.inner.partials.lock().get(&id).cloned() {
                 Some(partial) => send(partial, offset),
                 None => peer::refused("this member has no such upload"),
             },
             UploadRequest::Forget { id } => {
-                let partial = lock(&self.inner.partials).get(&id).cloned();
+                let partial = self.inner.partials.lock().get(&id).cloned();
                 if let Some(partial) = partial {
                     partial.over.request();
                 }
@@ -372,7 +372,7 @@ impl<G: Group> FilesOf<G> {
             bytes: size,
             is_whole: true,
         };
-        let partials: Vec<_> = lock(&self.inner.partials).values().cloned().collect();
+        let partials: Vec<_> = self.inner.partials.lock().values().cloned().collect();
         for partial in partials.iter().filter(|partial| partial.extent() == whole) {
             drop(partial.stored().await);
         }

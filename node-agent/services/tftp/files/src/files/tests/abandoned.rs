@@ -49,8 +49,8 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
                 puts,
                 ..
             } = &*files.inner;
-            assert!(lock(flights).is_empty());
-            assert!(lock(pins).is_unused());
+            assert!(flights.lock().is_empty());
+            assert!(pins.lock().is_unused());
             assert_eq!(
                 (received.available_permits(), puts.available_permits()),
                 (RECEIVED_MAX, PUTS_MAX)

@@ -28,7 +28,7 @@ impl FileUpstream for TestLink {
         if *is_down.borrow_and_update() {
             return Err(AskError("the link is down".to_owned()));
         }
-        let answerer = lock(&self.net.members[&1].answerer).clone().unwrap();
+        let answerer = self.net.members[&1].answerer.lock().clone().unwrap();
         let is_fetch = request[1] == 2;
         let breaks_after = match seen.breaks_after.load(Ordering::Relaxed) {
             0 => usize::MAX,
@@ -118,14 +118,14 @@ async fn cache_with_another_configuration_removes_files_and_adds_none() {
     let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
     run_until(&cache, || has("old")).await;
 
-    *lock(&edge.net.config_stamp) = Some((2, 1000));
-    *lock(&group.net.config_stamp) = Some((2, 2000));
+    *edge.net.config_stamp.lock() = Some((2, 1000));
+    *group.net.config_stamp.lock() = Some((2, 2000));
     group.put("new", b"same").await.unwrap();
     group.files[&1].remove(path("old")).await.unwrap();
     run_until(&cache, || !has("old")).await;
     assert!(has("kept") && !has("new"));
 
-    *lock(&edge.net.config_stamp) = Some((2, 2000));
+    *edge.net.config_stamp.lock() = Some((2, 2000));
     run_until(&cache, || has("new")).await;
 }
 
@@ -324,7 +324,7 @@ async fn cache_without_its_rules_removes_no_file() {
     let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
     let has_it = || edge.net.members[&1].has("secret").is_some();
     run_until(&cache, has_it).await;
-    *lock(&edge.net.lacks_rules) = true;
+    *edge.net.lacks_rules.lock() = true;
     group.files[&1].remove(path("secret")).await.unwrap();
     run_until(&cache, || {
         !has_it()
@@ -335,6 +335,6 @@ async fn cache_without_its_rules_removes_no_file() {
     })
     .await;
     assert!(has_it());
-    *lock(&edge.net.lacks_rules) = false;
+    *edge.net.lacks_rules.lock() = false;
     run_until(&cache, || !has_it()).await;
 }

@@ -21,7 +21,7 @@ impl Fixture {
     async fn switch_release(&self, id: NodeId) -> (String, u64) {
         let first = self.staged(id, &[("menu", b"x"), ("x", b"one")]).await.unwrap();
         first.commit(&[]).await.unwrap();
-        let before = *lock(&self.net.index);
+        let before = *self.net.index.lock();
         let second = self.staged(id, &[("menu", b"y"), ("y", b"two")]).await.unwrap();
         second.commit(&[path("x")]).await.unwrap();
         let files = self.files[&id].list().into_iter().map(|(path, file)| {
@@ -33,7 +33,7 @@ impl Fixture {
         });
         (
             files.collect::<Vec<_>>().join(" "),
-            *lock(&self.net.index) - before,
+            *self.net.index.lock() - before,
         )
     }
 }
@@ -50,7 +50,7 @@ async fn change_is_one_entry_whichever_member_stages_it() {
 async fn with_an_older_member_new_files_come_first_and_removals_last() {
     for id in [1, 2] {
         let fixture = fixture(3).await;
-        *lock(&fixture.net.format) = replication::Feature::AtomicSourceChanges.format() - 1;
+        *fixture.net.format.lock() = replication::Feature::AtomicSourceChanges.format() - 1;
         assert_eq!(fixture.switch_release(id).await, ("menu@2 y@1".to_owned(), 3));
     }
 }

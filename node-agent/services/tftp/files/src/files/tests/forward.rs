@@ -57,7 +57,7 @@ async fn file_waits_for_the_next_leader() {
     lead(Some(3));
     fixture.net.fail(3, Fault::Down);
     let mut handed = Box::pin(fixture.put_via_leader(2, "a", b"bytes", true));
-    let asked = until_true(|| lock(&fixture.net.asked).contains(&3));
+    let asked = until_true(|| fixture.net.asked.lock().contains(&3));
     tokio::select! {
         done = &mut handed => panic!("entered without a leader: {done:?}"),
         () = asked => {}

@@ -108,7 +108,7 @@ async fn members_that_know_no_copies_hold_up_no_upload() {
     let fixture = fixture(3).await;
     let refuses = || -> RequestHandler { Arc::new(|_| peer::refused("request has version 3")) };
     for id in [2, 3] {
-        *lock(&fixture.net.members[&id].answerer) = Some(refuses());
+        *fixture.net.members[&id].answerer.lock() = Some(refuses());
     }
     keeping(&fixture, async {
         let partial = fixture.files[&1].partial_upload(ID, &spec(false)).unwrap();
@@ -121,7 +121,7 @@ async fn members_that_know_no_copies_hold_up_no_upload() {
 async fn member_that_refuses_is_no_copy_while_another_could_be_one() {
     let fixture = fixture(3).await;
     let refuses: RequestHandler = Arc::new(|_| peer::refused("the disk is full"));
-    *lock(&fixture.net.members[&2].answerer) = Some(refuses);
+    *fixture.net.members[&2].answerer.lock() = Some(refuses);
     fixture.net.fail(3, Fault::Down);
     keeping(&fixture, async {
         let files = &fixture.files[&1];
@@ -151,7 +151,7 @@ async fn upload_that_is_given_up_leaves_nothing() {
             fixture
                 .files
                 .values()
-                .all(|files| lock(&files.inner.partials).is_empty())
+                .all(|files| files.inner.partials.lock().is_empty())
         })
         .await;
         until_true(|| {

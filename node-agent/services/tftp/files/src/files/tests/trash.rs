@@ -53,12 +53,12 @@ async fn new_member_fetches_the_trash_and_supplies_an_undelete() {
 #[tokio::test]
 async fn group_with_an_older_member_writes_no_entry_of_the_trash() {
     let fixture = fixture(1).await;
-    *lock(&fixture.net.format) = 6;
+    *fixture.net.format.lock() = 6;
     fixture.put("a", b"one").await.unwrap();
     fixture.files[&1].remove(path("a")).await.unwrap();
     fixture.files[&1].purge(vec![1]).await.unwrap();
-    assert_eq!(*lock(&fixture.net.index), 2);
-    assert_eq!(State::format(&*lock(&fixture.net.members[&1].state)), 0);
+    assert_eq!(*fixture.net.index.lock(), 2);
+    assert_eq!(State::format(&*fixture.net.members[&1].state.lock()), 0);
 }
 
 #[tokio::test]

@@ -1,13 +1,13 @@
 //! The mappings of a table. They keep the file's order, and find a key in other spellings too. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use minijinja::Value;
 use minijinja::value::{Enumerator, Object};
+use parking_lot::Mutex;
 
 use super::parse_mac;
-use crate::template::lock;
 
 /// Maximum number of different keys that [`Misses`] holds, and the length in bytes to which it cuts each.
 const MISSES_MAX: usize = 1024;
@@ -53,11 +53,11 @@ pub(super) enum Values {
 
 impl Misses {
     pub(in crate::template) fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        self.0.lock().is_empty()
     }
 
     pub(in crate::template) fn take(&self) -> BTreeSet<String> {
-        std::mem::take(&mut lock(&self.0))
+        std::mem::take(&mut self.0.lock())
     }
 
     fn add(&self, key: &Value) {
@@ -66,7 +66,7 @@ impl Misses {
         }
         let mut key = key.to_string();
         key.truncate(key.floor_char_boundary(MISS_BYTES_MAX));
-        let mut misses = lock(&self.0);
+        let mut misses = self.0.lock();
         if misses.len() < MISSES_MAX {
             misses.insert(key);
         }
