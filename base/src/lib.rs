@@ -5,6 +5,7 @@
 
 pub mod atomic;
 pub mod audit;
+mod backoff;
 pub mod bytes;
 mod compat;
 mod error;
@@ -21,6 +22,7 @@ mod token;
 
 use std::io;
 
+pub use backoff::backoff;
 pub use error::{append_causes, error_chain, is_disk_full, port_refused};
 pub use input::TextInput;
 pub use reload::Reloadable;

@@ -260,8 +260,7 @@ fn on_error<K: Group>(_: Arc<Decoded<K>>, error: &ReconcileFailed, _: Arc<Contex
     if error.is_conflict {
         return Action::requeue(CONFLICT_RETRY);
     }
-    let exponent = error.failures.min(BACKOFF_EXPONENT_MAX);
-    let full = (BACKOFF_MIN * (1 << exponent)).min(error.backoff_max);
+    let full = base::backoff(BACKOFF_MIN, error.backoff_max, error.failures);
     // Jitter of up to half the delay keeps many resources from being retried at the same moment.
     let part = rand::random_range(0.5..1.0);
     Action::requeue(full.mul_f64(part))
@@ -281,6 +280,3 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// Maximum backoff after a failed request to the API server.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
-
-/// Maximum exponent of the backoff: 2^9 s already exceeds `BACKOFF_MAX`.
-const BACKOFF_EXPONENT_MAX: u32 = 9;

@@ -19,7 +19,7 @@ pub(crate) async fn search(
     observations: &SharedObservations,
     contact: impl Fn(SocketAddr) -> bool,
 ) {
-    let mut pause = PAUSE_MIN;
+    let mut failures = 0;
     loop {
         let mut is_complete = true;
         for seed in seeds {
@@ -35,12 +35,9 @@ pub(crate) async fn search(
                 }
             }
         }
+        let pause = base::backoff(PAUSE_MIN, PAUSE_MAX, failures);
         sleep(if is_complete { PAUSE_MAX } else { pause }).await;
-        pause = if is_complete {
-            PAUSE_MIN
-        } else {
-            (pause * 2).min(PAUSE_MAX)
-        };
+        failures = if is_complete { 0 } else { failures + 1 };
     }
 }
 

@@ -346,9 +346,7 @@ async fn watch_slice(api: Arc<ApiServer>, slice: String, changes: mpsc::Sender<C
             Err(error) => tracing::debug!(slice, %error, "the EndpointSlice cannot be watched; retrying"),
             Ok(()) => {}
         }
-        let pause = WATCH_PAUSE_MIN
-            .saturating_mul(1 << failures.min(10))
-            .min(WATCH_PAUSE_MAX);
+        let pause = base::backoff(WATCH_PAUSE_MIN, WATCH_PAUSE_MAX, failures);
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
     }
 }

@@ -279,9 +279,9 @@ impl Backoff {
         if life >= QUICK_DEATH {
             self.quick_deaths = 0;
         }
-        let pause = RESTART_PAUSE * 2_u32.saturating_pow(self.quick_deaths);
-        self.quick_deaths = self.quick_deaths.saturating_add(1).min(u32::BITS - 1);
-        pause.min(RESTART_PAUSE_MAX)
+        let pause = base::backoff(RESTART_PAUSE, RESTART_PAUSE_MAX, self.quick_deaths);
+        self.quick_deaths = self.quick_deaths.saturating_add(1);
+        pause
     }
 }
 

@@ -47,7 +47,7 @@ pub fn is_transient(status: StatusCode) -> bool {
 /// Exponential backoff with jitter, for one request.
 #[derive(Debug, Clone)]
 pub struct Backoff {
-    pause: Duration,
+    first_pause: Duration,
     attempts: u32,
     attempts_max: u32,
 }
@@ -55,7 +55,7 @@ pub struct Backoff {
 impl Backoff {
     pub(crate) const fn new(first_pause: Duration, has_succeeded: bool) -> Self {
         Self {
-            pause: first_pause,
+            first_pause,
             attempts: 0,
             attempts_max: if has_succeeded {
                 ATTEMPTS_MAX
@@ -78,14 +78,14 @@ impl Backoff {
         if self.attempts >= self.attempts_max {
             return Err(error.context(format!("{} attempts failed", self.attempts)));
         }
-        let pause = self.pause.mul_f64(rand::random_range(0.5..=1.0));
+        let pause = base::backoff(self.first_pause, PAUSE_MAX, self.attempts - 1)
+            .mul_f64(rand::random_range(0.5..=1.0));
         tracing::info!(
             error = format!("{error:#}"),
             ?pause,
             "an outgoing HTTP request failed; retrying"
         );
         tokio::time::sleep(pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
         Ok(())
     }
 }

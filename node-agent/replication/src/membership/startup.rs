@@ -31,7 +31,7 @@ pub(crate) async fn run(member: Arc<Member>) {
         if let Err(error) = round(&member, failed_repairs).await {
             member.set_alarm(format!("the repair has failed, and is retried: {error}"));
             failed_repairs += 1;
-            pause = PAUSE_MAX.min(PAUSE * 2_u32.saturating_pow(failed_repairs));
+            pause = base::backoff(PAUSE, PAUSE_MAX, failed_repairs);
         }
         sleep(pause).await;
     }

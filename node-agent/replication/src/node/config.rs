@@ -163,17 +163,18 @@ impl Node {
     /// survives restarts. Never returns.
     pub fn copy_config<'a>(&'a self, upstream: &'a UpstreamLink) -> BoxFuture<'a, Infallible> {
         Box::pin(async move {
-            let (mut pause, mut attempt) = (WATCH_RETRY_MIN, 0);
+            let (mut failures, mut attempt) = (0_u32, 0);
             loop {
                 let began = tokio::time::Instant::now();
                 let Err(why) = self.copy_config_from(upstream, attempt).await;
                 debug!(why, "the watch on the group's configuration ended; retrying");
                 if began.elapsed() > WATCH_RETRY_MAX {
-                    pause = WATCH_RETRY_MIN;
+                    failures = 0;
                 }
+                let pause = base::backoff(WATCH_RETRY_MIN, WATCH_RETRY_MAX, failures);
                 // New files wait for the configuration, so the backoff ends once the group responds.
                 timeout(pause, upstream.accepted()).await.ok();
-                (pause, attempt) = ((pause * 2).min(WATCH_RETRY_MAX), attempt.wrapping_add(1));
+                (failures, attempt) = (failures.saturating_add(1), attempt.wrapping_add(1));
             }
         })
     }

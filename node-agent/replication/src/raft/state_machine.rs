@@ -463,7 +463,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let mut pause = SNAPSHOT_RETRY;
+        let mut failures = 0;
         loop {
             let (applied, file) = (self.applied.clone(), self.file.clone());
             let view = self.view.take();
@@ -480,8 +480,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 // A full disk is not fatal: the log is still complete, and space may be freed.
                 Err(error) if is_disk_full(&error) => {
                     warn!(%error, "no disk space for a snapshot; retrying");
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(SNAPSHOT_RETRY_MAX);
+                    tokio::time::sleep(base::backoff(SNAPSHOT_RETRY, SNAPSHOT_RETRY_MAX, failures)).await;
+                    failures += 1;
                 }
                 Err(error) => return Err(error),
             }

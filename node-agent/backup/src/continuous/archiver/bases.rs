@@ -19,7 +19,7 @@ use crate::members::SourceMembers;
 
 impl Session {
     pub(super) async fn keep_bases(&self) -> Infallible {
-        let (mut surveyed, mut pause) = (Instant::now(), PAUSE_MIN);
+        let (mut surveyed, mut failures) = (Instant::now(), 0);
         loop {
             if surveyed.elapsed() >= SURVEY_INTERVAL {
                 surveyed = Instant::now();
@@ -29,13 +29,10 @@ impl Session {
             self.report_outcome(Loop::Bases, &checked);
             let has_problem = self.status().problem.is_some();
             // Looking for a missing directory costs no request, so it needs no backoff.
-            pause = if has_problem && self.expect_directory().is_ok() {
-                CHECK_INTERVAL.min(pause * 2)
-            } else {
-                PAUSE_MIN
-            };
+            let backs_off = has_problem && self.expect_directory().is_ok();
+            failures = if backs_off { failures + 1 } else { 0 };
             let due = Instant::now() + CHECK_INTERVAL;
-            sleep(pause).await;
+            sleep(base::backoff(PAUSE_MIN, CHECK_INTERVAL, failures)).await;
             while Instant::now() < due && !self.is_survey_due.get() && !self.is_base_due() {
                 base::next_tick(TICK).await;
             }

@@ -381,7 +381,7 @@ impl SourceSync {
 
     fn fail(&mut self, path: FilePath, content: ContentHash, reason: &str) {
         let before = self.failures.get(&path).map_or(0, |failure| failure.count);
-        let pause = RETRY_MIN.saturating_mul(1 << before.min(16)).min(RETRY_MAX);
+        let pause = base::backoff(RETRY_MIN, RETRY_MAX, before);
         tracing::info!(source = self.name, path = path.as_str(), reason, again_in = ?pause, "could not import a file; retrying");
         let failure = Failure {
             content,

@@ -198,7 +198,7 @@ impl<G: Group> FilesOf<G> {
             };
             let pause = retries
                 .get(&content)
-                .map_or(RETRY_FIRST, |retry| (retry.pause * 2).min(RETRY_MAX));
+                .map_or(RETRY_FIRST, |retry| base::backoff(retry.pause, RETRY_MAX, 1));
             tracing::warn!(
                 %content, error = error_chain(&error), again_in = ?pause,
                 "a file's content could not be fetched from the other members; retrying"
