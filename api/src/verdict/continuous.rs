@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Finding;
+use super::{Finding, Reason};
 
 /// The lag may exceed `lossSecondsMax` by this many seconds without a finding, which covers a failover.
 const LAG_GRACE_SECONDS: u64 = 10;
@@ -38,26 +38,21 @@ impl ContinuousStatus {
     pub fn findings(&self, now: u64) -> Vec<Finding> {
         let limit = self.loss_seconds_max;
         let lagging = match &self.problem {
-            Some(why) => Some(Finding::new(
-                "BackupLagging",
-                format!("continuous backup fails: {why}"),
-                "",
-            )),
+            Some(why) => Some(
+                Reason::BackupLagging
+                    .finding(format!("continuous backup fails: {why}"))
+                    .with_advice(""),
+            ),
             None => (self.lag_seconds > u64::from(limit) + LAG_GRACE_SECONDS).then(|| {
-                Finding::new(
-                    "BackupLagging",
-                    format!("continuous backup lags by more than {limit} s"),
-                    "check the archive and the link to it",
-                )
+                Reason::BackupLagging.finding(format!("continuous backup lags by more than {limit} s"))
             }),
         };
-        let gap = self.gap_unix_ms.filter(|found| now.abs_diff(found / 1000) < GAP_SHOWN_SECONDS).map(|_| {
-            Finding::new(
-                "BackupGap",
-                "continuous backup has a gap, so some moments cannot be restored",
-                "check that all members reach the same archive; `quorate-agent backup --list` shows the recoverable periods",
-            )
-        });
+        let gap = self
+            .gap_unix_ms
+            .filter(|found| now.abs_diff(found / 1000) < GAP_SHOWN_SECONDS)
+            .map(|_| {
+                Reason::BackupGap.finding("continuous backup has a gap, so some moments cannot be restored")
+            });
         lagging.into_iter().chain(gap).collect()
     }
 }

@@ -2,12 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, GroupHealth, MemberReport, SeenMember, Verdict};
-
-/// The reason of the finding that a group has no leader.
-pub(super) const NO_LEADER: &str = "NoLeader";
-/// The advice of a member that reaches a quorum, but knows no leader.
-pub(super) const AWAIT_ELECTION: &str = "if that lasts, check their disks and the network between them";
+use super::{Finding, MemberReport, Reason, SeenMember, Verdict};
 
 /// Failures are simulated among at most this many voters; a group has at most 7, and one more during a replacement.
 const SIMULATED_VOTERS_MAX: usize = 12;
@@ -35,18 +30,9 @@ pub(super) fn judge(own: &MemberReport, others: &[MemberReport], now: u64) -> Ve
         .and_then(|report| report.verdict.clone());
     stated.unwrap_or_else(|| {
         let problem = format!("{} has not reported on the group yet", leader.name);
-        let mut findings = vec![Finding::new(
-            "LeaderNotReporting",
-            problem,
-            "if that lasts, check its log and its version",
-        )];
+        let mut findings = vec![Reason::LeaderNotReporting.finding(problem)];
         findings.extend(view.alarms());
-        Verdict {
-            health: GroupHealth::Degraded,
-            leader: Some(leader.name.clone()),
-            failures_tolerated: 0,
-            findings,
-        }
+        Verdict::of(Some(&leader.name), 0, findings)
     })
 }
 
@@ -74,16 +60,18 @@ impl View<'_> {
         let (all, name) = (self.voters().count(), &self.own.name);
         let reached = format!("{name} reaches {} of {all} voters", all - missing.len());
         let mut findings = vec![if all == 0 {
-            Finding::new("NotJoined", format!("{name} has not joined a group yet"), "")
+            Reason::NotJoined.finding(format!("{name} has not joined a group yet"))
         } else if all - missing.len() >= self.quorum() {
             let problem = format!("{reached}, which is a quorum, but no leader is elected");
-            Finding::new(NO_LEADER, problem, AWAIT_ELECTION)
+            Reason::NoLeader.finding(problem)
         } else {
             let advice = format!(
                 "bring back {}, or see the guide to disaster recovery",
                 missing.join(", ")
             );
-            Finding::new(NO_LEADER, format!("there is no quorum: {reached}"), advice)
+            Reason::NoLeader
+                .finding(format!("there is no quorum: {reached}"))
+                .with_advice(advice)
         }];
         findings.extend(
             self.reports()
@@ -93,21 +81,18 @@ impl View<'_> {
                         "{} serves downloads read-only from its own disk, and its files may be stale",
                         report.name
                     );
-                    Finding::new("ReadOnly", problem, "")
+                    Reason::ReadOnly.finding(problem)
                 }),
         );
         findings.extend(self.alarms());
-        Verdict::down(findings)
+        Verdict::of(None, 0, findings)
     }
 
     fn as_leader(&self, now: u64) -> Verdict {
         let (mut findings, name) = (Vec::new(), &self.own.name);
         if !self.own.serves {
-            findings.push(Finding::new(
-                "LeaderNotServing",
-                format!("the leader {name} does not serve clients"),
-                "",
-            ));
+            findings
+                .push(Reason::LeaderNotServing.finding(format!("the leader {name} does not serve clients")));
         }
         let storing = self.voters().filter(|voter| {
             !self
@@ -115,13 +100,8 @@ impl View<'_> {
                 .is_some_and(|report| report.is_disk_full)
         });
         if self.own.is_disk_full || storing.count() < self.quorum() {
-            findings.push(Finding::new(
-                "DiskFull",
-                "full disks keep the group from storing changes",
-                "free some space",
-            ));
+            findings.push(Reason::DiskFull.finding("full disks keep the group from storing changes"));
         }
-        let is_down = !findings.is_empty();
         findings.extend(self.client_port());
         findings.extend(
             self.own
@@ -134,23 +114,14 @@ impl View<'_> {
         findings.extend(self.voter_count());
         findings.extend(self.pending_restarts());
         findings.extend(self.stale_backup(now));
-        let failures_tolerated = if is_down { 0 } else { self.failures_tolerated() };
+        let failures_tolerated = self.failures_tolerated();
         if findings.is_empty()
             && failures_tolerated < self.voters().count() - self.quorum().min(self.voters().count())
         {
             let problem = "too few voters could take over as the leader";
-            findings.push(Finding::new("FewCandidates", problem, "make a witness a member"));
+            findings.push(Reason::FewCandidates.finding(problem));
         }
-        Verdict {
-            health: match findings.first() {
-                _ if is_down => GroupHealth::Down,
-                Some(_) => GroupHealth::Degraded,
-                None => GroupHealth::Healthy,
-            },
-            leader: Some(name.clone()),
-            failures_tolerated,
-            findings,
-        }
+        Verdict::of(Some(name), failures_tolerated, findings)
     }
 
     /// The worst problem that the leader has with a member.
@@ -160,38 +131,24 @@ impl View<'_> {
             .report(member.node_id)
             .and_then(|report| report.not_ready.as_ref());
         if let Some(why) = &member.unreachable {
-            let advice = match self.own.service.filter(|_| !self.own.is_pod) {
-                Some(service) => format!(
+            let mut finding =
+                Reason::MemberUnreachable.finding(format!("the leader has not reached {name}: {why}"));
+            finding.unreachable = Some(name.clone());
+            if let Some(service) = self.own.service.filter(|_| !self.own.is_pod) {
+                finding.advice = format!(
                     "start it, or open its peer port in the firewall. If it is gone for good, run `quorate-agent members \
                      replace {name} --service {service}`"
-                ),
-                None => "check its pod and its node".to_owned(),
-            };
-            let problem = format!("the leader has not reached {name}: {why}");
-            Some(Finding {
-                unreachable: Some(name.clone()),
-                ..Finding::new("MemberUnreachable", problem, advice)
-            })
+                );
+            }
+            Some(finding)
         } else if member.is_behind {
             let problem = format!("{name} does not catch up with the leader");
-            Some(Finding::new(
-                "MemberBehind",
-                problem,
-                "check its disk, its load and its network",
-            ))
+            Some(Reason::MemberBehind.finding(problem))
         } else if let Some(why) = not_ready {
-            Some(Finding::new(
-                "MemberNotReady",
-                format!("{name} is not ready: {why}"),
-                "",
-            ))
+            Some(Reason::MemberNotReady.finding(format!("{name} is not ready: {why}")))
         } else if member.is_gossip_missing {
             let problem = format!("the leader reaches {name} over TCP, but gets no gossip from it");
-            Some(Finding::new(
-                "GossipBlocked",
-                problem,
-                "open the peer port for UDP too",
-            ))
+            Some(Reason::GossipBlocked.finding(problem))
         } else {
             None
         }
@@ -215,7 +172,7 @@ impl View<'_> {
         let broken = pairs.filter(|(one, other)| one.node_id < other.node_id && !self.are_linked(one, other));
         let finding = |(one, other): (&&SeenMember, &&SeenMember)| {
             let problem = format!("{} and {} cannot reach each other", one.name, other.name);
-            Finding::new("LinkBroken", problem, "open the peer port between them")
+            Reason::LinkBroken.finding(problem)
         };
         broken.map(finding).collect()
     }
@@ -247,7 +204,7 @@ impl View<'_> {
             "check the firewall of {}: clients may be blocked too",
             self.own.name
         );
-        (!names.is_empty()).then(|| Finding::new("ClientPortBlocked", problem, advice))
+        (!names.is_empty()).then(|| Reason::ClientPortBlocked.finding(problem).with_advice(advice))
     }
 
     /// One finding for each distinct alarm, with the members that raise it.
@@ -260,34 +217,25 @@ impl View<'_> {
         }
         let alarms = raised.into_iter().map(|(alarm, names)| {
             let verb = if names.len() == 1 { "needs" } else { "need" };
-            Finding::new(
-                "MemberAlarm",
-                format!("{} {verb} help: {alarm}", Vec::from_iter(names).join(", ")),
-                "",
-            )
+            Reason::MemberAlarm.finding(format!(
+                "{} {verb} help: {alarm}",
+                Vec::from_iter(names).join(", ")
+            ))
         });
         let troubles: BTreeSet<_> = self.reports().flat_map(|report| &report.troubles).collect();
         let troubles = troubles
             .into_iter()
-            .map(|trouble| Finding::new("MembersDisconnected", trouble, ""));
+            .map(|trouble| Reason::MembersDisconnected.finding(trouble));
         alarms.chain(troubles).collect()
     }
 
     fn voter_count(&self) -> Option<Finding> {
         match self.voters().count() {
-            2 => Some(Finding::new(
-                "TwoVoters",
-                "the group has two voters, and stops when either one does",
-                "add a third member, or a witness (--role witness)",
-            )),
-            voters if voters > 0 && voters % 2 == 0 => Some(Finding::new(
-                "EvenVoters",
-                format!(
-                    "the group has {voters} voters, and survives no more failures than with {}",
-                    voters - 1
-                ),
-                "add or remove one",
-            )),
+            2 => Some(Reason::TwoVoters.finding("the group has two voters, and stops when either one does")),
+            voters if voters > 0 && voters % 2 == 0 => Some(Reason::EvenVoters.finding(format!(
+                "the group has {voters} voters, and survives no more failures than with {}",
+                voters - 1
+            ))),
             _ => None,
         }
     }
@@ -300,7 +248,7 @@ impl View<'_> {
                 report.name,
                 report.needs_restart.join(", ")
             );
-            Finding::new("RestartNeeded", problem, "restart it")
+            Reason::RestartNeeded.finding(problem)
         })
     }
 
@@ -312,14 +260,9 @@ impl View<'_> {
             seconds if seconds % 3600 == 0 => format!("{} h", seconds / 3600),
             seconds => format!("{seconds} s"),
         };
-        let advice = "see why the scheduled backup fails, or turn this check off with `quorate-agent backup --max-age 0`";
-        (record.max_age_seconds > 0 && age > record.max_age_seconds).then(|| {
-            Finding::new(
-                "BackupStale",
-                format!("no backup has been completed for more than {limit}"),
-                advice,
-            )
-        })
+        let problem = format!("no backup has been completed for more than {limit}");
+        (record.max_age_seconds > 0 && age > record.max_age_seconds)
+            .then(|| Reason::BackupStale.finding(problem))
     }
 
     /// The largest number such that clients are still served after any that many voters fail.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Verdict};
+use super::{Reason, Verdict};
 
 /// With fewer zones, no placement survives the loss of each of them.
 const ZONES_MIN: usize = 3;
@@ -31,8 +31,7 @@ impl Verdict {
         self.failures_tolerated = tolerated.count();
         for (node, members) in nodes.iter().filter(|(_, members)| members.len() > 1) {
             let problem = format!("{} share the node {node}", members.join(", "));
-            let advice = "add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`";
-            self.add(Finding::new("SharedNode", problem, advice));
+            self.add(Reason::SharedNode.finding(problem));
         }
         if let Some((zone, members)) = crowds(voters, |voter| voter.zone).first()
             && zones >= ZONES_MIN
@@ -43,11 +42,7 @@ impl Verdict {
                 "the loss of the zone {zone} takes the quorum, because {} run there",
                 members.join(", ")
             );
-            self.add(Finding::new(
-                "SharedZone",
-                problem,
-                "move one of them to another zone",
-            ));
+            self.add(Reason::SharedZone.finding(problem));
         }
     }
 }

@@ -121,6 +121,30 @@ fn a_leader_that_serves_nobody_is_down() {
 }
 
 #[test]
+fn added_findings_apply_their_effect_and_the_worst_comes_first() {
+    let all = group(3);
+    let mut verdict = Verdict::judge(&all[0], &all[1..], 0);
+    let mut add = |finding| {
+        verdict.add(finding);
+        (verdict.health, verdict.failures_tolerated)
+    };
+    assert_eq!(
+        add(Reason::FilesDiffer.finding("notice")),
+        (GroupHealth::Healthy, 1)
+    );
+    assert_eq!(
+        add(Finding::new("OfALaterVersion", "unknown", "")),
+        (GroupHealth::Degraded, 1)
+    );
+    assert_eq!(
+        add(Reason::WritesStalled.finding("outage")),
+        (GroupHealth::Down, 0)
+    );
+    let problems = Vec::from_iter(verdict.findings.iter().map(|finding| finding.problem.as_str()));
+    assert_eq!(problems, ["outage", "unknown", "notice"]);
+}
+
+#[test]
 fn the_newest_record_decides_whether_the_backup_is_stale() {
     let record = |changed, completed| BackupRecord {
         changed,

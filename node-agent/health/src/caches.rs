@@ -10,7 +10,7 @@ use base::{StateFile, blocking};
 use member_config::LiveConfig;
 use operator_api::MemberConfig;
 use operator_api::config::Deployment;
-use operator_api::verdict::Finding;
+use operator_api::verdict::{Finding, Reason};
 use parking_lot::Mutex;
 use replication::edge::UpstreamLink;
 use replication::{Feature, LOG_FORMAT, Node};
@@ -214,27 +214,31 @@ impl Caches {
     pub(super) fn findings(&self, format: u32) -> Vec<Finding> {
         let known = self.known.lock();
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
-            Some(_) if heard.format < format => Some(Finding::new(
-                "CacheAlarm",
-                format!("the edge cache {name} is older than the group's log format, so it may ignore access rules and boot profiles"),
-                "upgrade it",
-            )),
-            Some(_) if heard.problems.is_empty() => (heard.format < LOG_FORMAT).then(|| Finding::new(
-                "OlderCache",
-                format!("the edge cache {name} runs an older version, so the features after log format {format} wait"),
-                "upgrade it",
-            )),
-            Some(_) => Some(Finding::new("CacheAlarm", format!("the edge cache {name} needs help: {}", heard.problems), "")),
-            None if name == LOST_NAMES => Some(Finding::new(
-                "CacheUnreachable",
-                "the leader's edge-caches.json was damaged, so an edge cache may be missing unnoticed",
-                format!("check that all edge caches run, then run `quorate-agent members forget-cache {name}`"),
-            )),
-            None => self.file.is_some().then(|| Finding::new(
-                "CacheUnreachable",
-                format!("the edge cache {name} does not report"),
-                format!("check it and its WAN link. If it is gone for good, run `quorate-agent members forget-cache {name}`"),
-            )),
+            Some(_) if heard.format < format => {
+                let problem = format!(
+                    "the edge cache {name} is older than the group's log format, so it may ignore access rules and boot profiles"
+                );
+                Some(Reason::CacheAlarm.finding(problem).with_advice("upgrade it"))
+            }
+            Some(_) if heard.problems.is_empty() => {
+                let problem = format!(
+                    "the edge cache {name} runs an older version, so the features after log format {format} wait"
+                );
+                (heard.format < LOG_FORMAT).then(|| Reason::OlderCache.finding(problem))
+            }
+            Some(_) => Some(Reason::CacheAlarm.finding(format!("the edge cache {name} needs help: {}", heard.problems))),
+            None if name == LOST_NAMES => {
+                let problem = "the leader's edge-caches.json was damaged, so an edge cache may be missing unnoticed";
+                Some(Reason::CacheUnreachable.finding(problem).with_advice(format!(
+                    "check that all edge caches run, then run `quorate-agent members forget-cache {name}`"
+                )))
+            }
+            None => self.file.is_some().then(|| {
+                let finding = Reason::CacheUnreachable.finding(format!("the edge cache {name} does not report"));
+                finding.with_advice(format!(
+                    "check it and its WAN link. If it is gone for good, run `quorate-agent members forget-cache {name}`"
+                ))
+            }),
         });
         findings.collect()
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use member_config::Digests;
-use operator_api::verdict::Finding;
+use operator_api::verdict::{Finding, Reason};
 use serde::{Deserialize, Serialize};
 
 use crate::Monitor;
@@ -64,20 +64,12 @@ impl Monitor {
             }
         }
         let files = names.into_iter().map(|(notice, names)| {
-            Finding::new(
-                "FilesDiffer",
-                format!("{}: {notice}", Vec::from_iter(names).join(", ")),
-                "",
-            )
+            Reason::FilesDiffer.finding(format!("{}: {notice}", Vec::from_iter(names).join(", ")))
         });
         let trial = self.0.observed.config.trial().map(|(version, seconds)| {
             let problem =
                 format!("version {version} of the configuration is being tried for another {seconds} s");
-            Finding::new(
-                "ChangeOnTrial",
-                problem,
-                "run `quorate-agent config confirm` to keep it",
-            )
+            Reason::ChangeOnTrial.finding(problem)
         });
         files.chain(trial).collect()
     }

@@ -125,40 +125,34 @@ impl Monitor {
 
     fn judge(&self, own: &MemberReport, others: &[MemberReport]) -> Verdict {
         let mut verdict = Verdict::judge(own, others, unix_seconds());
-        if own.leads && self.0.observed.node.are_writes_stalled() {
+        if !own.leads {
+            return verdict;
+        }
+        let node = &self.0.observed.node;
+        if self.0.ports.are_reads_failing() {
+            verdict.add_failing_reads();
+        }
+        if node.are_writes_stalled() {
             verdict.add_stalled_writes();
         }
-        if own.leads {
-            if self.0.ports.are_reads_failing() {
-                verdict.add_failing_reads();
-            }
-            for (id, part) in self.0.observed.node.slow_parts() {
-                let Some(member) = own.members.iter().find(|member| member.node_id == id) else {
-                    continue;
-                };
-                verdict.add(match part {
-                    Slowness::Disk(time) => Finding::slow_disk(&member.name, time),
-                    Slowness::Link(time) => Finding::slow_link(&member.name, time),
-                });
-            }
-            for (id, ahead_ms) in self.0.observed.node.wrong_clocks() {
-                if let Some(member) = own.members.iter().find(|member| member.node_id == id) {
-                    verdict.add_wrong_clock(&member.name, ahead_ms);
-                }
-            }
-            let continuous = self.backups().continuous().borrow().clone();
-            self.caches()
-                .findings(self.0.observed.node.group_format())
-                .into_iter()
-                .chain(self.config_notices(&own.name))
-                .chain(origin::ignored(&self.ignoring_restore(own)))
-                .chain(
-                    continuous
-                        .iter()
-                        .flat_map(|status| status.findings(unix_seconds())),
-                )
-                .for_each(|finding| verdict.add(finding));
+        let name = |id| Some(&own.members.iter().find(|member| member.node_id == id)?.name);
+        let mut findings = Vec::new();
+        for (id, part) in node.slow_parts() {
+            findings.extend(name(id).map(|name| match part {
+                Slowness::Disk(time) => Finding::slow_disk(name, time),
+                Slowness::Link(time) => Finding::slow_link(name, time),
+            }));
         }
+        for (id, ahead_ms) in node.wrong_clocks() {
+            findings.extend(name(id).map(|name| Finding::wrong_clock(name, ahead_ms)));
+        }
+        findings.extend(self.caches().findings(node.group_format()));
+        findings.extend(self.config_notices(&own.name));
+        findings.extend(origin::ignored(&self.ignoring_restore(own)));
+        if let Some(status) = &*self.backups().continuous().borrow() {
+            findings.extend(status.findings(unix_seconds()));
+        }
+        findings.into_iter().for_each(|finding| verdict.add(finding));
         verdict
     }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use base::atomic::Fsync;
 use base::{StateFile, blocking};
 use jiff::Timestamp;
-use operator_api::verdict::{Finding, GroupOrigin};
+use operator_api::verdict::{Finding, GroupOrigin, Reason};
 use replication::{BackupHeader, NodeStatus, RESTORED_INDEX_MIN, is_recovered};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -144,14 +144,10 @@ impl Origin {
 /// The finding that the restore options of the members with these names had no effect.
 pub(super) fn ignored(names: &[String]) -> Option<Finding> {
     (!names.is_empty()).then(|| {
-        Finding::new(
-            "RestoreIgnored",
-            format!(
-                "the group did not begin as the restore options of {} demand",
-                names.join(", ")
-            ),
-            "remove them, or restore with empty disks on all members at once",
-        )
+        Reason::RestoreIgnored.finding(format!(
+            "the group did not begin as the restore options of {} demand",
+            names.join(", ")
+        ))
     })
 }
 

@@ -1,6 +1,6 @@
 //! The group's verdict on Kubernetes: that of the members, with what only the operator sees. Pure.
 
-use operator_api::verdict::{Finding, GroupHealth, Verdict};
+use operator_api::verdict::{Finding, GroupHealth, Reason, Verdict};
 
 use super::{ConditionValue, Report, caches};
 use crate::plan::backups::BackupHealth;
@@ -13,7 +13,7 @@ const SETTLING_SECONDS: u64 = 10;
 pub(super) fn verdict(report: &Report<'_>) -> Verdict {
     let mut verdict = placement::verdict(report.group, report.observed);
     if let Some(BackupHealth::Missed(_, why)) = report.backups.and_then(|backups| backups.standing.as_ref()) {
-        verdict.add(Finding::new("BackupStale", why, ""));
+        verdict.add(Reason::BackupStale.finding(why).with_advice(""));
     }
     for site in caches::reports(report.group, report.observed) {
         if site.ready_replicas < site.replicas {
@@ -21,29 +21,17 @@ pub(super) fn verdict(report: &Report<'_>) -> Verdict {
                 "{} of {} edge caches of the site {} are ready",
                 site.ready_replicas, site.replicas, site.name
             );
-            verdict.add(Finding::new(
-                "CacheUnreachable",
-                problem,
-                "check their pods and nodes",
-            ));
+            verdict.add(Reason::CacheUnreachable.finding(problem));
         }
     }
     if let Progress::Deferred(UPDATING, why) = &report.plan.progress
         && report.unchanged_seconds >= SETTLING_SECONDS
     {
-        verdict.add(Finding::new(
-            "CacheOutdated",
-            why,
-            "they may serve under the former rules",
-        ));
+        verdict.add(Reason::CacheOutdated.finding(why));
     }
     if report.lacks_balancer {
         let problem = "the load balancer has no address, so only clients in the cluster are served";
-        verdict.add(Finding::new(
-            "NoLoadBalancer",
-            problem,
-            "see the events of the Service",
-        ));
+        verdict.add(Reason::NoLoadBalancer.finding(problem));
     }
     verdict
 }
@@ -71,5 +59,5 @@ pub(super) fn lasting<'a>(report: &Report<'_>, verdict: &'a Verdict) -> Option<&
     verdict
         .findings
         .first()
-        .filter(|finding| lasts && !finding.is_notice())
+        .filter(|finding| lasts && finding.effect() != GroupHealth::Healthy)
 }
