@@ -12,6 +12,7 @@ mod judge;
 mod origin;
 mod placement;
 mod report;
+mod statuses;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +20,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{MemberStatus, Role};
-use crate::membership::recovery::{Quorum, quorum};
+use crate::admin::MemberStatus;
 pub use continuous::ContinuousStatus;
 pub use finding::{Finding, Reason};
 pub use origin::GroupOrigin;
@@ -77,70 +77,11 @@ impl Verdict {
     }
 
     /// Picks a group's verdict from its members' statuses: that of the leader, or else of the member that knows most.
+    /// A status without a process ID stands for a member whose admin port did not respond.
     /// `recover` is the command line that recovers the group, for the advice if its quorum is lost.
     #[must_use]
     pub fn of_statuses<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>, recover: &str) -> Self {
-        let is_member = |status: &&MemberStatus| status.role != Role::Cache && status.detail.is_some();
-        let statuses: Vec<_> = statuses.into_iter().filter(is_member).collect();
-        let stated = |status: &'a MemberStatus| status.detail.as_ref()?.verdict.as_ref();
-        let knows_leader = |status| stated(status).is_some_and(|verdict| verdict.leader.is_some());
-        let best = statuses.iter().max_by_key(|status| {
-            (
-                status.leads() || knows_leader(status),
-                status.term,
-                status.leads(),
-            )
-        });
-        let Some(best) = best else {
-            return Self::of(
-                None,
-                0,
-                vec![Reason::NoMemberResponds.finding("no member responds")],
-            );
-        };
-        let mut verdict = stated(best).cloned().unwrap_or_else(|| {
-            // Members of older versions state no verdict.
-            let others = statuses.iter().filter(|other| other.node_id != best.node_id);
-            let others: Vec<_> = others.map(|status| MemberReport::from(*status)).collect();
-            let mut own = MemberReport::from(*best);
-            own.is_pod = recover.starts_with("kubectl");
-            own.leader_id = own.leader_id.filter(|_| own.leads);
-            for member in &mut own.members {
-                if !statuses
-                    .iter()
-                    .any(|status| status.node_id == Some(member.node_id))
-                {
-                    member
-                        .unreachable
-                        .get_or_insert_with(|| "it does not respond".to_owned());
-                }
-            }
-            Self::judge(&own, &others, 0)
-        });
-        let reaches_quorum = verdict
-            .findings
-            .iter()
-            .any(|finding| finding.advice == Reason::NoLeader.advice());
-        match quorum(statuses.iter().copied()) {
-            // A voter whose admin port is silent is alive if another member reaches it.
-            Quorum::Missing(outage)
-                if reaches_quorum && outage.emptied.is_empty() && !outage.has_majority() => {}
-            // All statuses together also show whether the missing members have lost their data.
-            Quorum::Missing(outage) if verdict.leader.is_none() => {
-                verdict.findings.retain(|finding| !finding.is(Reason::NoLeader));
-                verdict.findings.insert(
-                    0,
-                    Reason::NoLeader.finding(outage.advice(recover)).with_advice(""),
-                );
-            }
-            mixed @ Quorum::Mixed(_) => {
-                if let Err(problem) = mixed.recoverable(false) {
-                    verdict.add(Reason::SeveralGroups.finding(problem));
-                }
-            }
-            _ => {}
-        }
-        verdict
+        statuses::judge(statuses.into_iter().collect(), recover)
     }
 
     /// Records that the leader's writes wait without progress. The group is then down, even if it serves reads.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::GroupHealth::{self, Degraded, Down, Healthy as Notice};
+use crate::admin::MemberStatus;
 
 macro_rules! reasons {
     ($($reason:ident: $effect:ident, $advice:literal;)+) => {
@@ -129,6 +130,13 @@ impl Finding {
     pub fn effect(&self) -> GroupHealth {
         let known = Reason::effects().find(|(name, _)| *name == self.reason);
         known.map_or(Degraded, |(_, effect)| effect)
+    }
+
+    /// The alarm in the status of a member or an edge cache, if it has one.
+    #[must_use]
+    pub fn alarm_of(status: &MemberStatus) -> Option<Self> {
+        let alarm = status.detail.as_ref()?.alarm.as_ref()?;
+        Some(Reason::MemberAlarm.finding(format!("{} needs help: {alarm}", status.name)))
     }
 
     /// The disk of `member` keeps taking `time` for a write.

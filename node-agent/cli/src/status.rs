@@ -13,7 +13,7 @@ use admin_client::AdminClient;
 use base::printable;
 use futures::future::join_all;
 use operator_api::admin::{ListedCache, Phi, Role};
-use operator_api::verdict::{GroupHealth, Verdict};
+use operator_api::verdict::{Finding, GroupHealth, Verdict};
 use operator_api::{MemberStatus, ServiceKind};
 use serde::Serialize;
 
@@ -99,7 +99,10 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let backups = backups::of_groups(&members, args.target.admin()).await;
     notes += &backups::render(&backups);
     let healths = verdicts.values().map(|verdict| verdict.health);
-    let worst = healths.chain(cache_alarm(&members)).max();
+    // The alarm of an edge cache on this machine counts too, because its group's verdict may be out of reach.
+    let own_caches = members.iter().filter(|row| row.role == Role::Cache);
+    let cache_alarms = own_caches.filter_map(Finding::alarm_of);
+    let worst = healths.chain(cache_alarms.map(|alarm| alarm.effect())).max();
     let members = [members, caches].concat();
     let text = if args.json {
         let listing = Listing {
@@ -131,15 +134,6 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         dir.display()
     )?;
     Ok(ExitCode::FAILURE)
-}
-
-/// `Degraded` if an edge cache on this machine has an alarm. Its group's verdict may be out of reach.
-fn cache_alarm(rows: &[MemberStatus]) -> Option<GroupHealth> {
-    let caches = rows.iter().filter(|row| row.role == Role::Cache);
-    let mut details = caches.filter_map(|cache| cache.detail.as_ref());
-    details
-        .any(|detail| detail.alarm.is_some())
-        .then_some(GroupHealth::Degraded)
 }
 
 /// The exit code if a member responds, and a note for standard error. `worst` is the worst health of any group.
@@ -192,8 +186,7 @@ pub fn alarms<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String
     let mut troubles = BTreeSet::new();
     for member in members {
         let Some(detail) = &member.detail else { continue };
-        let alarm = detail.alarm.iter();
-        lines.extend(alarm.map(|alarm| format!("{} needs help: {alarm}\n", member.name)));
+        lines.extend(Finding::alarm_of(member).map(|alarm| format!("{alarm}\n")));
         // Several members usually report the same problem, so deduplicate.
         troubles.extend(
             detail
@@ -630,6 +623,24 @@ mod tests {
             said.contains("which is a quorum") && !said.contains("recover"),
             "{said}"
         );
+    }
+
+    #[test]
+    fn silent_admin_port_and_alarm_outside_the_group_degrade_the_leaders_verdict() {
+        let mut members = rows();
+        members[2].detail = members[0].detail.clone();
+        members[0].detail.as_mut().unwrap().verdict = Some(Verdict {
+            health: GroupHealth::Healthy,
+            leader: Some("tftp-0".to_owned()),
+            failures_tolerated: 1,
+            findings: Vec::new(),
+        });
+        expect![[r#"
+            tftp is degraded: tftp-0 leads, and the group survives 1 failure
+              the leader reaches tftp-1, but this machine does not reach its admin port; open 127.0.0.1:9402 in the firewall
+              tftp-2 needs help: UDP port 69 cannot be opened
+        "#]]
+        .assert_eq(&verdicts::render(&verdicts::of_groups(&members)));
     }
 
     #[test]
