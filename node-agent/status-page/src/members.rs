@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use operator_api::MemberStatus;
 use operator_api::admin::{GroupMember, MemberDetail, Role};
-use operator_api::verdict::{GroupHealth, Verdict};
+use operator_api::verdict::{Finding, GroupHealth, Verdict};
 use replication::NodeId;
 
 use super::Tone;
@@ -26,7 +26,8 @@ pub(super) struct Group<'a> {
     own: &'a MemberStatus,
     detail: &'a MemberDetail,
     responses: &'a BTreeMap<NodeId, PeerStatus>,
-    /// The leader's status, if it responded.
+    verdict: Verdict,
+    /// The status of the verdict's leader, if it responded.
     leader: Option<&'a MemberStatus>,
 }
 
@@ -40,13 +41,16 @@ impl<'a> Group<'a> {
             PeerStatus::Status(status) => Some(&**status),
             PeerStatus::Unreachable(_) => None,
         });
-        // Two members may claim to lead if a deposed one has not noticed yet.
-        let leaders = others.chain([own]).filter(|status| status.leads());
+        let mut statuses = others.chain([own]);
+        let recover = format!("quorate-agent recover {}", own.service);
+        let verdict = Verdict::of_statuses(statuses.clone(), &recover);
+        let leader = statuses.find(|status| Some(&status.name) == verdict.leader.as_ref());
         Self {
             own,
             detail,
             responses,
-            leader: leaders.max_by_key(|status| status.term),
+            verdict,
+            leader,
         }
     }
 
@@ -67,40 +71,28 @@ impl<'a> Group<'a> {
 
     /// Writes the group's verdict, with a card for each finding.
     pub(super) fn write_verdict(&self, page: &mut String) -> fmt::Result {
+        let own_alarm = Finding::alarm_of(self.own);
         let (tone, summary, findings) = if self.own.role == Role::Cache {
             let summary = "This is an edge cache: it serves what it has, even if its group is unreachable.";
-            let alarm = self
-                .detail
-                .alarm
-                .iter()
-                .map(|alarm| format!("{} needs help: {alarm}", self.own.name));
-            (Tone::Good, summary.to_owned(), Vec::from_iter(alarm))
+            (Tone::Good, summary.to_owned(), own_alarm.as_slice())
         } else {
-            let others = self.responses.keys().filter_map(|id| self.status(*id));
-            let recover = format!("quorate-agent recover {}", self.own.service);
-            let verdict = Verdict::of_statuses(others.chain([self.own]), &recover);
-            let tone = if verdict.health == GroupHealth::Healthy {
-                Tone::Good
-            } else {
-                Tone::Bad
+            let tone = match self.verdict.health {
+                GroupHealth::Healthy => Tone::Good,
+                GroupHealth::Degraded | GroupHealth::Down => Tone::Bad,
             };
-            let findings = verdict.findings.iter().map(ToString::to_string).collect();
-            (tone, format!("The group is {}.", verdict.summary()), findings)
+            let summary = format!("The group is {}.", self.verdict.summary());
+            (tone, summary, self.verdict.findings.as_slice())
         };
-        writeln!(
-            page,
-            "<p class=\"verdict {}\">{}</p>",
-            tone.class(),
-            Text(&summary)
-        )?;
-        let mut findings = findings.iter();
-        findings.try_for_each(|finding| {
+        let (tone, summary) = (tone.class(), Text(&summary));
+        writeln!(page, "<p class=\"verdict {tone}\">{summary}</p>")?;
+        for finding in findings.iter().map(ToString::to_string) {
             writeln!(
                 page,
                 "<p class=\"card alarm\" role=\"alert\">{}</p>",
-                Text(finding)
-            )
-        })
+                Text(&finding)
+            )?;
+        }
+        Ok(())
     }
 
     /// Writes a row for each member.
