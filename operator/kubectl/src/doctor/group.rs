@@ -1,10 +1,7 @@
-//! Checks of one group: leader, routing, members, quorum and volumes.
+//! Checks of one group: its Kubernetes objects and its members' responses. Its health is taken from the verdict.
 
-use std::collections::BTreeMap;
-
-use operator_api::membership::recovery::Quorum;
-use operator_api::verdict::{GroupHealth, Placement, Verdict};
-use operator_api::{LeaderEpoch, Role};
+use operator_api::LeaderEpoch;
+use operator_api::verdict::{GroupHealth, Placement, Reason, Verdict};
 
 use super::{Finding, Findings};
 use crate::view::{Group, Leader};
@@ -37,12 +34,14 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         storage(group, &mut notes);
         return notes.findings;
     }
-    leader(group, &mut notes);
+    let verdict = verdict(group);
+    leader(&verdict, &mut notes);
     route(group, &mut notes);
     service(group, &mut notes);
     members(group, &mut notes);
-    quorum(group, &mut notes);
-    spread(group, &mut notes);
+    health(&verdict, &mut notes);
+    voters(group, &mut notes);
+    spread(&verdict, &mut notes);
     budget(group, &mut notes);
     storage(group, &mut notes);
     notes.findings
@@ -80,49 +79,29 @@ fn operator(group: &Group, notes: &mut Findings) {
     }
 }
 
-fn leader(group: &Group, notes: &mut Findings) {
-    let Some(leader) = group.leader() else {
-        let has_all = group.answered().count() >= group.wanted();
-        let advice = match group.lost_quorum() {
-            Some(advice) => advice,
-            None if has_all && group.quorum() == Quorum::NoData => {
-                "no member holds data: if the group had any, restore a backup \
-                 (docs/guides/disaster-recovery.md)"
-                    .to_owned()
-            }
-            None => {
-                "bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says \
-                     why they do not elect a leader"
-                    .to_owned()
-            }
-        };
-        notes.problem(
+/// The members' verdict, with what their nodes add.
+fn verdict(group: &Group) -> Verdict {
+    let mut verdict = Verdict::of_statuses(group.answered(), &group.command("recover"));
+    let placed = group.pods.iter().filter_map(|(member, pod)| {
+        Some(Placement {
+            member,
+            node: pod.node.as_deref()?,
+            zone: None,
+        })
+    });
+    verdict.add_placement(&Vec::from_iter(placed), 0);
+    verdict
+}
+
+fn leader(verdict: &Verdict, notes: &mut Findings) {
+    match (&verdict.leader, verdict.find(Reason::LeaderNotServing)) {
+        (Some(leader), None) => notes.good("leader", format!("{leader} leads")),
+        _ => notes.problem(
             "leader",
-            "there is no leader with a quorum: consistent requests fail",
-            &advice,
-        );
-        return;
-    };
-    let doubtful: Vec<_> = group
-        .answered()
-        .filter(|status| status.role == Role::Leader && status.name != leader.status.name)
-        .map(|status| status.name.as_str())
-        .collect();
-    if doubtful.is_empty() {
-        notes.good(
-            "leader",
-            format!("{} leads, epoch {}", leader.status.name, leader.epoch),
-        );
-    } else {
-        notes.warning(
-            "leader",
-            format!(
-                "{} leads, and {} has not noticed: it has no quorum, so it serves no consistent requests",
-                leader.status.name,
-                doubtful.join(", ")
-            ),
-            "check the network between the members; the old leader steps down once it reaches the others",
-        );
+            "no leader serves clients: consistent requests fail",
+            "delete no volume, and follow the verdict below. If no member has data, restore a backup \
+             (docs/guides/disaster-recovery.md)",
+        ),
     }
 }
 
@@ -229,23 +208,9 @@ fn members(group: &Group, notes: &mut Findings) {
                 let detail = status.detail.as_ref();
                 if let Some(alarm) = detail.and_then(|detail| detail.alarm.as_deref()) {
                     notes.problem("member", format!("{name}: {alarm}"), "follow the advice in the message");
-                } else if group.leader().is_none() && !detail.is_some_and(|detail| detail.ready) {
-                    let holds = match status.node_id {
-                        Some(_) => format!("holds the data up to entry {}", status.applied_index),
-                        None if detail.is_some_and(|detail| detail.group_id.is_some()) => "has its data in quarantine".to_owned(),
-                        None => "has an empty disk".to_owned(),
-                    };
-                    notes.warning(
-                        "member",
-                        format!("{name} {holds}, and has no leader"),
-                        "fix the problem reported by the `leader` check first",
-                    );
                 } else if !detail.is_some_and(|detail| detail.ready) {
-                    notes.warning(
-                        "member",
-                        format!("{name} has not caught up ({}, applied {} of {})", status.role, status.applied_index, status.commit_index),
-                        "wait while the applied index grows; if it does not, see the member's log",
-                    );
+                    let says = format!("{name} is not ready (applied {} of {})", status.applied_index, status.commit_index);
+                    notes.warning("member", says, "see the verdict below, and the member's log");
                 } else {
                     notes.good("member", format!("{name} is a {}, ready", status.role));
                 }
@@ -278,23 +243,17 @@ fn unreachable_advice(group: &Group, name: &str) -> String {
     all.join("; ")
 }
 
-/// Shows the group's verdict, and compares the number of voters with the spec.
-fn quorum(group: &Group, notes: &mut Findings) {
-    let mut verdict = Verdict::of_statuses(group.answered(), &group.command("recover"));
-    let placed = group.pods.iter().filter_map(|(member, pod)| {
-        Some(Placement {
-            member,
-            node: pod.node.as_deref()?,
-            zone: None,
-        })
-    });
-    verdict.add_placement(&Vec::from_iter(placed), 0);
+fn health(verdict: &Verdict, notes: &mut Findings) {
     let findings = Vec::from_iter(verdict.findings.iter().map(ToString::to_string)).join(". ");
     match verdict.health {
         GroupHealth::Healthy => notes.good("verdict", verdict.summary()),
         GroupHealth::Degraded => notes.warning("verdict", verdict.summary(), &findings),
         GroupHealth::Down => notes.problem("verdict", verdict.summary(), &findings),
     }
+}
+
+/// Compares the number of voters with the spec.
+fn voters(group: &Group, notes: &mut Findings) {
     let Some(detail) = group.leader().and_then(|leader| leader.status.detail.as_ref()) else {
         return;
     };
@@ -309,25 +268,10 @@ fn quorum(group: &Group, notes: &mut Findings) {
     }
 }
 
-/// Checks whether the loss of one node would cost the quorum.
-fn spread(group: &Group, notes: &mut Findings) {
-    let mut nodes: BTreeMap<&str, usize> = BTreeMap::new();
-    for pod in group.pods.values() {
-        if let Some(node) = &pod.node {
-            *nodes.entry(node).or_default() += 1;
-        }
-    }
-    let majority = group.wanted() / 2 + 1;
-    let losing = nodes
-        .iter()
-        .find(|(_, members)| group.pods.len().saturating_sub(**members) < majority);
-    match losing {
-        Some((node, members)) if group.wanted() > 1 => notes.warning(
-            "spread",
-            format!("{members} members are on {node}: losing it stops the group"),
-            "add or uncordon nodes, and the operator moves the members whose volumes allow it",
-        ),
-        _ => notes.good("spread", format!("the members are on {} nodes", nodes.len())),
+fn spread(verdict: &Verdict, notes: &mut Findings) {
+    match verdict.find(Reason::SharedNode) {
+        Some(shared) => notes.warning("spread", &shared.problem, &shared.advice),
+        None => notes.good("spread", "no members share a node"),
     }
 }
 

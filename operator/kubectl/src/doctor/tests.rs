@@ -40,14 +40,14 @@ fn nothing_is_wrong() {
               ok       lease     quorate-abc is active and renews its Lease
             lab/TftpCluster/boot
               ok       operator  the operator reports no problem
-              ok       leader    boot-1 leads, epoch 7.3
+              ok       leader    boot-1 leads
               ok       route     boot-leader-ipv4 routes to boot-1, epoch 7.3
               ok       service   ClusterIP is 10.96.0.12
               ok       member    boot-0 is a follower, ready
               ok       member    boot-1 is a leader, ready
               ok       member    boot-2 is a follower, ready
               ok       verdict   healthy: boot-1 leads, and the group survives 1 failure
-              ok       spread    the members are on 3 nodes
+              ok       spread    no members share a node
               ok       budget    1 pod may be evicted
               ok       storage   3 volumes are bound
             16 checks, 1 group: 0 problems, 0 warnings, 0 unknown
@@ -255,8 +255,8 @@ fn one_member_is_gone_and_another_unwell() {
                                  -> `kubectl quorate logs --previous` shows its log before the restart; `kubectl describe pod` shows the pod's events
               warning  member    boot-0 has restarted 4 times
                                  -> `kubectl quorate logs --previous` shows its log before the restart
-              warning  member    boot-2 has not caught up (follower, applied 90 of 120)
-                                 -> wait while the applied index grows; if it does not, see the member's log
+              warning  member    boot-2 is not ready (applied 90 of 120)
+                                 -> see the verdict below, and the member's log
               warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
                                  -> the leader has not reached boot-0: it does not respond; check its pod and its node. boot-2 is not ready: it has not caught up
               warning  budget    no pod may be evicted now, so that draining a node of this group waits
@@ -282,8 +282,8 @@ fn no_leader_and_a_deposed_leader() {
         false,
         &expect![[r#"
             lab/TftpCluster/boot
-              PROBLEM  leader    there is no leader with a quorum: consistent requests fail
-                                 -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect a leader
+              PROBLEM  leader    no leader serves clients: consistent requests fail
+                                 -> delete no volume, and follow the verdict below. If no member has data, restore a backup (docs/guides/disaster-recovery.md)
               PROBLEM  verdict   down: there is no leader
                                  -> boot-2 reaches 3 of 3 voters, which is a quorum, but no leader is elected; if that lasts, check their disks and the network between them
             15 checks, 1 group: 2 problems, 0 warnings, 0 unknown
@@ -299,11 +299,9 @@ fn no_leader_and_a_deposed_leader() {
         false,
         &expect![[r#"
         lab/TftpCluster/boot
-          warning  leader    boot-0 leads, and boot-1 has not noticed: it has no quorum, so it serves no consistent requests
-                             -> check the network between the members; the old leader steps down once it reaches the others
           PROBLEM  route     boot-leader-ipv4 routes to boot-1, and boot-0 leads
                              -> check again: the leader normally updates the EndpointSlice at once, or else the operator does after 2 s. If this persists, see the leader's log for the API server's response (RBAC, admission policy)
-        16 checks, 1 group: 1 problem, 1 warning, 0 unknown
+        16 checks, 1 group: 1 problem, 0 warnings, 0 unknown
     "#]],
     );
 }
@@ -353,8 +351,8 @@ fn members_on_one_node_of_an_unreconciled_resource() {
                                  -> remove `spec.selector` from the Service, and find out who added it
               warning  verdict   degraded: boot-1 leads, and one more failure or restart stops the group
                                  -> boot-0, boot-1, boot-2 share the node node-0; add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`
-              warning  spread    3 members are on node-0: losing it stops the group
-                                 -> add or uncordon nodes, and the operator moves the members whose volumes allow it
+              warning  spread    boot-0, boot-1, boot-2 share the node node-0
+                                 -> add a node that they can run on. A member whose volume is tied to its node needs `kubectl quorate replace`
               warning  budget    there is no PodDisruptionBudget: draining nodes may take a majority away
                                  -> the operator recreates it within seconds: check that the operator is running
             18 checks, 1 group: 2 problems, 5 warnings, 0 unknown
@@ -451,14 +449,14 @@ fn lost_disks_name_the_recovery_and_the_last_copy() {
         false,
         &expect![[r#"
             lab/TftpCluster/boot
-              PROBLEM  leader    there is no leader with a quorum: consistent requests fail
-                                 -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
-              warning  member    boot-0 holds the data up to entry 120, and has no leader
-                                 -> fix the problem reported by the `leader` check first
-              warning  member    boot-1 has an empty disk, and has no leader
-                                 -> fix the problem reported by the `leader` check first
-              warning  member    boot-2 has an empty disk, and has no leader
-                                 -> fix the problem reported by the `leader` check first
+              PROBLEM  leader    no leader serves clients: consistent requests fail
+                                 -> delete no volume, and follow the verdict below. If no member has data, restore a backup (docs/guides/disaster-recovery.md)
+              warning  member    boot-0 is not ready (applied 120 of 120)
+                                 -> see the verdict below, and the member's log
+              warning  member    boot-1 is not ready (applied 120 of 120)
+                                 -> see the verdict below, and the member's log
+              warning  member    boot-2 is not ready (applied 120 of 120)
+                                 -> see the verdict below, and the member's log
               PROBLEM  verdict   down: there is no leader
                                  -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
             15 checks, 1 group: 2 problems, 3 warnings, 0 unknown
