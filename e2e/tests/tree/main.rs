@@ -1,6 +1,7 @@
 //! The rules of the source tree and of the manual.
 
 mod architecture;
+mod findings;
 mod images;
 mod layers;
 mod listeners;
