@@ -451,7 +451,7 @@ pub struct NamePreview {
 }
 
 /// The request that `GET /v1/names` explains, as its query.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NameQuery {
     /// The name as the client requests it.

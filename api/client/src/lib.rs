@@ -1,23 +1,19 @@
 //! The client of the members' admin API, shared by the agent's commands, the operator and the kubectl plugin.
 //!
-//! Routes, encoding, error responses and size limits are defined here once. Callers differ only in their [`Transport`]
+//! [`endpoints`] declares each route, also for the member that serves it. Callers differ only in their [`Transport`]
 //! and their [`Timeouts`]. [`leader::Leader`] adds leader discovery and retries.
 
 mod body;
-mod boot;
-mod config;
 mod connector;
-mod devices;
-mod hub;
+pub mod endpoints;
 pub mod leader;
 mod membership;
 mod relay;
+pub mod route;
 mod tls;
 mod token_key;
 mod transport;
-mod trash;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,18 +21,18 @@ use bytes::Bytes;
 use futures::Stream;
 use hyper::http::request::Builder;
 use hyper::http::uri::Authority;
-use hyper::{Method, Request, StatusCode, header};
-use operator_api::admin::{
-    AddLearner, FileInfo, Holdings, Identity, Initialize, MemberRef, NameExplained, NamePreview, NameQuery,
-    Problem, Recover, StoredBatch, StoredFile,
-};
-use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
+use hyper::{Request, StatusCode, header};
+use operator_api::AUTHORIZATION_SCHEME;
+use operator_api::admin::config::ConfigShown;
+use operator_api::admin::{FileInfo, Problem, StoredBatch, StoredFile};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use body::Body;
 pub use body::Response;
+use route::{LIST_BYTES_MAX, MESSAGE_BYTES_MAX, Method, Output, Route, Timeout};
 pub use token_key::TokenKey;
 pub use transport::{RequestBody, Tcp, Transport, TransportError};
 
@@ -173,122 +169,28 @@ impl AdminClient {
         &self.address
     }
 
-    /// `GET /v1/status`.
-    pub async fn status(&self) -> Result<MemberStatus, ClientError> {
-        let response = self.get(&["v1", "status"], MESSAGE_BYTES_MAX);
-        self.within(self.timeouts.status, response).await
+    /// The configuration in force on this member, or an earlier `version`.
+    pub async fn config(&self, version: Option<u64>) -> Result<ConfigShown, ClientError> {
+        self.config_version(&endpoints::VersionQuery { version }).await
     }
 
-    /// `POST /v1/membership/initialize`.
-    pub async fn initialize(&self, body: &Initialize) -> Result<Identity, ClientError> {
-        self.membership("initialize", body).await
-    }
-
-    /// `POST /v1/membership/add-learner`, to the leader.
-    pub async fn add_learner(&self, body: &AddLearner) -> Result<Identity, ClientError> {
-        self.membership("add-learner", body).await
-    }
-
-    /// `POST /v1/membership/join`, to the new member.
-    pub async fn join(&self, body: &Identity) -> Result<(), ClientError> {
-        self.membership("join", body).await.map(|_: IgnoredAny| ())
-    }
-
-    /// `POST /v1/membership/promote`, to the leader.
-    pub async fn promote(&self, node_id: u64) -> Result<(), ClientError> {
-        self.change_member("promote", Some(node_id)).await
-    }
-
-    /// `POST /v1/membership/remove`, to the leader.
-    pub async fn remove(&self, node_id: u64) -> Result<(), ClientError> {
-        self.change_member("remove", Some(node_id)).await
-    }
-
-    /// `POST /v1/membership/transfer`, to the leader. Without a node id the leader chooses.
-    pub async fn transfer(&self, node_id: Option<u64>) -> Result<(), ClientError> {
-        self.change_member("transfer", node_id).await
-    }
-
-    /// `GET /v1/recovery`: reports which data the member could contribute to a disaster recovery.
-    pub async fn holdings(&self) -> Result<Holdings, ClientError> {
-        self.within(
-            self.timeouts.membership,
-            self.get(&["v1", "recovery"], MESSAGE_BYTES_MAX),
-        )
-        .await
-    }
-
-    /// `POST /v1/recovery`: tells a surviving member to restart as the only voter of a new group.
-    pub async fn recover(&self, body: &Recover) -> Result<(), ClientError> {
-        let response = self.post(&["v1", "recovery"], body);
-        self.within(self.timeouts.membership, response).await.map(drop)
-    }
-
-    /// `GET /v1/recovery/archive`: refused if the group's archive has changes that this member lacks, or cannot be read.
-    /// An older member does not compare them, and passes.
+    /// Like [`Self::check_archive`]. An older member does not compare them, and passes.
     pub async fn compare_with_archive(&self) -> Result<(), ClientError> {
-        let request = self.request(Method::GET, &["v1", "recovery", "archive"])?;
-        let response = self.send(request, Body::new(Vec::new()));
-        match self.within(self.timeouts.membership, response).await {
-            Err(ClientError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => Ok(()),
-            compared => compared.map(drop),
+        match self.check_archive().await {
+            Err(error) if error.is_not_found() => Ok(()),
+            compared => compared,
         }
-    }
-
-    /// `GET /v1/backup/continuous`: the progress of continuous backup; `None` if it is off. Older members respond with 404.
-    pub async fn continuous_backup(
-        &self,
-    ) -> Result<Option<operator_api::verdict::ContinuousStatus>, ClientError> {
-        let request = self.request(Method::GET, &["v1", "backup", "continuous"])?;
-        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
-            .await
-    }
-
-    /// `GET /v1/backup/origin`: what the group began from; `None` outside a group. Older members respond with 404.
-    pub async fn origin(&self) -> Result<Option<operator_api::verdict::GroupOrigin>, ClientError> {
-        let request = self.request(Method::GET, &["v1", "backup", "origin"])?;
-        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
-            .await
     }
 
     /// `GET /v1/files`: lists the files. The flag is true if the request had no valid token, so that access rules may
     /// have hidden some files.
     pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {
-        let request = self.request(Method::GET, &["v1", "files"])?;
+        let request = self.request(endpoints::FILES, &[], "")?;
         let response = self.send(request, Body::new("")).await?;
         let is_filtered = response
             .headers()
             .contains_key(operator_api::admin::FILTERED_HEADER);
         Ok((self.json(response, LIST_BYTES_MAX).await?, is_filtered))
-    }
-
-    /// `GET /v1/names`: which file `client` gets for a name.
-    pub async fn explain(&self, name: &str, client: IpAddr) -> Result<NameExplained, ClientError> {
-        let asked = NameQuery {
-            name: name.to_owned(),
-            from: client,
-            server: None,
-            query: String::new(),
-            user_agent: String::new(),
-            user: None,
-        };
-        Ok(self.explain_request(&asked).await?.explained)
-    }
-
-    /// Like [`Self::explain`], with all that a template can see of the request.
-    pub async fn explain_request(&self, asked: &NameQuery) -> Result<NamePreview, ClientError> {
-        let mut query = format!(
-            "?name={}&from={}&query={}&userAgent={}",
-            encoded(&asked.name),
-            asked.from,
-            encoded(&asked.query),
-            encoded(&asked.user_agent)
-        );
-        query.extend(asked.user.iter().map(|user| format!("&user={}", encoded(user))));
-        query.extend(asked.server.map(|server| format!("&server={server}")));
-        let request = self.request_with(Method::GET, &["v1", "names"], &query)?;
-        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
-            .await
     }
 
     /// `PUT /v1/files/{name}`: stores a file of `length` bytes. `source` names the file source (a synced directory or
@@ -313,7 +215,11 @@ impl AdminClient {
         body: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
     ) -> Result<StoredFile, ClientError> {
         let request = self
-            .request_with(Method::PUT, &file_path(name)?, &change_query(source, is_forced))?
+            .request(
+                endpoints::PUT_FILE,
+                &file_path(name)?,
+                &change_query(source, is_forced),
+            )?
             .header(header::CONTENT_LENGTH, length);
         self.json(self.send(request, Body::stream(body)).await?, MESSAGE_BYTES_MAX)
             .await
@@ -323,7 +229,7 @@ impl AdminClient {
     /// `source` is as in [`Self::put_file`]. Safe to retry.
     pub async fn put_files(&self, archive: Bytes, source: Option<&str>) -> Result<Vec<String>, ClientError> {
         let request = self
-            .request_with(Method::POST, &["v1", "files"], &change_query(source, false))?
+            .request(endpoints::PUT_FILES, &[], &change_query(source, false))?
             .header(header::CONTENT_TYPE, "application/x-tar");
         let response = self.send(request, Body::new(archive)).await?;
         if !response.headers().contains_key(header::CONTENT_TYPE) {
@@ -335,91 +241,100 @@ impl AdminClient {
 
     /// `GET /v1/files/{name}`: the response body is the file, and its `ETag` is the file's version.
     pub async fn get_file(&self, name: &str) -> Result<Response, ClientError> {
-        let request = self.request(Method::GET, &file_path(name)?)?;
+        let request = self.request(endpoints::GET_FILE, &file_path(name)?, "")?;
         self.send(request, Body::new("")).await
     }
 
     /// `DELETE /v1/files/{name}`: removes a file. `source` names the file source (a synced directory or URL) on whose
     /// behalf the file is removed, if any.
     pub async fn remove_file(&self, name: &str, source: Option<&str>) -> Result<(), ClientError> {
-        let request = self.request_with(Method::DELETE, &file_path(name)?, &change_query(source, false))?;
+        let request = self.request(
+            endpoints::REMOVE_FILE,
+            &file_path(name)?,
+            &change_query(source, false),
+        )?;
         self.send(request, Body::new("")).await.map(drop)
     }
 
     /// `GET /v1/backup`, to any member: downloads a backup that includes the log up to at least the index `at_least`.
     /// The backup does not include the content of TFTP files; fetch that with [`Self::content`].
     pub async fn backup(&self, at_least: u64) -> Result<Response, ClientError> {
-        let request = self.request_with(
-            Method::GET,
-            &["v1", "backup"],
-            &format!("?atLeast={at_least}&contentApart=true"),
-        )?;
+        let query = format!("?atLeast={at_least}&contentApart=true");
+        let request = self.request(endpoints::BACKUP, &[], &query)?;
         self.send(request, Body::new("")).await
     }
 
     /// `PUT /v1/backup`: uploads the backup that the member restores when it bootstraps its group.
     pub async fn upload_backup(&self, backup: Bytes) -> Result<(), ClientError> {
         let request = self
-            .request(Method::PUT, &["v1", "backup"])?
+            .request(endpoints::UPLOAD_BACKUP, &[], "")?
             .header(header::CONTENT_TYPE, "application/octet-stream");
         self.send(request, Body::new(backup)).await.map(drop)
     }
 
     /// `GET /v1/content/{sha256}`, to any member: the response body is the content of a file.
     pub async fn content(&self, sha256: &str) -> Result<Response, ClientError> {
-        let request = self.request(Method::GET, &["v1", "content", sha256])?;
+        let request = self.request(endpoints::CONTENT, &[sha256], "")?;
         self.send(request, Body::new("")).await
     }
 
-    async fn change_member(&self, step: &str, node_id: Option<u64>) -> Result<(), ClientError> {
-        self.membership(step, &MemberRef { node_id })
-            .await
-            .map(|_: IgnoredAny| ())
-    }
-
-    async fn membership<T: DeserializeOwned>(
+    /// Sends a request to a JSON route. `names` are the parameters in its path.
+    async fn call<T: DeserializeOwned>(
         &self,
-        step: &str,
-        body: &impl Serialize,
+        route: Route,
+        names: &[&str],
+        input: &(impl Serialize + ?Sized),
     ) -> Result<T, ClientError> {
-        let exchange = async {
-            let response = self.post(&["v1", "membership", step], body).await?;
-            self.json(response, MESSAGE_BYTES_MAX).await
+        let invalid = |error: serde_json::Error| ClientError::Invalid(error.to_string());
+        let (request, body) = if !route.has_input {
+            (self.request(route, names, "")?, Vec::new())
+        } else if route.method == Method::Get {
+            let query = query_of(&serde_json::to_value(input).map_err(invalid)?);
+            (self.request(route, names, &query)?, Vec::new())
+        } else {
+            let request = self.request(route, names, "")?;
+            let body = serde_json::to_vec(input).map_err(invalid)?;
+            (request.header(header::CONTENT_TYPE, "application/json"), body)
         };
-        self.within(self.timeouts.membership, exchange).await
+        let response = self.exchange(route, request, body).await?;
+        let json: &[u8] = if route.output == Output::Json {
+            &response
+        } else {
+            b"null"
+        };
+        serde_json::from_slice(json).map_err(|error| self.unreachable(error.into()))
     }
 
-    async fn get<T: DeserializeOwned>(&self, segments: &[&str], bytes_max: usize) -> Result<T, ClientError> {
-        let request = self.request(Method::GET, segments)?;
-        self.json(self.send(request, Body::new("")).await?, bytes_max)
-            .await
+    /// Sends a request and reads the whole response, within the route's limits.
+    async fn exchange(&self, route: Route, request: Builder, body: Vec<u8>) -> Result<Bytes, ClientError> {
+        let response = async {
+            let response = self.send(request, Body::new(body)).await?;
+            let bytes = response.bytes(route.response_bytes_max).await;
+            bytes.map_err(|source| self.unreachable(source))
+        };
+        match route.timeout {
+            Timeout::Idle => response.await,
+            Timeout::Status => self.within(self.timeouts.status, response).await,
+            Timeout::Membership => self.within(self.timeouts.membership, response).await,
+        }
     }
 
-    async fn post(&self, segments: &[&str], body: &impl Serialize) -> Result<Response, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| ClientError::Invalid(error.to_string()))?;
-        let request = self
-            .request(Method::POST, segments)?
-            .header(header::CONTENT_TYPE, "application/json");
-        self.send(request, Body::new(body)).await
-    }
-
-    fn request(&self, method: Method, segments: &[&str]) -> Result<Builder, ClientError> {
-        self.request_with(method, segments, "")
-    }
-
-    /// Builds a request for the path of these segments. `query` must already be encoded and start with `?`, or be
-    /// empty.
-    fn request_with(&self, method: Method, segments: &[&str], query: &str) -> Result<Builder, ClientError> {
+    /// Builds a request whose path has the segments `names` as its parameters. `query` must already be encoded and
+    /// start with `?`, or be empty.
+    fn request(&self, route: Route, names: &[&str], query: &str) -> Result<Builder, ClientError> {
         let authority: Authority = self.address.parse().map_err(|_| {
             ClientError::Invalid(format!(
                 "`{}` is not the host:port of an admin port",
                 self.address
             ))
         })?;
-        let path: String = segments
-            .iter()
-            .map(|segment| format!("/{}", encoded(segment)))
-            .collect();
+        let method = match route.method {
+            Method::Get | Method::Any => hyper::Method::GET,
+            Method::Post => hyper::Method::POST,
+            Method::Put => hyper::Method::PUT,
+            Method::Delete => hyper::Method::DELETE,
+        };
+        let path = path_of(route, names);
         let mut request = Request::builder()
             .method(method)
             .uri(format!("http://{authority}{path}{query}"));
@@ -490,6 +405,35 @@ impl AdminClient {
     }
 }
 
+fn path_of(route: Route, names: &[&str]) -> String {
+    let (mut names, mut segments) = (names.iter().copied(), Vec::new());
+    for segment in route.path.split('/') {
+        if segment.starts_with("{*") {
+            segments.extend(names.by_ref());
+        } else if segment.starts_with('{') {
+            segments.extend(names.next());
+        } else {
+            segments.push(segment);
+        }
+    }
+    Vec::from_iter(segments.into_iter().map(|segment| encoded(segment).to_string())).join("/")
+}
+
+/// The fields of a flat object as a query, without those that are `null`.
+fn query_of(object: &Value) -> String {
+    let mut query = String::new();
+    for (name, value) in object.as_object().into_iter().flatten() {
+        let text = match value {
+            Value::Null => continue,
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        let separator = if query.is_empty() { '?' } else { '&' };
+        query += &format!("{separator}{name}={}", encoded(&text));
+    }
+    query
+}
+
 /// The query of a request that changes files. A source cannot force a change.
 fn change_query(source: Option<&str>, is_forced: bool) -> String {
     match source {
@@ -518,7 +462,7 @@ fn file_path(name: &str) -> Result<Vec<&str>, ClientError> {
             name.escape_debug()
         )));
     }
-    Ok(["v1", "files"].into_iter().chain(name.split('/')).collect())
+    Ok(name.split('/').collect())
 }
 
 fn encoded(segment: &str) -> impl std::fmt::Display {
@@ -561,18 +505,12 @@ const DEFAULT_TIMEOUTS: Timeouts = Timeouts {
     idle: Duration::from_secs(120),
 };
 
-/// Size limit of a JSON response other than a list. A status has a few kilobytes.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
-
-/// Size limit of a JSON list response; enough to list more than a million files.
-const LIST_BYTES_MAX: usize = 512 << 20;
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn url(address: &str, segments: &[&str]) -> String {
-        let request = AdminClient::new(address, None).request(Method::GET, segments);
+        let request = AdminClient::new(address, None).request(endpoints::GET_FILE, segments, "");
         request.unwrap().body(()).unwrap().uri().to_string()
     }
 
@@ -582,6 +520,21 @@ mod tests {
             url("[::1]:9401", &file_path("boot/a b?#%.bin").unwrap()),
             "http://[::1]:9401/v1/files/boot/a%20b%3F%23%25.bin"
         );
+    }
+
+    #[test]
+    fn parameter_with_a_slash_stays_one_segment() {
+        assert_eq!(
+            path_of(endpoints::KEEP_SOURCE.route, &["a/b"]),
+            "/v1/sources/a%2Fb/keep"
+        );
+    }
+
+    #[test]
+    fn query_encodes_its_values_and_omits_unset_ones() {
+        let fields = serde_json::json!({"after": 7, "limit": null, "prefix": "a&b c"});
+        assert_eq!(query_of(&fields), "?after=7&prefix=a%26b%20c");
+        assert_eq!(query_of(&serde_json::json!({"version": null})), "");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use operator_api::MemberStatus;
-use operator_api::admin::{AddLearner, Initialize};
+use operator_api::admin::{AddLearner, Initialize, MemberRef};
 use operator_api::membership::{Offer, Step, recovery};
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +17,7 @@ impl AdminClient {
     ///
     /// After [`Step::AddLearner`], returns the identity that the leader allocated for the new member.
     pub async fn execute(&self, step: &Step, group_id: &str) -> Result<Option<Offer>, ClientError> {
+        let node = |id: &u64| MemberRef { node_id: Some(*id) };
         match step {
             Step::Initialize { .. } => {
                 let group_id = group_id.to_owned();
@@ -35,9 +36,9 @@ impl AdminClient {
                 }));
             }
             Step::Join { identity, .. } => self.join(identity).await?,
-            Step::Promote { node_id, .. } => self.promote(*node_id).await?,
-            Step::Remove { node_id, .. } => self.remove(*node_id).await?,
-            Step::Transfer { to, .. } => self.transfer(Some(*to)).await?,
+            Step::Promote { node_id, .. } => self.promote(&node(node_id)).await?,
+            Step::Remove { node_id, .. } => self.remove(&node(node_id)).await?,
+            Step::Transfer { to, .. } => self.transfer(&node(to)).await?,
             Step::Wait { .. }
             | Step::Stuck { .. }
             | Step::RecordInitialized { .. }

@@ -10,7 +10,8 @@ use hyper::{Request, Response, StatusCode};
 use operator_api::MemberStatus;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::{AdminClient, MESSAGE_BYTES_MAX, RequestBody, Transport, TransportError, encoded};
+use crate::endpoints::{RELAY, STATUS};
+use crate::{AdminClient, RequestBody, Transport, TransportError, encoded};
 
 /// How long the direct route is tried alone. It is preferred, because it loads no second member.
 const DIRECT_HEAD_START: Duration = Duration::from_millis(200);
@@ -58,13 +59,11 @@ impl ThroughMember {
         let direct = self.probe_directly(address, entry);
         let relayed = async {
             tokio::time::sleep(DIRECT_HEAD_START).await;
-            let path = ["v1", "members", address, "v1", "status"];
-            let found = self.entry.get::<MemberStatus>(&path, MESSAGE_BYTES_MAX);
-            self.entry
-                .within(self.entry.timeouts.status, found)
-                .await
-                .map(|_| Route::Relayed)
-                .map_err(drop)
+            let mut relayed_status = STATUS.route;
+            relayed_status.path = RELAY.path;
+            let names = [address, "v1", "status"];
+            let found = self.entry.call::<MemberStatus>(relayed_status, &names, &()).await;
+            found.map(|_| Route::Relayed).map_err(drop)
         };
         let (route, _) = select_ok([direct.boxed(), relayed.boxed()])
             .await

@@ -8,13 +8,13 @@ use std::io::{BufRead as _, Write as _};
 use adc::date::utc;
 use adc::session::bot::parse_duration;
 use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, anyhow};
 use operator_api::admin::hub::{
     HubAccount, HubAudit, HubBan, HubLogin, HubMute, HubOrder, HubRename, HubUser,
 };
 use operator_api::config::ServiceKind;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::listing;
 use crate::output;
@@ -167,10 +167,10 @@ fn seconds(text: &str) -> Result<u64, String> {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Adc)?;
     let text = match args.command {
-        Command::Users => list(&leader, "users", args.json, render_users).await?,
-        Command::Bans => list(&leader, "bans", args.json, render_bans).await?,
-        Command::Mutes => list(&leader, "mutes", args.json, render_mutes).await?,
-        Command::Logins => list(&leader, "logins", args.json, render_logins).await?,
+        Command::Users => list(&leader, AdminClient::hub_users, args.json, render_users).await?,
+        Command::Bans => list(&leader, AdminClient::hub_bans, args.json, render_bans).await?,
+        Command::Mutes => list(&leader, AdminClient::hub_mutes, args.json, render_mutes).await?,
+        Command::Logins => list(&leader, AdminClient::hub_logins, args.json, render_logins).await?,
         Command::Import(import) => return import::run(&leader, &import).await,
         Command::Bot { command } => bot::run(&leader, command, args.json).await?,
         Command::Account {
@@ -180,9 +180,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             let done = leader.ask(|client, _| async move { client.rename_hub_account(rename).await });
             format!("{}\n", base::printable(&done.await?.done))
         }
-        Command::Audit => list(&leader, "audit", args.json, render_audit).await?,
+        Command::Audit => list(&leader, AdminClient::hub_audit, args.json, render_audit).await?,
         Command::Account { command: Account::Ls } => {
-            list(&leader, "accounts", args.json, render_accounts).await?
+            list(&leader, AdminClient::hub_accounts, args.json, render_accounts).await?
         }
         command => {
             let order = order(command)?;
@@ -199,15 +199,16 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn list<T: DeserializeOwned + Serialize>(
+async fn list<T: Serialize>(
     leader: &Leader,
-    what: &'static str,
+    request: impl AsyncFn(&AdminClient) -> Result<Vec<T>, ClientError>,
     json: bool,
     render: fn(&[T]) -> String,
 ) -> anyhow::Result<String> {
     let source = listing::source(leader, ServiceKind::Adc).await?;
+    let request = &request;
     let rows = source
-        .ask(|client, _| async move { client.hub_list(what).await })
+        .ask(|client, _| async move { request(&client).await })
         .await?;
     Ok(if json {
         listing::json(&rows, source.is_stale())?

@@ -7,6 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use admin_client::endpoints::VersionQuery;
 use admin_client::leader::Leader;
 use anyhow::Context;
 use base::printable;
@@ -267,7 +268,9 @@ async fn show(
     };
     writeln!(output::stderr(), "version {}{source}", shown.version)?;
     // Older members record no origins.
-    for (option, writers) in member.config_origins(shown.version).await.unwrap_or_default() {
+    let version = Some(shown.version);
+    let origins = member.config_origins(&VersionQuery { version }).await;
+    for (option, writers) in origins.unwrap_or_default() {
         writeln!(
             output::stderr(),
             "  {}: from {}",

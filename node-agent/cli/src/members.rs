@@ -6,7 +6,7 @@ use std::io::Write;
 use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, bail, ensure};
 use operator_api::MemberStatus;
-use operator_api::admin::GroupMember;
+use operator_api::admin::{GroupMember, MemberRef};
 use operator_api::config::ServiceKind;
 use operator_api::membership::recovery::check_removal;
 
@@ -92,7 +92,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
                         if id.is_none() && attempt > 0 && client.status().await?.node_id != former {
                             return Ok(());
                         }
-                        client.transfer(id).await
+                        client.transfer(&MemberRef { node_id: id }).await
                     }
                 })
                 .await?;
@@ -126,7 +126,7 @@ async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) ->
     check_removal(status, member).map_err(|why| anyhow!(why))?;
     let id = member.node_id;
     leader
-        .ask(|client, _| async move { client.remove(id).await })
+        .ask(|client, _| async move { client.remove(&MemberRef { node_id: Some(id) }).await })
         .await?;
     writeln!(
         output::stdout(),

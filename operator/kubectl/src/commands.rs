@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
+use operator_api::admin::MemberRef;
 use operator_api::membership::recovery::Quorum;
 
 use crate::gather::{self, FoundResource, Selection};
@@ -101,7 +102,7 @@ pub(crate) async fn transfer(
     };
     member
         .admin(&token)
-        .transfer(target)
+        .transfer(&MemberRef { node_id: target })
         .await
         .with_context(|| format!("requesting a leadership transfer from {}", old.status.name))?;
     let mut last = "no new leader serves yet".to_owned();

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Api, Client, Resource};
 use operator_api::MemberStatus;
-use operator_api::admin::{Holdings, Recover};
+use operator_api::admin::{Holdings, MemberRef, Recover};
 use operator_api::membership::recovery;
 use serde::de::DeserializeOwned;
 
@@ -117,7 +117,9 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
         let token = port_forward::token(client, &group.namespace, &group.name).await?;
         member(client, &group, &leader.name)
             .admin(&token)
-            .remove(node_id)
+            .remove(&MemberRef {
+                node_id: Some(node_id),
+            })
             .await
             .with_context(|| format!("requesting that {} remove {name}", leader.name))?;
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use adc::message::fold_nick;
-use admin_client::ClientError;
 use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
 use anyhow::{Context as _, ensure};
 use operator_api::admin::hub::{HubBot, HubDone};
 use operator_api::admin::tokens::TokenScope;
@@ -63,7 +63,7 @@ impl Profile {
 pub(super) async fn run(leader: &Leader, command: Command, json: bool) -> anyhow::Result<String> {
     let printed = |done: HubDone| format!("{}\n", base::printable(&done.done));
     let text = match command {
-        Command::Ls => super::list(leader, "bots", json, render).await,
+        Command::Ls => super::list(leader, AdminClient::hub_bots, json, render).await,
         Command::Add(profile) => add(leader, profile).await,
         Command::Set(profile) => set(leader, profile).await.map(printed),
         Command::Rm { nick } => {
@@ -118,7 +118,7 @@ async fn put(leader: &Leader, bot: &HubBot) -> anyhow::Result<HubDone> {
 
 async fn find(leader: &Leader, nick: &str) -> anyhow::Result<Option<HubBot>> {
     let bots: Vec<HubBot> = leader
-        .ask(|client, _| async move { client.hub_list("bots").await })
+        .ask(|client, _| async move { client.hub_bots().await })
         .await?;
     let mut bots = bots.into_iter();
     Ok(bots.find(|bot| fold_nick(&bot.nick, false) == fold_nick(nick, false)))

@@ -154,7 +154,7 @@ async fn add_timed_bans(
         return Ok((0, 0));
     }
     let mut known: Vec<HubBan> = leader
-        .ask(|client, _| async move { client.hub_list("bans").await })
+        .ask(|client, _| async move { client.hub_bans().await })
         .await?;
     known
         .iter_mut()
