@@ -360,7 +360,7 @@ fn admin_of(
         lacks: started.lacks.clone(),
         files: started.files.clone(),
         devices: started.devices.clone(),
-        hub: started.hub.clone(),
+        handlers: started.handlers.clone(),
         archived,
         sent_backup: own.restore_from.clone().filter(|_| own.accepts_backup),
         read_backup: backup::read,

@@ -15,10 +15,9 @@ mod tftp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use admin_server::Detail;
 use admin_server::devices::DeviceHistory;
 use admin_server::files::FileStore;
-use admin_server::hub::HubControl;
+use admin_server::{Detail, Handlers};
 use anyhow::anyhow;
 use base::TextInput;
 use futures::future::BoxFuture;
@@ -176,8 +175,8 @@ pub(crate) struct Started {
     pub devices: Option<DeviceHistory>,
     /// `None` when the service has no files.
     pub contents: Option<Arc<dyn backup::ContentSource>>,
-    /// `None` when the service is not a hub.
-    pub hub: Option<Arc<dyn HubControl>>,
+    /// The handlers of the service's own admin routes.
+    pub handlers: Handlers,
 }
 
 /// The error of a start that finds the member's group replaced by disaster recovery. The member has to restart.

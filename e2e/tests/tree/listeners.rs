@@ -1,4 +1,4 @@
-//! Every socket that the product opens has a stated access decision. `node-agent/admin/src/access.rs` has those of the
+//! Every socket that the product opens has a stated access decision. `api/client/src/endpoints.rs` has those of the
 //! admin port's routes.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ const GUARDED: [(&str, &str, &str); 10] = [
         "services/tftp/proxy-dhcp/src/lib.rs",
         ".rules()",
     ),
-    ("admin/src/server.rs", "admin/src/lib.rs", "access::decide"),
+    ("admin/src/server.rs", "admin/src/routes.rs", "access::decide"),
     (
         "services/tftp/server/src/socket.rs",
         "services/tftp/server/src/leader/requests.rs",

@@ -1,123 +1,31 @@
-//! Who may use each route. A route without a row here cannot be reached.
+//! Decides whether a request has the [`Access`] that its route needs.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 
-use axum::extract::{ConnectInfo, FromRequestParts, Request, State};
+use admin_client::route::Access::{self, Public, Rules, Token, TokenIfRules, TokenToChange};
+use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use operator_api::AUTHORIZATION_SCHEME;
 use operator_api::admin::tokens::AdminToken;
-use operator_api::admin::tokens::TokenScope::{self, Backup, Bot, Files, Read};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::tls::Encrypted;
-use super::{Admin, ErrorResponse, Shared};
+use super::{Admin, ErrorResponse, Outcome};
 
-/// The group's token permits everything. The lists name the scopes that are permitted too.
+/// The caller of an admitted request.
 #[derive(Debug, Clone, Copy)]
-enum Access {
-    /// Anyone. Without a token, the response leaves out what the access rules protect.
-    Public,
-    /// Without a token, the group's access rules decide.
-    Rules(&'static [TokenScope]),
-    Token(&'static [TokenScope]),
-    /// The route has no such method.
-    Never,
-}
-
-use Access::{Never, Public, Rules, Token};
-const GROUP: Access = Token(&[]);
-
-/// Each path, with the access for reading it and for changing it. A path that ends with a slash covers all below it,
-/// and the first match counts.
-const ROUTES: &[(&str, Access, Access)] = &[
-    ("/", Public, Never),
-    ("/healthz", Public, Never),
-    ("/readyz", Public, Never),
-    ("/metrics", Public, Never),
-    ("/v1/status", Public, Never),
-    ("/v1/files", Rules(&[Read, Files, Backup]), Token(&[Files])),
-    ("/v1/files/", Rules(&[Read, Files]), Token(&[Files])),
-    ("/v1/names", Rules(&[Read, Files]), Never),
-    ("/v1/devices", Rules(&[Read, Files]), Never),
-    ("/v1/boot/", Rules(&[Read, Files]), Token(&[Files])),
-    ("/v1/content/", Token(&[Read, Files, Backup]), Never),
-    ("/v1/trash", Token(&[Read, Files]), Never),
-    ("/v1/trash/undelete", Never, Token(&[Files])),
-    ("/v1/trash/purge", Never, GROUP),
-    ("/v1/sources/", Token(&[Read, Files]), GROUP),
-    ("/v1/adc/orders", Never, Token(&[Bot])),
-    ("/v1/adc/say", Never, Token(&[Bot])),
-    ("/v1/adc/import", Never, GROUP),
-    ("/v1/adc/accounts/rename", Never, GROUP),
-    ("/v1/adc/bots", Token(&[Read, Bot]), GROUP),
-    ("/v1/adc/bots/remove", Never, GROUP),
-    ("/v1/adc/", Token(&[Read, Bot]), Never),
-    ("/v1/backup", Token(&[Backup]), GROUP),
-    ("/v1/backup/continuous", Public, Never),
-    ("/v1/backup/origin", Public, Never),
-    ("/v1/backup/record", Never, Token(&[Backup])),
-    ("/v1/membership/", Never, GROUP),
-    ("/v1/recovery", GROUP, GROUP),
-    ("/v1/recovery/archive", GROUP, Never),
-    ("/v1/config", GROUP, GROUP),
-    ("/v1/config/", GROUP, GROUP),
-    ("/v1/keys", GROUP, Never),
-    ("/v1/keys/accept", Never, GROUP),
-    ("/v1/tokens", GROUP, GROUP),
-    ("/v1/tokens/revoke", Never, GROUP),
-    // The relay passes on only a status without a token, and the other member checks the scope.
-    ("/v1/members/", Public, Token(&[Read, Files, Backup, Bot])),
-];
-
-fn access(method: &Method, path: &str) -> Option<Access> {
-    let covers =
-        |route: &str| route == path || route != "/" && route.ends_with('/') && path.starts_with(route);
-    let (_, read, change) = ROUTES.iter().find(|(route, ..)| covers(route))?;
-    Some(if method.is_safe() { *read } else { *change })
-}
-
-/// Proof that a request carried a token that permits its route. It holds the token, unless that is the group's.
-#[derive(Clone)]
-pub(super) struct Authorized(pub(super) Option<AdminToken>);
-
-impl Authorized {
-    /// The caller's name in the audit log.
-    pub(super) fn who(&self) -> &str {
-        self.0.as_ref().map_or("the group's token", |token| &token.name)
-    }
-}
-
-/// The caller of a request for which the token is optional.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Reader {
+pub enum Reader {
     /// The caller sent a token that permits the route.
     Authorized,
     /// The caller is identified only by its IP address.
     Anonymous(IpAddr),
 }
 
-impl FromRequestParts<Arc<Admin>> for Authorized {
-    type Rejection = ErrorResponse;
-
-    async fn from_request_parts(parts: &mut Parts, _: &Arc<Admin>) -> Result<Self, ErrorResponse> {
-        parts.extensions.get().cloned().ok_or_else(wrong_token)
-    }
-}
-
-impl FromRequestParts<Arc<Admin>> for Reader {
-    type Rejection = std::convert::Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &Arc<Admin>) -> Result<Self, Self::Rejection> {
-        Ok(parts
-            .extensions
-            .get::<Authorized>()
-            .map_or(Self::Anonymous(client(parts)), |_| Self::Authorized))
-    }
+/// The name in the audit log of a caller that has this token, or else the group's.
+pub(super) fn who(token: Option<&AdminToken>) -> &str {
+    token.map_or("the group's token", |token| &token.name)
 }
 
 pub(super) fn needs_token(what: &str) -> ErrorResponse {
@@ -130,56 +38,60 @@ pub(super) fn client(parts: &Parts) -> IpAddr {
     peer.map_or(Ipv6Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }
 
-/// Admits or refuses every request, and logs those that change something.
-pub(super) async fn decide(State(admin): Shared, request: Request, next: Next) -> Response {
-    let (mut parts, body) = request.into_parts();
-    match admit(&admin, &parts).await {
-        Ok(Some(authorized)) => {
-            if !parts.method.is_safe() {
-                let log = if parts.uri.path().contains("/v1/files") {
-                    base::audit::file_change
-                } else {
-                    base::audit::change
-                };
-                log(
-                    &format!("{} {}", parts.method, parts.uri.path()),
-                    authorized.who(),
-                    &client(&parts).to_string(),
-                );
-            }
-            parts.extensions.insert(authorized);
-        }
-        Ok(None) => {}
-        Err(refusal) => {
-            super::body::drain(super::body::timed(body)).await;
-            return refusal.into_response();
-        }
-    }
-    next.run(Request::from_parts(parts, body)).await
-}
-
-async fn admit(admin: &Admin, parts: &Parts) -> Result<Option<Authorized>, ErrorResponse> {
+/// Admits or refuses a request, and logs it if it changes something. Returns the caller, and its token unless that is
+/// the group's.
+pub(super) async fn decide(
+    admin: &Admin,
+    access: Access,
+    parts: &Parts,
+) -> Outcome<(Reader, Option<AdminToken>)> {
     if has_foreign_origin(&parts.headers) {
         return Err(forbidden("the admin port takes no requests from other web pages"));
     }
-    let access = access(&parts.method, parts.uri.path()).ok_or_else(not_found)?;
-    match (access, authenticate(admin, parts).await) {
-        (Never, _) => Err(wrong_method()),
-        (Rules(scopes) | Token(scopes), Ok(Authorized(Some(token)))) if !scopes.contains(&token.scope) => {
-            base::audit::failed_login(
-                &format!("{}, outside its scope", token.name),
-                &client(parts).to_string(),
-            );
-            Err(out_of_scope(&token))
+    let (is_read_only, anonymous) = (parts.method.is_safe(), Reader::Anonymous(client(parts)));
+    let token = match (access, authenticate(admin, parts).await) {
+        (_, Ok(token)) => token,
+        (Public, Err(_)) => return Ok((anonymous, None)),
+        (TokenToChange(_), Err(_)) if is_read_only => return Ok((anonymous, None)),
+        (Token(_) | TokenToChange(_), Err(refusal)) => return Err(refusal),
+        (Rules(_), Err(_)) => return admin.await_rules().await.map(|()| (anonymous, None)),
+        (TokenIfRules(_, what), Err(_)) => {
+            admin.await_rules().await?;
+            return match admin.view(anonymous).await?.is_restricted() {
+                true => Err(needs_token(&format!("the group has access rules, so {what}"))),
+                false => Ok((anonymous, None)),
+            };
         }
-        (_, Ok(authorized)) => Ok(Some(authorized)),
-        (Token(_), Err(refusal)) => Err(refusal),
-        (Rules(_), Err(_)) => admin.await_rules().await.map(|()| None),
-        (Public, Err(_)) => Ok(None),
+    };
+    let scopes = match access {
+        Public => None,
+        TokenToChange(_) if is_read_only => None,
+        Rules(scopes) | TokenIfRules(scopes, _) | TokenToChange(scopes) | Token(scopes) => Some(scopes),
+    };
+    let from = client(parts).to_string();
+    if let (Some(token), Some(scopes)) = (&token, scopes)
+        && !scopes.contains(&token.scope)
+    {
+        base::audit::failed_login(&format!("{}, outside its scope", token.name), &from);
+        return Err(out_of_scope(token));
     }
+    if !is_read_only {
+        let log = if parts.uri.path().contains("/v1/files") {
+            base::audit::file_change
+        } else {
+            base::audit::change
+        };
+        log(
+            &format!("{} {}", parts.method, parts.uri.path()),
+            who(token.as_ref()),
+            &from,
+        );
+    }
+    Ok((Reader::Authorized, token))
 }
 
-async fn authenticate(admin: &Admin, parts: &Parts) -> Result<Authorized, ErrorResponse> {
+/// Returns the request's token, or `None` if that is the group's. Fails without a valid one.
+async fn authenticate(admin: &Admin, parts: &Parts) -> Outcome<Option<AdminToken>> {
     let tokens = (admin.tokens)();
     if tokens.is_empty() {
         return Err(forbidden(
@@ -204,7 +116,7 @@ async fn authenticate(admin: &Admin, parts: &Parts) -> Result<Authorized, ErrorR
     }
     // Compare in constant time, so that timing does not reveal a correct prefix.
     if tokens.iter().any(|token| carried.ct_eq(token.as_bytes()).into()) {
-        return Ok(Authorized(None));
+        return Ok(None);
     }
     let digest = hex::encode(Sha256::digest(carried));
     let find = || {
@@ -216,7 +128,7 @@ async fn authenticate(admin: &Admin, parts: &Parts) -> Result<Authorized, ErrorR
         // A version that is not in force yet may have revoked it.
         admin.await_rules().await?;
     }
-    find().map(|token| Authorized(Some(token))).ok_or_else(|| {
+    find().map(Some).ok_or_else(|| {
         base::audit::failed_login("an admin token", &client(parts).to_string());
         wrong_token()
     })
@@ -227,7 +139,7 @@ impl Admin {
         self.config.iter().flat_map(member_config::LiveConfig::tokens)
     }
 
-    async fn await_rules(&self) -> Result<(), ErrorResponse> {
+    async fn await_rules(&self) -> Outcome<()> {
         let Some(config) = &self.config else {
             return Ok(());
         };
@@ -260,50 +172,15 @@ fn forbidden(why: &str) -> ErrorResponse {
     ErrorResponse::new(StatusCode::FORBIDDEN, why)
 }
 
-pub(super) fn out_of_scope(token: &AdminToken) -> ErrorResponse {
+/// Status 403: the scope of a valid token does not permit the request.
+pub fn out_of_scope(token: &AdminToken) -> ErrorResponse {
     forbidden(&format!(
         "the scope of the token {} does not permit this request",
         token.name
     ))
 }
 
-pub(super) fn wrong_token() -> ErrorResponse {
+/// Status 401: the token is unknown or revoked.
+pub fn wrong_token() -> ErrorResponse {
     ErrorResponse::new(StatusCode::UNAUTHORIZED, "the token is not this group's token")
-}
-
-pub(super) fn not_found() -> ErrorResponse {
-    ErrorResponse::new(
-        StatusCode::NOT_FOUND,
-        "there is no such page; GET / shows this member's status page",
-    )
-}
-
-pub(super) fn wrong_method() -> ErrorResponse {
-    ErrorResponse::new(
-        StatusCode::METHOD_NOT_ALLOWED,
-        "this path does not support the request's HTTP method",
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    /// A new route changes the expected list, also when it lies below a path that has a row.
-    #[test]
-    fn every_route_in_the_code_has_an_access_decision() {
-        let mut rows = BTreeSet::new();
-        for file in std::fs::read_dir("src").unwrap() {
-            let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
-            for call in text.split(concat!(".route", "(")).skip(1) {
-                let path = call.split('"').nth(1).unwrap();
-                let [read, change] =
-                    [Method::GET, Method::POST].map(|method| access(&method, path).expect(path));
-                rows.insert(format!("{path}: read {read:?}, change {change:?}\n"));
-            }
-        }
-        expect_test::expect_file!["../routes.txt"].assert_eq(&String::from_iter(rows));
-    }
 }

@@ -134,7 +134,7 @@ impl Archived {
 
 impl BackupSource for Archived {
     fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>> {
-        Box::pin(async { self.fetched().await.map_err(|refusal| refusal.problem.error) })
+        Box::pin(async { self.fetched().await.map_err(|refusal| refusal.to_string()) })
     }
 
     fn discard(&self) {

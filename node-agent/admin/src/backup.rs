@@ -3,58 +3,42 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
-use axum::Router;
+use admin_client::endpoints;
 use axum::body::Body;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use base::atomic::{FileMode, Fsync, StagedFile};
 use futures::StreamExt;
 use replication::STATE_BYTES_MAX;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 
-use super::body::{ByteStream, timed};
+use super::body::{ByteStream, drain, timed};
 use operator_api::admin::RecordBackup;
 use operator_api::verdict::{ContinuousStatus, GroupOrigin};
 
-use super::membership::Body as JsonBody;
-use super::{Admin, Authorized, ErrorResponse, Shared};
+use super::routes::{Call, Handlers};
+use super::{Admin, ErrorResponse, Outcome};
 
-/// The routes. Reading needs the token, too, because a backup shows the whole state.
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    Router::new()
-        .route("/v1/backup", get(backup).put(receive))
-        .route("/v1/backup/record", axum::routing::post(record))
-        .route("/v1/backup/continuous", get(continuous))
-        .route("/v1/backup/origin", get(origin))
-        // The size is limited while the body is written ([`STATE_BYTES_MAX`]).
-        .layer(axum::extract::DefaultBodyLimit::disable())
+pub(super) fn register(handlers: &mut Handlers) {
+    handlers.add_raw(endpoints::BACKUP, backup);
+    handlers.add_raw(endpoints::UPLOAD_BACKUP, receive);
+    handlers.add(endpoints::RECORD_BACKUP, record);
+    handlers.add(endpoints::CONTINUOUS_BACKUP, continuous);
+    handlers.add(endpoints::ORIGIN, origin);
 }
 
-async fn continuous(State(admin): Shared) -> axum::Json<Option<ContinuousStatus>> {
-    axum::Json(
-        admin
-            .monitor
-            .as_ref()
-            .and_then(|monitor| monitor.backups().continuous().borrow().clone()),
-    )
+async fn continuous(call: Call, (): ()) -> Outcome<Option<ContinuousStatus>> {
+    let monitor = call.admin.monitor.as_ref();
+    Ok(monitor.and_then(|monitor| monitor.backups().continuous().borrow().clone()))
 }
 
-async fn origin(State(admin): Shared) -> axum::Json<Option<GroupOrigin>> {
-    axum::Json(admin.monitor.as_ref().and_then(health::Monitor::origin))
+async fn origin(call: Call, (): ()) -> Outcome<Option<GroupOrigin>> {
+    Ok(call.admin.monitor.as_ref().and_then(health::Monitor::origin))
 }
 
-async fn record(
-    State(admin): Shared,
-    _: Authorized,
-    JsonBody(noted): JsonBody<RecordBackup>,
-) -> Result<StatusCode, ErrorResponse> {
+async fn record(Call { admin, .. }: Call, noted: RecordBackup) -> Outcome<()> {
     let is_cache = || {
         ErrorResponse::new(
             StatusCode::CONFLICT,
@@ -68,7 +52,7 @@ async fn record(
         .backups()
         .note(noted)
         .await;
-    Ok(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -83,15 +67,12 @@ struct Parameters {
     content_apart: bool,
 }
 
-async fn backup(
-    State(admin): Shared,
-    _: Authorized,
-    parameters: Result<Query<Parameters>, QueryRejection>,
-) -> Result<Response, ErrorResponse> {
-    let Query(Parameters {
+async fn backup(call: Call, _: Body) -> Outcome<Response> {
+    let Parameters {
         at_least,
         content_apart,
-    }) = parameters.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+    } = call.query()?;
+    let admin = call.admin;
     if !admin.service.state_is_everything() && !content_apart {
         return Err(ErrorResponse::new(
             StatusCode::CONFLICT,
@@ -113,20 +94,17 @@ async fn backup(
 
 /// Receives the backup from which this member will restore its group. It is validated and on disk before the response
 /// is sent. A later upload replaces an earlier one.
-async fn receive(State(admin): Shared, _: Authorized, body: Body) -> Result<StatusCode, ErrorResponse> {
+async fn receive(Call { admin, .. }: Call, body: Body) -> Outcome<Response> {
     let mut body = timed(body);
     let outcome = admin.keep_sent_backup(&mut body).await;
     if outcome.is_err() {
-        // Drain the body, or a client that is still sending would see a connection reset instead of the response (RFC
-        // 9112 §9.6).
-        let drain = async { while let Some(Ok(_)) = body.next().await {} };
-        tokio::time::timeout(DRAIN_TIMEOUT, drain).await.ok();
+        drain(body).await;
     }
-    outcome.map(|()| StatusCode::NO_CONTENT)
+    outcome.map(|()| StatusCode::NO_CONTENT.into_response())
 }
 
 impl Admin {
-    async fn keep_sent_backup(&self, body: &mut ByteStream) -> Result<(), ErrorResponse> {
+    async fn keep_sent_backup(&self, body: &mut ByteStream) -> Outcome<()> {
         let refuse = |reason: &str| Err(ErrorResponse::new(StatusCode::CONFLICT, reason));
         let Some(file) = &self.sent_backup else {
             return refuse(
@@ -142,7 +120,7 @@ impl Admin {
         self.check_and_commit(staged, file).await
     }
 
-    async fn check_and_commit(&self, staged: StagedFile, file: &Path) -> Result<(), ErrorResponse> {
+    async fn check_and_commit(&self, staged: StagedFile, file: &Path) -> Outcome<()> {
         let (file, service) = (file.to_owned(), self.service.name());
         let read = self.read_backup;
         let checked = tokio::task::spawn_blocking(move || {
@@ -167,7 +145,7 @@ impl Admin {
     }
 
     /// Refuses to bootstrap a group that must be restored from a backup, until one has been uploaded.
-    pub(super) fn expect_sent_backup(&self) -> Result<(), ErrorResponse> {
+    pub(super) fn expect_sent_backup(&self) -> Outcome<()> {
         let lacks = self.sent_backup.as_ref().is_some_and(|file| !file.exists());
         if lacks && self.control.status().node_id.is_none() {
             return Err(ErrorResponse::new(
@@ -191,7 +169,7 @@ impl Admin {
 }
 
 /// Writes the request's body to a temporary file beside `file`, and fsyncs it.
-async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, ErrorResponse> {
+async fn stage(file: &Path, body: &mut ByteStream) -> Outcome<StagedFile> {
     let temporary = file.with_added_extension("partial");
     let failed = |error: io::Error| unwritten(&temporary, &error);
     // A backup contains secrets.
@@ -227,11 +205,9 @@ fn unwritten(file: &Path, error: &io::Error) -> ErrorResponse {
     )
 }
 
-/// How long the body of a refused upload is drained, so that the client sees the response.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
 #[cfg(test)]
 mod tests {
+    use axum::Router;
     use axum::http::Request;
     use bytes::Bytes;
     use operator_api::ServiceKind;

@@ -5,14 +5,13 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
+use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
-use super::ErrorResponse;
+use super::{ErrorResponse, Outcome};
 
 /// The mutating requests in progress.
 #[derive(Clone)]
@@ -30,21 +29,23 @@ impl Default for Changes {
     }
 }
 
-/// Handles a request in its own task, unless it is read-only.
-pub(super) async fn carry_out(State(changes): State<Changes>, request: Request, next: Next) -> Response {
-    if request.method().is_safe() {
-        return next.run(request).await;
+impl Changes {
+    /// Runs a request's handler in its own task.
+    pub(super) async fn carry_out(
+        self,
+        handling: BoxFuture<'static, Outcome<Response>>,
+    ) -> Outcome<Response> {
+        let slot = self.slots.acquire_owned().await;
+        let responding = self.tasks.spawn(async move {
+            let outcome = handling.await;
+            drop(slot);
+            outcome
+        });
+        responding.await.unwrap_or_else(|error| {
+            let reason = format!("this member aborted the request: {error}");
+            Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, reason))
+        })
     }
-    let slot = changes.slots.acquire_owned().await;
-    let responding = changes.tasks.spawn(async move {
-        let response = next.run(request).await;
-        drop(slot);
-        response
-    });
-    responding.await.unwrap_or_else(|error| {
-        let reason = format!("this member aborted the request: {error}");
-        ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
-    })
 }
 
 /// Maximum number of concurrent mutating requests; the same as the admin port's connection limit. A request counts

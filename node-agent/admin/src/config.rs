@@ -1,150 +1,96 @@
 //! `/v1/config`: reads and changes the group's configuration. Reading needs the token too, because it holds secrets.
 
-use std::sync::Arc;
-
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use admin_client::endpoints::{self, VersionQuery};
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use base::blocking;
 use member_config::{ChangeError, LiveConfig};
-use operator_api::admin::config::{
-    ApplyConfig, ConfigApplied, ConfigEdited, ConfigRevision, ConfigShown, EditConfig, Origins,
-};
-use operator_api::config::read_rules::ReadRules;
+use operator_api::admin::config::ConfigRevision;
 use replication::{CONFIG_BYTES_MAX, ConfigError, ProposeError};
-use serde::Deserialize;
 
-use super::membership::Body;
-use super::{Admin, Authorized, ErrorResponse, Shared};
+use super::routes::{Call, Handlers};
+use super::{Admin, ErrorResponse, Outcome};
 
-/// Size limit of a request. It exceeds that of a stored version, whose refusal says more.
-const REQUEST_BYTES_MAX: usize = 2 * CONFIG_BYTES_MAX;
+// A version that is too large must reach the group, whose refusal says more than the limit of a request.
+const _: () = assert!(endpoints::CONFIG_REQUEST_BYTES_MAX == 2 * CONFIG_BYTES_MAX);
 
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    Router::new()
-        .route("/v1/config", get(show).post(apply))
-        .route("/v1/config/history", get(history))
-        .route("/v1/config/origins", get(origins))
-        .route("/v1/config/edit", post(edit))
-        .route("/v1/config/confirm", post(confirm))
-        .route(
-            "/v1/config/former-rules",
-            get(former_rules).post(add_former_rules),
-        )
-        .route("/v1/config/former-rules/drop", post(drop_former_rules))
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Parameters {
-    version: Option<u64>,
-}
-
-pub(super) fn live(admin: &Admin) -> Result<LiveConfig, ErrorResponse> {
-    admin
-        .config
-        .clone()
-        .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "this member has no configuration"))
-}
-
-type VersionQuery = Result<Query<Parameters>, QueryRejection>;
-
-async fn show(
-    State(admin): Shared,
-    _: Authorized,
-    query: VersionQuery,
-) -> Result<Json<ConfigShown>, ErrorResponse> {
-    read(&admin, query, LiveConfig::shown).await
-}
-
-async fn origins(
-    State(admin): Shared,
-    _: Authorized,
-    query: VersionQuery,
-) -> Result<Json<Origins>, ErrorResponse> {
-    read(&admin, query, LiveConfig::origins).await
+pub(super) fn register(handlers: &mut Handlers) {
+    handlers.add(endpoints::CONFIG, |call, query| {
+        read(call, query, LiveConfig::shown)
+    });
+    handlers.add(endpoints::CONFIG_ORIGINS, |call, query| {
+        read(call, query, LiveConfig::origins)
+    });
+    handlers.add(endpoints::CONFIG_HISTORY, history);
+    handlers.add(
+        endpoints::APPLY_CONFIG,
+        |Call { admin, .. }, request| async move { admin.changed(admin.live()?.change(request).await) },
+    );
+    handlers.add(endpoints::EDIT_CONFIG, |Call { admin, .. }, request| async move {
+        admin.changed(admin.live()?.edit(request).await)
+    });
+    handlers.add(endpoints::CONFIRM_CONFIG, |Call { admin, .. }, ()| async move {
+        admin.changed(admin.live()?.confirm().await)
+    });
+    handlers.add(endpoints::FORMER_RULES, |Call { admin, .. }, ()| async move {
+        Ok(admin.live()?.former_rules())
+    });
+    handlers.add(
+        endpoints::ADD_FORMER_RULES,
+        |Call { admin, .. }, sets| async move { admin.changed(admin.live()?.add_former_rules(sets).await) },
+    );
+    handlers.add(
+        endpoints::DROP_FORMER_RULES,
+        |Call { admin, .. }, ()| async move { admin.changed(admin.live()?.drop_former_rules().await) },
+    );
 }
 
 async fn read<T: Send + 'static>(
-    admin: &Admin,
-    query: VersionQuery,
+    call: Call,
+    VersionQuery { version }: VersionQuery,
     part: fn(&LiveConfig, Option<u64>) -> anyhow::Result<T>,
-) -> Result<Json<T>, ErrorResponse> {
-    let Query(Parameters { version }) =
-        query.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let live = live(admin)?;
+) -> Outcome<T> {
+    let live = call.admin.live()?;
     let shown = blocking(move || part(&live, version))
         .await
         .map_err(anyhow::Error::from)
         .flatten();
-    shown
-        .map(Json)
-        .map_err(|error| ErrorResponse::new(StatusCode::CONFLICT, format!("{error:#}")))
+    shown.map_err(|error| ErrorResponse::new(StatusCode::CONFLICT, format!("{error:#}")))
 }
 
-async fn history(State(admin): Shared, _: Authorized) -> Result<Json<Vec<ConfigRevision>>, ErrorResponse> {
-    let live = live(&admin)?;
+async fn history(call: Call, (): ()) -> Outcome<Vec<ConfigRevision>> {
+    let live = call.admin.live()?;
     let history = blocking(move || live.history()).await;
-    history
-        .map(Json)
-        .map_err(|error| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    history.map_err(|error| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
-async fn apply(
-    State(admin): Shared,
-    _: Authorized,
-    Body(request): Body<ApplyConfig, REQUEST_BYTES_MAX>,
-) -> Result<Json<ConfigApplied>, ErrorResponse> {
-    respond(&admin, live(&admin)?.change(request).await)
-}
+impl Admin {
+    /// The group's configuration. Fails with status 404 on a member without one.
+    pub fn live(&self) -> Outcome<LiveConfig> {
+        self.config
+            .clone()
+            .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "this member has no configuration"))
+    }
 
-async fn edit(
-    State(admin): Shared,
-    _: Authorized,
-    Body(request): Body<EditConfig, REQUEST_BYTES_MAX>,
-) -> Result<Json<ConfigEdited>, ErrorResponse> {
-    respond(&admin, live(&admin)?.edit(request).await)
-}
-
-async fn confirm(State(admin): Shared, _: Authorized) -> Result<Json<u64>, ErrorResponse> {
-    respond(&admin, live(&admin)?.confirm().await)
-}
-
-async fn former_rules(State(admin): Shared, _: Authorized) -> Result<Json<Vec<ReadRules>>, ErrorResponse> {
-    Ok(Json(live(&admin)?.former_rules()))
-}
-
-async fn add_former_rules(
-    State(admin): Shared,
-    _: Authorized,
-    Body(sets): Body<Vec<ReadRules>, REQUEST_BYTES_MAX>,
-) -> Result<Json<u64>, ErrorResponse> {
-    respond(&admin, live(&admin)?.add_former_rules(sets).await)
-}
-
-async fn drop_former_rules(State(admin): Shared, _: Authorized) -> Result<Json<u64>, ErrorResponse> {
-    respond(&admin, live(&admin)?.drop_former_rules().await)
-}
-
-pub(super) fn respond<T>(admin: &Admin, changed: Result<T, ChangeError>) -> Result<Json<T>, ErrorResponse> {
-    changed.map(Json).map_err(|error| {
-        let status = match &error {
-            ChangeError::NotLeader
-            | ChangeError::Log(ConfigError::Propose(ProposeError::NotLeader { .. })) => {
-                return admin.misdirected(admin.control.status().leader);
-            }
-            ChangeError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
-            ChangeError::Managed | ChangeError::Log(ConfigError::Outdated(_) | ConfigError::Unsupported) => {
-                StatusCode::CONFLICT
-            }
-            ChangeError::Log(ConfigError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
-            ChangeError::Log(ConfigError::Propose(ProposeError::StorageFull)) => {
-                StatusCode::INSUFFICIENT_STORAGE
-            }
-            ChangeError::Log(ConfigError::Propose(_)) => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        ErrorResponse::new(status, error.to_string())
-    })
+    /// Gives a failed change of the configuration its HTTP status.
+    pub fn changed<T>(&self, changed: Result<T, ChangeError>) -> Outcome<T> {
+        changed.map_err(|error| {
+            let status = match &error {
+                ChangeError::NotLeader
+                | ChangeError::Log(ConfigError::Propose(ProposeError::NotLeader { .. })) => {
+                    return ErrorResponse::NotLeader(self.control.status().leader);
+                }
+                ChangeError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
+                ChangeError::Managed
+                | ChangeError::Log(ConfigError::Outdated(_) | ConfigError::Unsupported) => {
+                    StatusCode::CONFLICT
+                }
+                ChangeError::Log(ConfigError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+                ChangeError::Log(ConfigError::Propose(ProposeError::StorageFull)) => {
+                    StatusCode::INSUFFICIENT_STORAGE
+                }
+                ChangeError::Log(ConfigError::Propose(_)) => StatusCode::SERVICE_UNAVAILABLE,
+            };
+            ErrorResponse::new(status, error.to_string())
+        })
+    }
 }

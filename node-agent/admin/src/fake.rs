@@ -323,7 +323,7 @@ impl Setup {
             monitor: None,
             files: Some(Arc::new(files)),
             devices: None,
-            hub: None,
+            handlers: Handlers::default(),
             archived: None,
             read_backup: ::backup::read,
             sent_backup: None,

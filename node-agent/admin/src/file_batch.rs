@@ -3,35 +3,28 @@
 use std::io::{self, Read as _};
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::StatusCode;
-use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use operator_api::admin::StoredBatch;
 
-use super::access::{Authorized, client};
+use super::access::{client, who};
 use super::body::{drain, timed};
 use super::file_error::FileError;
-use super::file_query::{SourceQuery, source};
-use super::{ErrorResponse, Shared};
+use super::file_query::source;
+use super::routes::Call;
+use super::{ErrorResponse, Outcome};
 
 /// Maximum size of an archive, which is held in memory. Each file takes at least 512 bytes of it.
 const ARCHIVE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) async fn put_all(
-    State(admin): Shared,
-    authorized: Authorized,
-    terms: SourceQuery,
-    parts: Parts,
-    body: Body,
-) -> Result<Response, ErrorResponse> {
+pub(super) async fn put_all(call: Call, body: Body) -> Outcome<Response> {
     let broken = |error: io::Error| {
-        admin.file_refusal(FileError::BodyBroken(format!(
+        FileError::BodyBroken(format!(
             "the tar archive cannot be read: {}",
             base::printable(&error.to_string())
-        )))
+        ))
     };
     let (mut body, mut archive) = (timed(body), Vec::new());
     while let Some(chunk) = body.try_next().await.map_err(broken)? {
@@ -44,12 +37,15 @@ pub(super) async fn put_all(
             ));
         }
     }
-    let (files, from) = (unpack(&archive).map_err(broken)?, client(&parts).to_string());
+    let (files, from) = (unpack(&archive).map_err(broken)?, client(&call.parts).to_string());
     for (name, _) in &files {
-        base::audit::file_change(&format!("POST /v1/files: {name}"), authorized.who(), &from);
+        base::audit::file_change(
+            &format!("POST /v1/files: {name}"),
+            who(call.token.as_ref()),
+            &from,
+        );
     }
-    let stored = admin.files()?.put_all(files, source(terms)?).await;
-    let warnings = stored.map_err(|error| admin.file_refusal(error))?;
+    let warnings = call.admin.files()?.put_all(files, source(&call)?).await?;
     Ok(match warnings.is_empty() {
         true => StatusCode::NO_CONTENT.into_response(),
         false => axum::Json(StoredBatch { warnings }).into_response(),

@@ -1,6 +1,9 @@
 //! Why a request about files or the trash was not served.
 
+use axum::http::StatusCode;
 use replication::NodeId;
+
+use super::ErrorResponse;
 
 /// Why a file request was not served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,4 +44,20 @@ pub enum FileError {
     /// The member's own disk or its peers failed. The text says how.
     #[error("{0}")]
     Unavailable(String),
+}
+
+impl From<FileError> for ErrorResponse {
+    fn from(error: FileError) -> Self {
+        let status = match &error {
+            FileError::NotLeader { leader } => return Self::NotLeader(*leader),
+            FileError::NotFound(_) => StatusCode::NOT_FOUND,
+            FileError::InvalidPath(_) | FileError::BodyBroken(_) => StatusCode::BAD_REQUEST,
+            FileError::OfAnother(_) | FileError::OfGroup | FileError::Inapplicable(_) => StatusCode::CONFLICT,
+            FileError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,
+            FileError::OutcomeUnknown | FileError::Stopping | FileError::Unavailable(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+        };
+        Self::new(status, error.to_string())
+    }
 }

@@ -1,12 +1,10 @@
 //! The query of a request that changes files: who makes the change, and whether it is forced.
 
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
-use axum::http::StatusCode;
 use operator_api::config::LOCAL_ROOT;
 use serde::Deserialize;
 
-use super::ErrorResponse;
+use super::Outcome;
+use super::routes::Call;
 
 /// On whose behalf a file is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,10 +19,8 @@ pub enum Author {
 }
 
 /// The query of a put or a delete: `?source=` names the file source that makes the change.
-pub(super) type SourceQuery = Result<Query<Parameters>, QueryRejection>;
-
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Parameters {
+struct Parameters {
     /// The sync source that makes the change; `None` for an administrator's manual request.
     source: Option<Source>,
     /// See [`Author::Admin`].
@@ -40,17 +36,16 @@ enum Source {
     LocalRoot,
 }
 
-pub(super) fn author(terms: SourceQuery) -> Result<Author, ErrorResponse> {
-    let Query(Parameters { source, force }) =
-        terms.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+pub(super) fn author(call: &Call) -> Outcome<Author> {
+    let Parameters { source, force } = call.query()?;
     Ok(match source {
         Some(Source::LocalRoot) => Author::Source(LOCAL_ROOT),
         None => Author::Admin { is_forced: force },
     })
 }
 
-pub(super) fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
-    Ok(match author(terms)? {
+pub(super) fn source(call: &Call) -> Outcome<Option<&'static str>> {
+    Ok(match author(call)? {
         Author::Source(source) => Some(source),
         Author::Admin { .. } => None,
     })

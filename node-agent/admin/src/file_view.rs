@@ -6,7 +6,7 @@
 use futures::FutureExt as _;
 use serde_json::Value;
 
-use super::{Admin, ErrorResponse, Reader};
+use super::{Admin, Outcome, Reader};
 
 /// What one version of the access rules permits one caller.
 pub enum FileView {
@@ -45,11 +45,11 @@ impl FileView {
 
 impl Admin {
     /// Fails with status 503 if the caller needs the rules, and they do not come into force in time.
-    pub(super) async fn view(&self, reader: Reader) -> Result<FileView, ErrorResponse> {
+    pub(super) async fn view(&self, reader: Reader) -> Outcome<FileView> {
         let (Reader::Anonymous(client), Some(files)) = (reader, &self.files) else {
             return Ok(FileView::All);
         };
-        files.view(client).await.map_err(|error| self.file_refusal(error))
+        Ok(files.view(client).await?)
     }
 
     /// The status must respond at once, above all on a member without rules. It then names no file.

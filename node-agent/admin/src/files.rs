@@ -7,30 +7,27 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::Router;
+use admin_client::endpoints;
 use axum::body::Body;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self};
+use operator_api::admin::boot::BootDevice;
 use operator_api::admin::{FILTERED_HEADER, FileInfo, NamePreview, NameQuery, StoredFile};
 use parking_lot::Mutex;
 
 use super::access::needs_token;
 pub use super::body::ByteStream;
 use super::body::{drain, timed};
-use super::boot::BootInventory;
 pub use super::file_error::FileError;
 pub use super::file_query::Author;
-use super::file_query::{SourceQuery, author, source};
+use super::file_query::{author, source};
 pub use super::file_view::FileView;
-use super::trash::Trash;
-use super::{Admin, Authorized, ErrorResponse, Reader, Shared, accepts_stale};
+use super::routes::{Call, Handlers};
+use super::{Admin, ErrorResponse, Outcome, Reader};
 
 /// Small files, each with its name.
 pub type Batch = Vec<(String, Bytes)>;
@@ -75,36 +72,32 @@ pub trait FileStore: Send + Sync + 'static {
     fn missing(&self) -> Vec<String>;
     /// Says which file a client gets for a name, and why. Templates are rendered only if `renders` is set.
     fn explain(&self, asked: NameQuery, renders: bool) -> BoxFuture<'_, NamePreview>;
-    /// The group's boot devices and profiles.
-    fn boot(&self) -> Option<&dyn BootInventory> {
-        None
-    }
-    /// The group's trash; `None` on an edge cache.
-    fn trash(&self) -> Option<&dyn Trash> {
-        None
+    /// At most `limit` boot devices from this member's state, for the status page: failed ones, pending installations,
+    /// and then the latest boots.
+    fn boots(&self, _limit: usize) -> BoxFuture<'_, Result<Vec<BootDevice>, FileError>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 }
 
-/// Builds the routes of the file API. They return 404 if the service has no files.
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    Router::new()
-        .route("/v1/files", get(list).post(super::file_batch::put_all))
-        .route("/v1/files/{*path}", get(read).put(put).delete(remove))
-        .route("/v1/content/{sha256}", get(read_content))
-        .route("/v1/names", get(explain))
-        // Files are larger than any limit for bodies that are kept in memory; the store has its own limits.
-        .layer(axum::extract::DefaultBodyLimit::disable())
+/// The handlers respond with status 404 if the service has no files.
+pub(super) fn register(handlers: &mut Handlers) {
+    handlers.add_raw(endpoints::FILES, list);
+    handlers.add_raw(endpoints::PUT_FILES, super::file_batch::put_all);
+    handlers.add_raw(endpoints::GET_FILE, read);
+    handlers.add_raw(endpoints::PUT_FILE, put);
+    handlers.add_raw(endpoints::REMOVE_FILE, remove);
+    handlers.add_raw(endpoints::CONTENT, read_content);
+    handlers.add(endpoints::EXPLAIN, explain);
 }
 
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
-async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Result<Response, ErrorResponse> {
-    let is_stale = accepts_stale(&headers);
+async fn list(call: Call, _: Body) -> Outcome<Response> {
+    let (admin, reader, is_stale) = (call.admin.clone(), call.reader, call.accepts_stale());
     // This member's access rules may be stale too.
     if is_stale {
-        ensure_token(reader, &headers, "a listing without a leader")?;
+        ensure_token(reader, &call.parts.headers, "a listing without a leader")?;
     }
-    let first = admin.files()?.list(is_stale.then(String::new)).await;
-    let first = first.map_err(|error| admin.file_refusal(error))?;
+    let first = admin.files()?.list(is_stale.then(String::new)).await?;
     let view = admin.view(reader).await?;
     let is_filtered = view.is_restricted();
     let items = stream::try_unfold((first, view, ""), move |(page, view, mut comma)| {
@@ -146,13 +139,7 @@ async fn list(State(admin): Shared, reader: Reader, headers: HeaderMap) -> Resul
     Ok(response)
 }
 
-async fn explain(
-    State(admin): Shared,
-    reader: Reader,
-    asked: Result<Query<NameQuery>, QueryRejection>,
-) -> Result<axum::Json<NamePreview>, ErrorResponse> {
-    let Query(asked) =
-        asked.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+async fn explain(Call { admin, reader, .. }: Call, asked: NameQuery) -> Outcome<NamePreview> {
     let (from, is_restricted) = (asked.from, admin.view(reader).await?.is_restricted());
     // A rendered file may hold passwords, and the rules may ask its clients for one.
     let mut preview = admin.files()?.explain(asked, !is_restricted).await;
@@ -167,11 +154,11 @@ async fn explain(
             "the steps of the name resolution are hidden, and no template is rendered: send the group's token to see them".to_owned(),
         ];
     }
-    Ok(axum::Json(preview))
+    Ok(preview)
 }
 
 /// Fails without the token, and says whether it is wrong or `what` lacks it.
-pub(super) fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> Result<(), ErrorResponse> {
+pub(super) fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> Outcome<()> {
     match headers.contains_key(header::AUTHORIZATION) {
         _ if matches!(reader, Reader::Authorized) => Ok(()),
         true => Err(super::access::wrong_token()),
@@ -179,60 +166,39 @@ pub(super) fn ensure_token(reader: Reader, headers: &HeaderMap, what: &str) -> R
     }
 }
 
-async fn read(
-    State(admin): Shared,
-    reader: Reader,
-    Path(path): Path<String>,
-) -> Result<Response, ErrorResponse> {
-    let found = admin.files()?.get(path.clone()).await;
+async fn read(call: Call, _: Body) -> Outcome<Response> {
+    let (admin, reader, path) = (&call.admin, call.reader, call.name());
+    let found = admin.files()?.get(path.to_owned()).await;
     // Check access after the read, because the rules for a name depend on which files the member has.
-    if !admin.view(reader).await?.shows(&path) {
+    if !admin.view(reader).await?.shows(path) {
         return Err(needs_token(
             "the access rules deny your address this file, so reading it",
         ));
     }
-    if matches!(reader, Reader::Anonymous(_)) && admin.files()?.is_private(&path) {
+    if matches!(reader, Reader::Anonymous(_)) && admin.files()?.is_private(path) {
         return Err(needs_token(
             "this is the source of a boot profile's template, so reading it",
         ));
     }
-    found
-        .map(|(info, bytes)| content(&info.sha256, info.size, bytes))
-        .map_err(|error| admin.file_refusal(error))
+    let (info, bytes) = found?;
+    Ok(content(&info.sha256, info.size, bytes))
 }
 
-/// Serves file content by its SHA-256. This always needs the token, because access rules apply to names, and a digest
-/// has none.
-async fn read_content(
-    State(admin): Shared,
-    _: Authorized,
-    Path(sha256): Path<String>,
-) -> Result<Response, ErrorResponse> {
-    let found = admin.files()?.content(sha256.clone()).await;
-    let (size, bytes) = found.map_err(|error| admin.file_refusal(error))?;
-    Ok(content(&sha256, size, bytes))
+async fn read_content(call: Call, _: Body) -> Outcome<Response> {
+    let (size, bytes) = call.admin.files()?.content(call.name().to_owned()).await?;
+    Ok(content(call.name(), size, bytes))
 }
 
-async fn remove(
-    State(admin): Shared,
-    _: Authorized,
-    Path(path): Path<String>,
-    terms: SourceQuery,
-) -> Result<StatusCode, ErrorResponse> {
-    let removed = admin.files()?.remove(path, source(terms)?).await;
-    removed
-        .map(|()| StatusCode::NO_CONTENT)
-        .map_err(|error| admin.file_refusal(error))
+async fn remove(call: Call, _: Body) -> Outcome<Response> {
+    let files = call.admin.files()?;
+    files.remove(call.name().to_owned(), source(&call)?).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn put(
-    State(admin): Shared,
-    Path(path): Path<String>,
-    terms: SourceQuery,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<axum::Json<StoredFile>, ErrorResponse> {
-    let length = headers
+async fn put(call: Call, body: Body) -> Outcome<Response> {
+    let length = call
+        .parts
+        .headers
         .get(header::CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok())
         .and_then(|text| text.parse().ok());
@@ -240,41 +206,28 @@ async fn put(
     let lent = Arc::clone(&body);
     let lent = stream::poll_fn(move |context| lent.lock().poll_next_unpin(context)).boxed();
     let stored = async {
-        admin
-            .files()?
-            .put(path, author(terms)?, length, lent)
-            .await
-            .map_err(|error| admin.file_refusal(error))
+        let files = call.admin.files()?;
+        Outcome::Ok(
+            files
+                .put(call.name().to_owned(), author(&call)?, length, lent)
+                .await?,
+        )
     };
     let outcome = stored.await;
     if outcome.is_err() {
         drain(stream::poll_fn(move |context| body.lock().poll_next_unpin(context)).boxed()).await;
     }
-    outcome.map(axum::Json)
+    Ok(axum::Json(outcome?).into_response())
 }
 
 impl Admin {
-    pub(super) fn files(&self) -> Result<&dyn FileStore, ErrorResponse> {
+    pub(super) fn files(&self) -> Outcome<&dyn FileStore> {
         self.files.as_deref().ok_or_else(|| {
             ErrorResponse::new(
                 StatusCode::NOT_FOUND,
                 format!("the {} service has no files", self.service),
             )
         })
-    }
-
-    pub(super) fn file_refusal(&self, error: FileError) -> ErrorResponse {
-        let status = match &error {
-            FileError::NotLeader { leader } => return self.misdirected(*leader),
-            FileError::NotFound(_) => StatusCode::NOT_FOUND,
-            FileError::InvalidPath(_) | FileError::BodyBroken(_) => StatusCode::BAD_REQUEST,
-            FileError::OfAnother(_) | FileError::OfGroup | FileError::Inapplicable(_) => StatusCode::CONFLICT,
-            FileError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,
-            FileError::OutcomeUnknown | FileError::Stopping | FileError::Unavailable(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
-        };
-        ErrorResponse::new(status, error.to_string())
     }
 }
 

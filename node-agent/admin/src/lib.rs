@@ -1,14 +1,14 @@
 //! The admin port: health, readiness, metrics, status, and the membership and file APIs for administrators and the
 //! operator.
 //!
-//! `access.rs` says who may use each route. A request that only the leader can serve gets status 421 with the leader's
-//! admin address.
+//! [`admin_client::endpoints`] declares each route and who may use it. This crate has the handlers that all services
+//! share, and a service's adapter adds its own to [`Handlers`]. A request that only the leader can serve gets status 421
+//! with the leader's admin address.
 
 mod access;
 mod archived;
 mod backup;
 mod body;
-pub mod boot;
 mod changes;
 mod config;
 pub mod devices;
@@ -17,27 +17,26 @@ mod file_error;
 mod file_query;
 mod file_view;
 pub mod files;
-pub mod hub;
 mod keys;
 mod membership;
 mod page;
 mod recovery;
 mod relay;
+mod routes;
 pub mod server;
 mod tls;
 mod tokens;
-pub mod trash;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_client::endpoints;
 use axum::Router;
-use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::from_fn_with_state;
+use axum::body::Body;
+pub use axum::http::StatusCode;
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use futures::future::BoxFuture;
 use health::Lacks;
 use health::Monitor;
@@ -55,11 +54,10 @@ use telemetry::Metrics;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use access::{Authorized, Reader};
+pub use access::{Reader, out_of_scope, wrong_token};
 pub use archived::Archived;
-use changes::Changes;
 use files::FileStore;
-use hub::HubControl;
+pub use routes::{Call, Handlers};
 use status_page::Page;
 
 /// The operations of the member's Raft node that the admin port uses. It is a trait so that tests need no Raft.
@@ -186,8 +184,8 @@ pub struct Admin {
     pub files: Option<Arc<dyn FileStore>>,
     /// `None` when the service has no files.
     pub devices: Option<devices::DeviceHistory>,
-    /// `None` when the service is not a hub.
-    pub hub: Option<Arc<dyn HubControl>>,
+    /// The handlers of the service's own routes.
+    pub handlers: Handlers,
     /// The archived backup from which this member restores its group at bootstrap, if any.
     pub archived: Option<Arc<Archived>>,
     /// The file that receives an uploaded backup before the group is bootstrapped. `None` if the member accepts no
@@ -210,45 +208,33 @@ pub struct Admin {
 }
 
 /// Builds the routes of the admin port. It starts the status page's sampling task, so it needs a Tokio runtime.
-pub fn router(admin: Admin) -> Router {
+pub fn router(mut admin: Admin) -> Router {
+    let mut handlers = std::mem::take(&mut admin.handlers);
     let admin = Arc::new(admin);
     let page = Arc::new(Page::new(admin.service, admin.version, admin.clone()));
-    Router::new()
-        .route(
-            "/",
-            get(move |admin, reader, headers| root(admin, reader, headers, page.clone())),
-        )
-        .route("/healthz", get(healthz))
-        .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics))
-        .route("/v1/status", get(status))
-        .merge(membership::routes())
-        .merge(files::routes())
-        .merge(trash::routes())
-        .merge(devices::routes())
-        .merge(boot::routes())
-        .merge(hub::routes())
-        .merge(backup::routes())
-        .merge(recovery::routes())
-        .merge(config::routes())
-        .merge(keys::routes())
-        .merge(tokens::routes())
-        .merge(relay::routes())
-        .fallback(async || access::not_found())
-        .method_not_allowed_fallback(async || access::wrong_method())
-        .layer(from_fn_with_state(Changes::default(), changes::carry_out))
-        .layer(from_fn_with_state(admin.clone(), access::decide))
-        .with_state(admin)
+    handlers.add_raw(endpoints::PAGE, move |call, _| root(call, page.clone()));
+    handlers.add_raw(endpoints::HEALTHZ, healthz);
+    handlers.add_raw(endpoints::READYZ, readyz);
+    handlers.add_raw(endpoints::METRICS, metrics);
+    handlers.add(endpoints::STATUS, status);
+    handlers.add(endpoints::DEVICES, devices::list);
+    handlers.add_raw(endpoints::RELAY, relay::relay);
+    membership::register(&mut handlers);
+    files::register(&mut handlers);
+    backup::register(&mut handlers);
+    recovery::register(&mut handlers);
+    config::register(&mut handlers);
+    keys::register(&mut handlers);
+    tokens::register(&mut handlers);
+    handlers.into_router(admin)
 }
 
-type Shared = State<Arc<Admin>>;
-
-async fn root(State(admin): Shared, reader: Reader, headers: HeaderMap, page: Arc<Page>) -> Response {
-    if wants_json(&headers) {
-        axum::Json(admin.status_for(reader)).into_response()
+async fn root(call: Call, page: Arc<Page>) -> Outcome<Response> {
+    Ok(if wants_json(&call.parts.headers) {
+        axum::Json(call.admin.status_for(call.reader)).into_response()
     } else {
-        page::response(&page, &admin, reader).await
-    }
+        page::response(&page, &call.admin, call.reader).await
+    })
 }
 
 /// Whether the `Accept` header names JSON before HTML. Browsers name HTML first. curl names neither, and gets
@@ -263,41 +249,40 @@ fn wants_json(headers: &HeaderMap) -> bool {
 }
 
 /// The liveness probe. It depends on neither the role nor other members, because a restart would fix neither.
-async fn healthz(State(admin): Shared) -> Response {
-    match &*admin.phase.borrow() {
+async fn healthz(Call { admin, .. }: Call, _: Body) -> Outcome<Response> {
+    Ok(match &*admin.phase.borrow() {
         Phase::Running | Phase::Stopping => "ok\n".into_response(),
         Phase::Failed(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
-    }
+    })
 }
 
 /// The readiness probe. A key-value member stays ready without a quorum, because it can still serve requests that need
 /// none. If it reported not ready, Kubernetes would remove it from the Service that selects all members.
-async fn readyz(State(admin): Shared) -> Response {
+async fn readyz(Call { admin, .. }: Call, _: Body) -> Outcome<Response> {
     let seen = admin.look();
     let answers_alone = admin.service.answers_alone() && seen.status.cut_off;
-    match seen.not_ready {
+    Ok(match seen.not_ready {
         None => "ok\n".into_response(),
         Some(_) if answers_alone && admin.hindrance().is_none() => {
             "cut off: serves only requests that need no quorum\n".into_response()
         }
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
-    }
+    })
 }
 
-async fn metrics(State(admin): Shared) -> Response {
+async fn metrics(Call { admin, .. }: Call, _: Body) -> Outcome<Response> {
     let seen = admin.look();
     match admin.metrics.render(&seen.status, seen.not_ready.is_none()) {
-        Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
-        Err(error) => ErrorResponse::new(
+        Ok(text) => Ok(([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response()),
+        Err(error) => Err(ErrorResponse::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             format!("metrics unreadable: {error}"),
-        )
-        .into_response(),
+        )),
     }
 }
 
-async fn status(State(admin): Shared, reader: Reader) -> axum::Json<MemberStatus> {
-    axum::Json(admin.status_for(reader))
+async fn status(call: Call, (): ()) -> Outcome<MemberStatus> {
+    Ok(call.admin.status_for(call.reader))
 }
 
 /// The node's status, combined with the health that the service reports.
@@ -426,12 +411,27 @@ impl Admin {
         }
     }
 
-    /// The response to a request that only the leader can serve.
-    fn misdirected(&self, leader: Option<NodeId>) -> ErrorResponse {
-        let leader = leader.or_else(|| self.discovery.leader());
-        let members = self.control.status().members;
-        let leader = members.into_iter().find(|member| Some(member.id) == leader);
-        ErrorResponse::not_leader(leader.map(|member| member.admin_address))
+    fn response_of(&self, error: ErrorResponse) -> Response {
+        let (status, problem) = match error {
+            ErrorResponse::Problem(status, problem) => (status, problem),
+            ErrorResponse::NotLeader(leader) => {
+                let leader = leader.or_else(|| self.discovery.leader());
+                let members = self.control.status().members;
+                let leader = members.into_iter().find(|member| Some(member.id) == leader);
+                return self.response_of(ErrorResponse::misdirected(
+                    leader.map(|member| member.admin_address),
+                ));
+            }
+        };
+        let mut response = (status, axum::Json(problem)).into_response();
+        if status == StatusCode::UNAUTHORIZED {
+            // RFC 9110 §11.6.1: a 401 response names the accepted authentication scheme.
+            response.headers_mut().insert(
+                header::WWW_AUTHENTICATE,
+                HeaderValue::from_static(AUTHORIZATION_SCHEME),
+            );
+        }
+        response
     }
 }
 
@@ -487,60 +487,44 @@ fn role(role: replication::Role) -> Role {
     }
 }
 
-/// An error response: an HTTP status and a [`Problem`].
-#[derive(Debug)]
-struct ErrorResponse {
-    status: StatusCode,
-    problem: Problem,
+/// The result of a route's handler.
+pub type Outcome<T> = Result<T, ErrorResponse>;
+
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ErrorResponse {
+    /// Only the leader can serve the request. The response has status 421, with the admin address of this node, or else
+    /// of the leader that gossip knows.
+    #[error("not the leader")]
+    NotLeader(Option<NodeId>),
+    /// The response has this status and body.
+    #[error("{}", .1.error)]
+    Problem(StatusCode, Problem),
 }
 
 impl ErrorResponse {
-    fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self {
-            status,
-            problem: Problem {
-                error: error.into(),
-                leader_admin_address: None,
-            },
-        }
+    /// A response with this status, and a sentence that says what went wrong.
+    pub fn new(status: StatusCode, error: impl Into<String>) -> Self {
+        let problem = Problem {
+            error: error.into(),
+            leader_admin_address: None,
+        };
+        Self::Problem(status, problem)
     }
 
     /// Builds a 421 response (RFC 9110 §15.5.20), which tells the client to send the request to the leader. It includes
     /// the leader's admin address if that is known.
-    fn not_leader(leader_admin_address: Option<String>) -> Self {
+    fn misdirected(leader_admin_address: Option<String>) -> Self {
         let error = match &leader_admin_address {
             Some(address) => format!("this member does not lead its group; send the request to {address}"),
             None => "this member does not lead its group and knows no leader; try again soon".to_owned(),
         };
-        Self {
-            status: StatusCode::MISDIRECTED_REQUEST,
-            problem: Problem {
-                error,
-                leader_admin_address,
-            },
-        }
+        let problem = Problem {
+            error,
+            leader_admin_address,
+        };
+        Self::Problem(StatusCode::MISDIRECTED_REQUEST, problem)
     }
-}
-
-impl IntoResponse for ErrorResponse {
-    fn into_response(self) -> Response {
-        let mut response = (self.status, axum::Json(self.problem)).into_response();
-        if self.status == StatusCode::UNAUTHORIZED {
-            // RFC 9110 §11.6.1: a 401 response names the accepted authentication scheme.
-            response.headers_mut().insert(
-                header::WWW_AUTHENTICATE,
-                HeaderValue::from_static(AUTHORIZATION_SCHEME),
-            );
-        }
-        response
-    }
-}
-
-/// Whether a listing may come from this member's own copy of the state.
-fn accepts_stale(headers: &HeaderMap) -> bool {
-    headers
-        .get(operator_api::admin::STALE_HEADER)
-        .is_some_and(|value| value == "true")
 }
 
 #[cfg(test)]

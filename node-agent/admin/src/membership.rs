@@ -1,73 +1,69 @@
 //! `POST /v1/membership/...`: each request is one idempotent membership change. The caller decides which comes next.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{FromRequest, Request, State};
+use admin_client::endpoints;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::post;
-use axum::{Json, Router};
 use operator_api::admin::{AddLearner, Identity, Initialize, MemberRef};
 use replication::MembershipError;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use super::{Admin, Authorized, ErrorResponse, Shared, Step};
+use super::routes::{Call, Handlers};
+use super::{ErrorResponse, Outcome, Step};
 
-/// Builds the routes of the membership API. Each of them changes the membership or the leadership.
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    Router::new()
-        .route("/v1/membership/forget-cache", post(forget_cache))
-        .route("/v1/membership/initialize", post(initialize))
-        .route("/v1/membership/add-learner", post(add_learner))
-        .route("/v1/membership/join", post(join))
-        .route("/v1/membership/promote", post(promote))
-        .route("/v1/membership/remove", post(remove))
-        .route("/v1/membership/transfer", post(transfer))
+pub(super) fn register(handlers: &mut Handlers) {
+    handlers.add(endpoints::INITIALIZE, initialize);
+    handlers.add(endpoints::ADD_LEARNER, add_learner);
+    handlers.add(endpoints::JOIN, join);
+    handlers.add(endpoints::PROMOTE, promote);
+    handlers.add(endpoints::REMOVE, remove);
+    handlers.add(endpoints::TRANSFER, transfer);
+    handlers.add(endpoints::FORGET_CACHE, forget_cache);
 }
 
-type PeerStatus = Result<Response, ErrorResponse>;
-
-async fn initialize(State(admin): Shared, _: Authorized, Body(body): Body<Initialize>) -> PeerStatus {
+async fn initialize(Call { admin, .. }: Call, body: Initialize) -> Outcome<Identity> {
     let group_id = group_id(&body.group_id)?;
     admin.expect_sent_backup()?;
     admin.fetch_archived_backup().await?;
     let identity = take(admin.control.initialize(group_id)).await?;
     admin.forget_sent_backup();
-    Ok(identity_json(&identity))
+    Ok(shown(&identity))
 }
 
-async fn add_learner(State(admin): Shared, _: Authorized, Body(body): Body<AddLearner>) -> PeerStatus {
+async fn add_learner(Call { admin, .. }: Call, body: AddLearner) -> Outcome<Identity> {
     let step = admin
         .control
         .add_learner(body.name, body.peer_address, body.admin_address);
-    Ok(identity_json(&take(step).await?))
+    Ok(shown(&take(step).await?))
 }
 
-async fn join(State(admin): Shared, _: Authorized, Body(body): Body<Identity>) -> PeerStatus {
+async fn join(Call { admin, .. }: Call, body: Identity) -> Outcome<()> {
     let identity = replication::Identity {
         group_id: group_id(&body.group_id)?,
         node_id: body.node_id,
     };
-    done(take(admin.control.join(identity)).await)
+    take(admin.control.join(identity)).await
 }
 
-async fn promote(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> PeerStatus {
-    done(take(admin.control.promote(node_id(&body)?)).await)
+async fn promote(Call { admin, .. }: Call, body: MemberRef) -> Outcome<()> {
+    take(admin.control.promote(node_id(&body)?)).await
 }
 
-async fn remove(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> PeerStatus {
-    done(take(admin.control.remove(node_id(&body)?)).await)
+async fn remove(Call { admin, .. }: Call, body: MemberRef) -> Outcome<()> {
+    take(admin.control.remove(node_id(&body)?)).await
 }
 
-async fn transfer(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> PeerStatus {
-    done(take(admin.control.transfer(body.node_id)).await)
+async fn transfer(Call { admin, .. }: Call, body: MemberRef) -> Outcome<()> {
+    take(admin.control.transfer(body.node_id)).await
+}
+
+async fn forget_cache(call: Call, name: String) -> Outcome<bool> {
+    let monitor = call.admin.monitor.as_ref();
+    Ok(monitor.is_some_and(|monitor| monitor.caches().forget(&name)))
 }
 
 /// Waits for a membership change to finish, for at most [`STEP_TIMEOUT`].
-async fn take<T>(step: Step<'_, T>) -> Result<T, ErrorResponse> {
+async fn take<T>(step: Step<'_, T>) -> Outcome<T> {
     match tokio::time::timeout(STEP_TIMEOUT, step).await {
         Ok(outcome) => outcome.map_err(ErrorResponse::from),
         Err(_) => Err(ErrorResponse::new(
@@ -83,7 +79,7 @@ async fn take<T>(step: Step<'_, T>) -> Result<T, ErrorResponse> {
 impl From<MembershipError> for ErrorResponse {
     fn from(error: MembershipError) -> Self {
         match error {
-            MembershipError::NotLeader { leader_admin_address } => Self::not_leader(leader_admin_address),
+            MembershipError::NotLeader { leader_admin_address } => Self::misdirected(leader_admin_address),
             MembershipError::Invalid(reason) => Self::new(StatusCode::CONFLICT, reason),
             MembershipError::Timeout(reason) => Self::new(StatusCode::GATEWAY_TIMEOUT, reason),
             MembershipError::Stopping => Self::new(
@@ -94,7 +90,7 @@ impl From<MembershipError> for ErrorResponse {
     }
 }
 
-pub(super) fn group_id(text: &str) -> Result<Uuid, ErrorResponse> {
+pub(super) fn group_id(text: &str) -> Outcome<Uuid> {
     Uuid::parse_str(text).map_err(|error| {
         ErrorResponse::new(
             StatusCode::BAD_REQUEST,
@@ -103,7 +99,7 @@ pub(super) fn group_id(text: &str) -> Result<Uuid, ErrorResponse> {
     })
 }
 
-fn node_id(body: &MemberRef) -> Result<u64, ErrorResponse> {
+fn node_id(body: &MemberRef) -> Outcome<u64> {
     body.node_id.ok_or_else(|| {
         ErrorResponse::new(
             StatusCode::BAD_REQUEST,
@@ -112,69 +108,13 @@ fn node_id(body: &MemberRef) -> Result<u64, ErrorResponse> {
     })
 }
 
-fn identity_json(identity: &replication::Identity) -> Response {
-    json(&Identity {
+fn shown(identity: &replication::Identity) -> Identity {
+    Identity {
         group_id: identity.group_id.to_string(),
         node_id: identity.node_id,
-    })
-}
-
-fn done(outcome: Result<(), ErrorResponse>) -> PeerStatus {
-    outcome.map(|()| json(&serde_json::json!({})))
-}
-
-fn json(value: &impl Serialize) -> Response {
-    Json(value).into_response()
-}
-
-/// A JSON body, bounded in size and time. No body at all reads as `{}`.
-pub(super) struct Body<T, const BYTES_MAX: usize = JSON_BYTES_MAX>(pub(super) T);
-
-impl<T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<Arc<Admin>> for Body<T, BYTES_MAX> {
-    type Rejection = ErrorResponse;
-
-    async fn from_request(request: Request, _: &Arc<Admin>) -> Result<Self, ErrorResponse> {
-        let reading = axum::body::to_bytes(request.into_body(), BYTES_MAX);
-        let bytes = match tokio::time::timeout(JSON_READ_TIMEOUT, reading).await {
-            Ok(Ok(bytes)) => bytes,
-            Ok(Err(_)) => {
-                return Err(ErrorResponse::new(
-                    StatusCode::PAYLOAD_TOO_LARGE,
-                    format!("the request body is truncated or larger than {BYTES_MAX} bytes"),
-                ));
-            }
-            Err(_) => {
-                return Err(ErrorResponse::new(
-                    StatusCode::REQUEST_TIMEOUT,
-                    "the request body did not arrive in time",
-                ));
-            }
-        };
-        let bytes: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
-        serde_json::from_slice(bytes).map(Self).map_err(|error| {
-            ErrorResponse::new(
-                StatusCode::BAD_REQUEST,
-                format!("the JSON request body is not as expected: {error}"),
-            )
-        })
     }
 }
-
-/// Maximum size of a request body. Real ones have a few hundred bytes.
-const JSON_BYTES_MAX: usize = 64 << 10;
-
-/// How long a request body may take to arrive. This is generous, since a body fits into one packet.
-const JSON_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of a membership change. A promotion waits until the member has caught up, which may need a snapshot; the
 /// caller retries.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn forget_cache(State(admin): Shared, _: Authorized, Body(name): Body<String>) -> Json<bool> {
-    Json(
-        admin
-            .monitor
-            .as_ref()
-            .is_some_and(|monitor| monitor.caches().forget(&name)),
-    )
-}

@@ -24,7 +24,7 @@ pub(super) async fn response(page: &Page, admin: &Admin, reader: Reader) -> Resp
 }
 
 async fn devices(admin: &Admin, reader: Reader) -> Option<(Devices, Vec<BootDevice>)> {
-    // On a member without rules, the queries below would delay the page.
+    // The devices name files that only some clients may know of.
     if admin.status_view(reader).is_restricted() {
         return None;
     }
@@ -32,12 +32,10 @@ async fn devices(admin: &Admin, reader: Reader) -> Option<(Devices, Vec<BootDevi
         limit: Some(DEVICES_SHOWN),
         ..DevicesQuery::default()
     };
-    let devices = admin.devices_for(reader, query).await.ok()?;
-    let boots = match admin.inventory_for(reader).await {
-        Ok(inventory) => inventory.overview(BOOTS_SHOWN).await.unwrap_or_default(),
-        Err(_) => Vec::new(),
-    };
-    Some((devices, boots))
+    let devices = admin.device_history(query).await.ok()?;
+    let boots = admin.files().ok()?.boots(BOOTS_SHOWN).await.unwrap_or_default();
+    // Access rules may have come into force meanwhile.
+    (!admin.status_view(reader).is_restricted()).then_some((devices, boots))
 }
 
 impl status_page::Member for Admin {

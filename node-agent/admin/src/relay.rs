@@ -3,36 +3,28 @@
 //! The other member sees this machine's IP address, which access rules may trust. So only a status is relayed without
 //! the token, and it then lacks the service's part, which names files.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::{AdminClient, Tcp, Transport as _, TransportError};
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::any;
-use axum::{Json, Router};
 use http_body_util::BodyExt as _;
 
 use super::files::ensure_token;
-use super::{Admin, ErrorResponse, Reader, Shared};
+use super::routes::Call;
+use super::{ErrorResponse, Outcome, Reader};
 
 /// Shorter than a client's timeout for a status, so that the client learns which member is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Limits a request up to the response's headers, which includes an upload.
 const REQUEST_TIMEOUT: Duration = Duration::from_hours(1);
 
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    Router::new().route("/v1/members/{address}/{*path}", any(relay))
-}
-
-async fn relay(
-    State(admin): Shared,
-    reader: Reader,
-    Path((address, path)): Path<(String, String)>,
-    request: Request,
-) -> Result<Response, ErrorResponse> {
+pub(super) async fn relay(call: Call, body: Body) -> Outcome<Response> {
+    let (admin, reader, request) = (call.admin, call.reader, Request::from_parts(call.parts, body));
+    let [address, path] = <[String; 2]>::try_from(call.names).expect("the route has two parameters");
     let is_member = admin
         .control
         .status()

@@ -1,40 +1,27 @@
 //! `/v1/tokens`: the admin tokens with a scope.
 
-use std::sync::Arc;
-
-use axum::extract::State;
-use axum::routing::{get, post};
-use axum::{Json, Router};
+use admin_client::endpoints;
 use operator_api::admin::tokens::AdminToken;
 
-use super::config::{live, respond};
-use super::membership::Body;
-use super::{Admin, Authorized, ErrorResponse, Shared};
+use super::Outcome;
+use super::routes::{Call, Handlers};
 
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    Router::new()
-        .route("/v1/tokens", get(list).post(create))
-        .route("/v1/tokens/revoke", post(revoke))
+pub(super) fn register(handlers: &mut Handlers) {
+    handlers.add(endpoints::TOKENS, list);
+    handlers.add(endpoints::CREATE_TOKEN, create);
+    handlers.add(endpoints::REVOKE_TOKEN, revoke);
 }
 
-async fn list(State(admin): Shared, _: Authorized) -> Result<Json<Vec<AdminToken>>, ErrorResponse> {
-    let mut tokens = live(&admin)?.tokens();
+async fn list(call: Call, (): ()) -> Outcome<Vec<AdminToken>> {
+    let mut tokens = call.admin.live()?.tokens();
     tokens.iter_mut().for_each(|token| token.sha256.clear());
-    Ok(Json(tokens))
+    Ok(tokens)
 }
 
-async fn create(
-    State(admin): Shared,
-    _: Authorized,
-    Body(token): Body<AdminToken>,
-) -> Result<Json<()>, ErrorResponse> {
-    respond(&admin, live(&admin)?.create_token(token).await)
+async fn create(Call { admin, .. }: Call, token: AdminToken) -> Outcome<()> {
+    admin.changed(admin.live()?.create_token(token).await)
 }
 
-async fn revoke(
-    State(admin): Shared,
-    _: Authorized,
-    Body(name): Body<String>,
-) -> Result<Json<bool>, ErrorResponse> {
-    respond(&admin, live(&admin)?.revoke_token(name).await)
+async fn revoke(Call { admin, .. }: Call, name: String) -> Outcome<bool> {
+    admin.changed(admin.live()?.revoke_token(name).await)
 }

@@ -69,7 +69,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
     Ok(Started {
         node,
         config,
-        hub: Some(Arc::new(admin::Adapter(hub.subscribe()))),
+        handlers: admin::Adapter(hub.subscribe()).handlers(),
         reconfigure: Arc::new(move |effective| {
             let (next, next_users) = live_settings(Inputs::all(effective))?;
             policy.send_replace(Arc::new(policy_of(of(effective)?)?));

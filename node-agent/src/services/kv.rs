@@ -85,7 +85,7 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         files: None,
         devices: None,
         contents: None,
-        hub: None,
+        handlers: admin_server::Handlers::default(),
     };
     match cache {
         Some(cache) => cache::shown(cache, replica, started, registry),

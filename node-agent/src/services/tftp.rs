@@ -99,9 +99,9 @@ pub(super) async fn start(mut member: Member<'_>) -> anyhow::Result<Started> {
         ports: tftp.http.iter().map(|_| HttpServer::PORT).collect(),
         detail: Arc::new(move || tftp::server::transfers(&shown, &metrics, TRANSFERS_SHOWN_MAX)),
         lacks,
+        handlers: admin.handlers(),
         files: Some(Arc::new(admin)),
         devices: None,
-        hub: None,
     };
     let started = proxy_dhcp::beside(started, for_dhcp);
     match cache {

@@ -7,14 +7,15 @@ use adc::message::fold_nick;
 use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
 use adc::state::{BotMessage, BotProfile, Class, Order};
-use admin_server::hub::{BY_ADMIN, HubControl, HubError};
+use admin_client::endpoints::{self, EventsQuery};
+use admin_server::{Call, ErrorResponse, Handlers, Outcome, StatusCode, out_of_scope, wrong_token};
 use anyhow::{Context as _, anyhow};
 use base::TextInput;
-use futures::future::BoxFuture;
 use operator_api::admin::hub::{
-    HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubEvent, HubEvents, HubImport, HubImportReport,
-    HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
+    HubAccount, HubAudit, HubBan, HubBot, HubBotMessage, HubDone, HubEvent, HubEvents, HubImport,
+    HubImportReport, HubImported, HubLogin, HubMute, HubOrder, HubRename, HubUser,
 };
+use operator_api::admin::tokens::TokenScope;
 use replication::Health;
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
@@ -34,13 +35,37 @@ const EXAMPLE: &str = r#"[{"nick": "ada", "password": "...", "class": "operator"
 const CLASSES: &str = "a user's class must be `registered`, `operator` or `owner`";
 /// The author that the hub's audit log records for account changes that come from the users file.
 const BY_FILE: &str = "the file of registered users";
+/// The author that the hub's audit log records for moderation commands from the admin API.
+const BY_ADMIN: &str = "the admin port";
+/// The default and the longest wait for an event, in seconds.
+const WAIT_SECONDS_MAX: u64 = 20;
 
 /// Exposes the hub to the admin API.
+#[derive(Clone)]
 pub(super) struct Adapter(pub(super) watch::Receiver<HubAdmin>);
 
-impl HubControl for Adapter {
-    fn users(&self) -> Vec<HubUser> {
-        self.hub().read(|state| {
+impl Adapter {
+    pub(super) fn handlers(&self) -> Handlers {
+        let mut handlers = Handlers::default();
+        handlers.add_method(endpoints::HUB_USERS, self, Self::users);
+        handlers.add_method(endpoints::HUB_BANS, self, Self::bans);
+        handlers.add_method(endpoints::HUB_MUTES, self, Self::mutes);
+        handlers.add_method(endpoints::HUB_LOGINS, self, Self::logins);
+        handlers.add_method(endpoints::HUB_ACCOUNTS, self, Self::accounts);
+        handlers.add_method(endpoints::HUB_AUDIT, self, Self::audit);
+        handlers.add_method(endpoints::HUB_BOTS, self, Self::bots);
+        handlers.add_method(endpoints::HUB_EVENTS, self, Self::events);
+        handlers.add_method(endpoints::HUB_ORDER, self, Self::order);
+        handlers.add_method(endpoints::HUB_SAY, self, Self::say);
+        handlers.add_method(endpoints::HUB_IMPORT, self, Self::import);
+        handlers.add_method(endpoints::RENAME_HUB_ACCOUNT, self, Self::rename);
+        handlers.add_method(endpoints::PUT_HUB_BOT, self, Self::put_bot);
+        handlers.add_method(endpoints::REMOVE_HUB_BOT, self, Self::remove_bot);
+        handlers
+    }
+
+    async fn users(self, _: Call, (): ()) -> Outcome<Vec<HubUser>> {
+        Ok(self.hub().read(|state| {
             let users = state.users().map(|user| HubUser {
                 sid: user.sid.to_string(),
                 nick: user.nick.to_string(),
@@ -52,11 +77,11 @@ impl HubControl for Adapter {
                 since_unix_seconds: state.wall_ms(user.since_unix_ms) / 1000,
             });
             users.collect()
-        })
+        }))
     }
 
-    fn bans(&self) -> Vec<HubBan> {
-        self.hub().read(|state| {
+    async fn bans(self, _: Call, (): ()) -> Outcome<Vec<HubBan>> {
+        Ok(self.hub().read(|state| {
             let bans = state.bans().map(|(id, ban)| HubBan {
                 id,
                 target: ban.target.to_string(),
@@ -65,21 +90,21 @@ impl HubControl for Adapter {
                 reason: ban.reason.clone(),
             });
             bans.collect()
-        })
+        }))
     }
 
-    fn mutes(&self) -> Vec<HubMute> {
-        self.hub().read(|state| {
+    async fn mutes(self, _: Call, (): ()) -> Outcome<Vec<HubMute>> {
+        Ok(self.hub().read(|state| {
             let mutes = state.mutes().map(|(nick, mute)| HubMute {
                 nick: nick.to_owned(),
                 until_unix_seconds: mute.until_unix_ms.map(|until| state.wall_ms(until) / 1000),
                 by: mute.by.clone(),
             });
             mutes.collect()
-        })
+        }))
     }
 
-    fn logins(&self) -> Vec<HubLogin> {
+    async fn logins(self, _: Call, (): ()) -> Outcome<Vec<HubLogin>> {
         // Format the entries after the directory is unlocked.
         let visits: Vec<_> = self.hub().read(|state| {
             let dated = state.visits().map(|visit| {
@@ -97,111 +122,120 @@ impl HubControl for Adapter {
             until_unix_seconds: until,
             ending: visit.ending.to_string(),
         });
-        logins.collect()
+        Ok(logins.collect())
     }
 
-    fn events(
-        &self,
-        token: Option<String>,
-        from: Option<u64>,
-        wait: Duration,
-    ) -> BoxFuture<'_, Result<HubEvents, HubError>> {
-        Box::pin(async move {
-            let read = self.hub().activities(from, wait).await.map_err(failed)?;
-            let visible = read
-                .activities
-                .iter()
-                .filter(|activity| activity.is_for(token.as_deref()));
-            let events = visible.map(|activity| HubEvent {
-                number: activity.number,
-                unix_seconds: activity.unix_ms / 1000,
-                kind: activity.kind.name().to_owned(),
-                nick: activity.nick.to_string(),
-                cid: activity.client.map(|(cid, ..)| cid.to_string()),
-                address: activity.client.map(|(_, address, _)| address.to_string()),
-                class: activity.client.map(|(.., class)| class.name().to_owned()),
-                text: activity.text(),
-            });
-            Ok(HubEvents {
-                events: events.collect(),
-                next: read.next,
-                missed: read.missed,
+    async fn events(self, call: Call, query: EventsQuery) -> Outcome<HubEvents> {
+        let seconds = query
+            .wait_seconds
+            .unwrap_or(WAIT_SECONDS_MAX)
+            .min(WAIT_SECONDS_MAX);
+        let read = self
+            .hub()
+            .activities(query.from, Duration::from_secs(seconds))
+            .await;
+        // The token may have been revoked during the wait.
+        if let Some(token) = &call.token
+            && !call.admin.live()?.tokens().contains(token)
+        {
+            return Err(wrong_token());
+        }
+        let read = read.map_err(failed)?;
+        // A token of another scope may have taken the name of a bot's revoked one.
+        let of_bot = call.token.filter(|token| token.scope == TokenScope::Bot);
+        let token = of_bot.map(|token| token.name);
+        let visible = read
+            .activities
+            .iter()
+            .filter(|activity| activity.is_for(token.as_deref()));
+        let events = visible.map(|activity| HubEvent {
+            number: activity.number,
+            unix_seconds: activity.unix_ms / 1000,
+            kind: activity.kind.name().to_owned(),
+            nick: activity.nick.to_string(),
+            cid: activity.client.map(|(cid, ..)| cid.to_string()),
+            address: activity.client.map(|(_, address, _)| address.to_string()),
+            class: activity.client.map(|(.., class)| class.name().to_owned()),
+            text: activity.text(),
+        });
+        Ok(HubEvents {
+            events: events.collect(),
+            next: read.next,
+            missed: read.missed,
+        })
+    }
+
+    async fn import(self, _: Call, import: HubImport) -> Outcome<HubImportReport> {
+        let users = import.accounts.into_iter().map(|account| {
+            let class = class_of(&account.class);
+            Ok(Registration {
+                class: class.ok_or_else(|| refused(format!("{}: {CLASSES}", account.nick)))?,
+                nick: account.nick,
+                password: account.password,
             })
-        })
+        });
+        let (users, hub) = (users.collect::<Outcome<Vec<_>>>()?, self.hub());
+        let imported = hub.import(BY_ADMIN, (&users, &import.bans), import.dry_run).await;
+        let imported = imported.map_err(failed)?;
+        let privileged = imported.privileged.into_iter().map(|(nick, class)| HubAccount {
+            nick,
+            class: class.name().to_owned(),
+        });
+        let mut report = HubImportReport::default();
+        report.privileged = Some(privileged.collect());
+        report.imported = HubImported {
+            accounts: imported.accounts,
+            bans: imported.bans,
+            unchanged: imported.unchanged,
+            conflicts: imported.conflicts,
+        };
+        Ok(report)
     }
 
-    fn import(&self, import: HubImport) -> BoxFuture<'_, Result<HubImportReport, HubError>> {
-        Box::pin(async move {
-            let users = import.accounts.into_iter().map(|account| {
-                let class = class_of(&account.class);
-                Ok(Registration {
-                    class: class.ok_or_else(|| HubError::Refused(format!("{}: {CLASSES}", account.nick)))?,
-                    nick: account.nick,
-                    password: account.password,
-                })
-            });
-            let (users, hub) = (users.collect::<Result<Vec<_>, _>>()?, self.hub());
-            let imported = hub.import(BY_ADMIN, (&users, &import.bans), import.dry_run).await;
-            let imported = imported.map_err(failed)?;
-            let privileged = imported.privileged.into_iter().map(|(nick, class)| HubAccount {
-                nick,
-                class: class.name().to_owned(),
-            });
-            let mut report = HubImportReport::default();
-            report.privileged = Some(privileged.collect());
-            report.imported = HubImported {
-                accounts: imported.accounts,
-                bans: imported.bans,
-                unchanged: imported.unchanged,
-                conflicts: imported.conflicts,
-            };
-            Ok(report)
-        })
-    }
-
-    fn accounts(&self) -> Vec<HubAccount> {
-        self.hub().read(|state| {
+    async fn accounts(self, _: Call, (): ()) -> Outcome<Vec<HubAccount>> {
+        Ok(self.hub().read(|state| {
             let accounts = state.accounts().map(|account| HubAccount {
                 nick: account.nick.clone(),
                 class: account.class.name().to_owned(),
             });
             accounts.collect()
-        })
+        }))
     }
 
-    fn audit(&self) -> Vec<HubAudit> {
-        self.hub().read(|state| {
+    async fn audit(self, _: Call, (): ()) -> Outcome<Vec<HubAudit>> {
+        Ok(self.hub().read(|state| {
             let entries = state.audit().map(|entry| HubAudit {
                 unix_seconds: entry.unix_ms / 1000,
                 by: entry.by.clone(),
                 what: entry.what.clone(),
             });
             entries.collect()
-        })
+        }))
     }
 
-    fn order(&self, token: Option<String>, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>> {
-        Box::pin(async move {
-            let (order, hub) = (self.order_of(order)?, self.hub());
-            let bot =
-                hub.read(|state| Some(format!("the bot {}", state.bot_by_token(&token?)?.profile.nick)));
-            hub.order(bot.as_deref().unwrap_or(BY_ADMIN), order)
-                .await
-                .map_err(failed)
-        })
+    async fn order(self, call: Call, order: HubOrder) -> Outcome<HubDone> {
+        // A bot could otherwise make itself an owner.
+        if let (Some(token), HubOrder::PutAccount { .. } | HubOrder::RemoveAccount { .. }) =
+            (&call.token, &order)
+        {
+            return Err(out_of_scope(token));
+        }
+        let (order, hub, token) = (self.order_of(order)?, self.hub(), call.token);
+        let bot = hub.read(|state| {
+            Some(format!(
+                "the bot {}",
+                state.bot_by_token(&token?.name)?.profile.nick
+            ))
+        });
+        done(hub.order(bot.as_deref().unwrap_or(BY_ADMIN), order).await)
     }
 
-    fn rename(&self, rename: HubRename) -> BoxFuture<'_, Result<String, HubError>> {
-        Box::pin(async move {
-            self.hub()
-                .rename(BY_ADMIN, rename.nick, rename.new_nick)
-                .await
-                .map_err(failed)
-        })
+    async fn rename(self, _: Call, rename: HubRename) -> Outcome<HubDone> {
+        done(self.hub().rename(BY_ADMIN, rename.nick, rename.new_nick).await)
     }
 
-    fn bots(&self) -> Vec<HubBot> {
-        self.hub().read(|state| {
+    async fn bots(self, _: Call, (): ()) -> Outcome<Vec<HubBot>> {
+        Ok(self.hub().read(|state| {
             let bots = state.bots().map(|bot| {
                 let profile = bot.profile.clone();
                 let mut bot = HubBot::new(profile.nick, profile.token);
@@ -209,49 +243,51 @@ impl HubControl for Adapter {
                 bot
             });
             bots.collect()
-        })
+        }))
     }
 
-    fn put_bot(&self, bot: HubBot) -> BoxFuture<'_, Result<String, HubError>> {
+    async fn put_bot(self, _: Call, bot: HubBot) -> Outcome<HubDone> {
         let profile = BotProfile {
             nick: bot.nick,
             token: bot.token,
             description: bot.description,
             commands: bot.commands,
         };
-        Box::pin(async move { self.hub().put_bot(BY_ADMIN, profile).await.map_err(failed) })
+        done(self.hub().put_bot(BY_ADMIN, profile).await)
     }
 
-    fn token_of_bot(&self, nick: String) -> BoxFuture<'_, Result<Option<String>, HubError>> {
-        Box::pin(async move { self.hub().token_of_bot(&nick).await.map_err(failed) })
+    /// Revokes the token first. If the request ends halfway, the bot is still listed, so a retry finds it.
+    async fn remove_bot(self, Call { admin, .. }: Call, nick: String) -> Outcome<HubDone> {
+        let name = self.hub().token_of_bot(&nick).await.map_err(failed)?;
+        let live = admin.live()?;
+        let is_of_bot = |name: &String| {
+            live.tokens()
+                .iter()
+                .any(|token| token.name == *name && token.scope == TokenScope::Bot)
+        };
+        if let Some(name) = name.filter(is_of_bot) {
+            admin.changed(live.revoke_token(name).await)?;
+        }
+        done(self.hub().order(BY_ADMIN, Order::RemoveBot { nick }).await)
     }
 
-    fn remove_bot(&self, nick: String) -> BoxFuture<'_, Result<String, HubError>> {
-        Box::pin(async move {
-            self.hub()
-                .order(BY_ADMIN, Order::RemoveBot { nick })
-                .await
-                .map_err(failed)
-        })
-    }
-
-    fn say(&self, token: String, message: HubBotMessage) -> BoxFuture<'_, Result<String, HubError>> {
+    async fn say(self, call: Call, message: HubBotMessage) -> Outcome<HubDone> {
+        // No bot has a token without a name, so the hub refuses the group's token.
+        let token = call.token.map(|token| token.name).unwrap_or_default();
         let message = BotMessage {
             text: message.text,
             to: message.to,
             is_private: message.private,
             event: message.event,
         };
-        Box::pin(async move { self.hub().say_as_bot(token, message).await.map_err(failed) })
+        done(self.hub().say_as_bot(token, message).await)
     }
-}
 
-impl Adapter {
     fn hub(&self) -> HubAdmin {
         self.0.borrow().clone()
     }
 
-    fn order_of(&self, order: HubOrder) -> Result<Order, HubError> {
+    fn order_of(&self, order: HubOrder) -> Outcome<Order> {
         let ms = |seconds: Option<u64>| seconds.map(|seconds| seconds.saturating_mul(1000));
         Ok(match order {
             HubOrder::Kick { nick, reason } => Order::Kick { nick, reason },
@@ -260,7 +296,7 @@ impl Adapter {
                 seconds,
                 reason,
             } => Order::Ban {
-                target: read_ban_target(&target).map_err(HubError::Refused)?,
+                target: read_ban_target(&target).map_err(refused)?,
                 for_ms: ms(seconds),
                 reason,
             },
@@ -296,7 +332,7 @@ impl Adapter {
                 class,
                 password,
             } => {
-                let class = class_of(&class).ok_or_else(|| HubError::Refused(CLASSES.to_owned()))?;
+                let class = class_of(&class).ok_or_else(|| refused(CLASSES.to_owned()))?;
                 let registration = Registration {
                     nick,
                     class,
@@ -318,12 +354,23 @@ fn class_of(name: &str) -> Option<Class> {
     class.filter(|class| *class > Class::Guest)
 }
 
-fn failed(error: HubAdminError) -> HubError {
+fn done(result: Result<String, HubAdminError>) -> Outcome<HubDone> {
+    result.map(|done| HubDone { done }).map_err(failed)
+}
+
+fn failed(error: HubAdminError) -> ErrorResponse {
     match error {
-        HubAdminError::NotLeader { leader } => HubError::NotLeader { leader },
-        HubAdminError::Refused(_) | HubAdminError::Invalid(_) => HubError::Refused(error.to_string()),
-        HubAdminError::Unavailable(_) => HubError::Unavailable(error.to_string()),
+        HubAdminError::NotLeader { leader } => ErrorResponse::NotLeader(leader),
+        HubAdminError::Refused(_) | HubAdminError::Invalid(_) => refused(error.to_string()),
+        HubAdminError::Unavailable(_) => {
+            ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+        }
     }
+}
+
+/// The command is invalid, or its target does not exist.
+fn refused(why: String) -> ErrorResponse {
+    ErrorResponse::new(StatusCode::CONFLICT, why)
 }
 
 /// One entry of the file of registered users.

@@ -7,11 +7,11 @@ mod trash;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use admin_server::boot::BootInventory;
+use admin_server::Handlers;
 use admin_server::files::{Author, Batch, ByteStream, FileError, FileStore, FileView};
-use admin_server::trash::Trash;
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use operator_api::admin::boot::BootDevice;
 use operator_api::admin::{FileInfo, NameExplained, NamePreview, NameQuery, StoredFile};
 use replication::{ProposeError, Replica};
 use tftp::files::{DeclineKind, ExpectedContent, Files, GetError, PutError, RemoveError, StagedChange};
@@ -56,6 +56,22 @@ impl Adapter {
             sources,
             is_cache,
             fetches: boot::Fetches::default(),
+        }
+    }
+
+    /// The handlers of the routes for network boot, the trash and the sources.
+    pub(super) fn handlers(&self) -> Handlers {
+        let mut handlers = Handlers::default();
+        self.register_boot(&mut handlers);
+        self.register_trash(&mut handlers);
+        handlers
+    }
+
+    /// Reads the state on the leader, or with `accepts_stale` this member's copy.
+    async fn read<T>(&self, accepts_stale: bool, read: impl FnOnce(&TftpState) -> T) -> Result<T, FileError> {
+        match accepts_stale {
+            true => Ok(self.replica.local(read)),
+            false => self.replica.read(read).await.map_err(|error| read_error(&error)),
         }
     }
 
@@ -120,12 +136,8 @@ fn put_error(error: PutError) -> FileError {
 }
 
 impl FileStore for Adapter {
-    fn boot(&self) -> Option<&dyn BootInventory> {
-        Some(self)
-    }
-
-    fn trash(&self) -> Option<&dyn Trash> {
-        (!self.is_cache).then_some(self)
+    fn boots(&self, limit: usize) -> BoxFuture<'_, Result<Vec<BootDevice>, FileError>> {
+        Box::pin(self.overview(limit))
     }
 
     fn missing(&self) -> Vec<String> {
@@ -209,13 +221,9 @@ impl FileStore for Adapter {
                 let files = files.map(|(path, version)| info(path, version, state.origin(path)));
                 scripts::listed(state, after, files.take(PAGE_FILES_MAX).collect())
             };
-            if after.is_some() {
-                return Ok(self.replica.local(page));
-            }
-            // Use a linearizable read, so that a file that was just uploaded is listed. A follower's copy may be stale,
-            // so a follower refuses the request and names the leader.
-            let listed = self.replica.read(page);
-            listed.await.map_err(|error| read_error(&error))
+            // The first page is a linearizable read, so that a file that was just uploaded is listed. A follower's copy
+            // may be stale, so a follower refuses the request and names the leader.
+            self.read(after.is_some(), page).await
         })
     }
 

@@ -1,4 +1,5 @@
-//! Connects the inventory of devices and profiles to the admin API (`/v1/boot`).
+//! Connects the inventory of devices and profiles to the admin API (`/v1/boot`). Variables may be secrets, so only a
+//! token reads them.
 
 mod declared;
 mod input;
@@ -8,8 +9,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 
-use admin_server::boot::{BootInventory, Done};
+use admin_client::endpoints;
 use admin_server::files::FileError;
+use admin_server::{Call, ErrorResponse, Handlers, Outcome, Reader, StatusCode};
 use bytes::Bytes;
 use operator_api::admin::boot::{
     BootDevice, BootDevicesQuery, BootProfile, BootProfiles, DeclaredDevice, DeclaredProfile, DeviceEdited,
@@ -23,7 +25,7 @@ use tftp::state::TftpState;
 use tftp::{BootFault, TRIAL_TIME_MAX, TemplateRequest};
 use tokio::time::Instant;
 
-use super::{Adapter, checked, propose_error, put_error, read_error};
+use super::{Adapter, checked, propose_error, put_error};
 pub(super) use declared::Fetches;
 use input::invalid;
 use output::Stages;
@@ -32,13 +34,6 @@ use output::Stages;
 const CHECKED_DEVICES_MAX: usize = 20;
 
 impl Adapter {
-    async fn read<T>(&self, accepts_stale: bool, read: impl FnOnce(&TftpState) -> T) -> Result<T, FileError> {
-        match accepts_stale {
-            true => Ok(self.replica.local(read)),
-            false => self.replica.read(read).await.map_err(|error| read_error(&error)),
-        }
-    }
-
     pub(super) async fn change(&self, change: Change) -> Result<Vec<Edited>, FileError> {
         self.check_own()?;
         self.files.change_boot(change).await.map_err(|error| match error {
@@ -168,110 +163,118 @@ impl Adapter {
     }
 }
 
-impl BootInventory for Adapter {
-    fn devices(&self, query: BootDevicesQuery, accepts_stale: bool) -> Done<'_, Vec<BootDevice>> {
-        Box::pin(async move {
-            let after: Option<DeviceName> = (!query.after.is_empty())
-                .then(|| input::parsed(&query.after))
-                .transpose()?;
-            let stages = self.stages().await?;
-            self.read(accepts_stale, |state| {
-                let inventory = state.inventory();
-                if query.only == Selection::Recent {
-                    return stages.recent(inventory, PAGE_DEVICES_MAX);
-                }
-                let devices = inventory.devices_after(after.as_ref());
-                let devices = devices.filter(|(name, own)| match query.only {
-                    Selection::All | Selection::Recent => true,
-                    Selection::Waiting => inventory.hold(own).is_some(),
-                    Selection::Declared => inventory.declarations().device(name).is_some(),
-                });
-                devices
-                    .take(PAGE_DEVICES_MAX)
-                    .map(|entry| stages.device(inventory, entry))
-                    .collect()
-            })
-            .await
-        })
+impl Adapter {
+    pub(super) fn register_boot(&self, handlers: &mut Handlers) {
+        handlers.add_method(endpoints::BOOT_DEVICES, self, Self::devices);
+        handlers.add_method(endpoints::BOOT_DEVICE, self, Self::device);
+        handlers.add_method(endpoints::EDIT_BOOT_DEVICES, self, Self::edit);
+        handlers.add_method(endpoints::IGNORE_BOOT_IDENTIFIER, self, Self::ignore);
+        handlers.add_method(endpoints::BOOT_PROFILES, self, Self::profiles);
+        handlers.add_method(endpoints::BOOT_PROFILE, self, Self::profile);
+        handlers.add_method(endpoints::PUT_BOOT_PROFILE, self, Self::put_profile);
+        handlers.add_method(endpoints::REMOVE_BOOT_PROFILE, self, Self::remove_profile);
+        handlers.add_method(endpoints::DECLARE_DEVICE, self, Self::declare_device);
+        handlers.add_method(endpoints::RELEASE_DEVICE, self, Self::release_device);
+        handlers.add_method(endpoints::DECLARE_PROFILE, self, Self::declare_profile);
+        handlers.add_method(endpoints::RELEASE_PROFILE, self, Self::release_profile);
     }
 
-    fn overview(&self, limit: usize) -> Done<'_, Vec<BootDevice>> {
-        Box::pin(async move {
-            let stages = self.stages().await?;
-            Ok(self
-                .replica
-                .local(|state| stages.overview(state.inventory(), limit)))
-        })
-    }
-
-    fn device(&self, name: String, accepts_stale: bool) -> Done<'_, Option<BootDevice>> {
-        Box::pin(async move {
-            let (name, stages) = (input::parsed(&name)?, self.stages().await?);
-            let find =
-                |state: &TftpState| Some(stages.device(state.inventory(), state.inventory().device(&name)?));
-            let Some(device) = self.read(accepts_stale, find).await? else {
-                return Ok(None);
-            };
-            let problem = self.problem(&name, None).await;
-            Ok(Some(BootDevice { problem, ..device }))
-        })
-    }
-
-    fn edit(&self, request: EditsOnTerms) -> Done<'_, Vec<DeviceEdited>> {
-        Box::pin(async move {
-            let edits = request.edits.into_iter().map(|edit| {
-                let terms = input::terms(&edit, edit.device.once)?;
-                Ok((input::edit(edit.device)?, terms))
+    async fn devices(self, call: Call, query: BootDevicesQuery) -> Result<Vec<BootDevice>, FileError> {
+        let after: Option<DeviceName> = (!query.after.is_empty())
+            .then(|| input::parsed(&query.after))
+            .transpose()?;
+        let stages = self.stages().await?;
+        let page = |state: &TftpState| {
+            let inventory = state.inventory();
+            if query.only == Selection::Recent {
+                return stages.recent(inventory, PAGE_DEVICES_MAX);
+            }
+            let devices = inventory.devices_after(after.as_ref());
+            let devices = devices.filter(|(name, own)| match query.only {
+                Selection::All | Selection::Recent => true,
+                Selection::Waiting => inventory.hold(own).is_some(),
+                Selection::Declared => inventory.declarations().device(name).is_some(),
             });
-            let (mut edits, now_ms) = (
-                edits.collect::<Result<Vec<_>, FileError>>()?,
-                self.files.wall_ms(),
-            );
-            let screened = self
-                .replica
-                .local(|state| state.inventory().screen(&mut edits, now_ms));
-            screened.map_err(|refusal| FileError::Inapplicable(refusal.to_string()))?;
-            let change = Change::edits(
-                edits,
-                request.request_id.unwrap_or_else(rand::random),
-                request.dry_run,
-            );
-            let mut results = Vec::new();
-            for edited in self.change(change).await? {
-                let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
-                    true => self.problem(&edited.name, None).await,
-                    false => None,
-                };
-                results.push(DeviceEdited {
-                    name: edited.name.to_string(),
-                    existed: edited.existed,
-                    former: edited
-                        .former
-                        .as_ref()
-                        .map(|former| output::assignment(former, None)),
-                    had_script: edited.had_script,
-                    waiting: edited.is_waiting,
-                    assigned: edited.assigned.map(|target| target.to_string()),
-                    problem,
-                });
-            }
-            Ok(results)
-        })
+            devices
+                .take(PAGE_DEVICES_MAX)
+                .map(|entry| stages.device(inventory, entry))
+                .collect()
+        };
+        let devices = self.read(call.accepts_stale(), page).await?.into_iter();
+        Ok(devices.map(|device| shown(device, call.reader)).collect())
     }
 
-    fn ignore(&self, identifier: String) -> Done<'_, ()> {
-        Box::pin(async move {
-            match input::parsed(&identifier)? {
-                Device::Mac(_) | Device::Default => {
-                    Err(invalid("only a UUID or `serial:TEXT` can be ignored"))
-                }
-                shared => self.change(Change::Ignore(shared)).await.map(drop),
-            }
-        })
+    pub(super) async fn overview(&self, limit: usize) -> Result<Vec<BootDevice>, FileError> {
+        let stages = self.stages().await?;
+        Ok(self
+            .replica
+            .local(|state| stages.overview(state.inventory(), limit)))
     }
 
-    fn profiles(&self, accepts_stale: bool) -> Done<'_, BootProfiles> {
-        Box::pin(self.read(accepts_stale, |state| {
+    async fn device(self, call: Call, (): ()) -> Outcome<BootDevice> {
+        let (name, stages) = (input::parsed(call.name())?, self.stages().await?);
+        let find =
+            |state: &TftpState| Some(stages.device(state.inventory(), state.inventory().device(&name)?));
+        let found = self.read(call.accepts_stale(), find).await?;
+        let device = found.ok_or_else(|| missing("device", call.name()))?;
+        let problem = self.problem(&name, None).await;
+        Ok(shown(BootDevice { problem, ..device }, call.reader))
+    }
+
+    async fn edit(self, _: Call, request: EditsOnTerms) -> Result<Vec<DeviceEdited>, FileError> {
+        if request.edits.len() > PAGE_DEVICES_MAX {
+            return Err(invalid(format!(
+                "a request may have at most {PAGE_DEVICES_MAX} edits"
+            )));
+        }
+        let edits = request.edits.into_iter().map(|edit| {
+            let terms = input::terms(&edit, edit.device.once)?;
+            Ok((input::edit(edit.device)?, terms))
+        });
+        let (mut edits, now_ms) = (
+            edits.collect::<Result<Vec<_>, FileError>>()?,
+            self.files.wall_ms(),
+        );
+        let screened = self
+            .replica
+            .local(|state| state.inventory().screen(&mut edits, now_ms));
+        screened.map_err(|refusal| FileError::Inapplicable(refusal.to_string()))?;
+        let change = Change::edits(
+            edits,
+            request.request_id.unwrap_or_else(rand::random),
+            request.dry_run,
+        );
+        let mut results = Vec::new();
+        for edited in self.change(change).await? {
+            let problem = match !request.dry_run && results.len() < CHECKED_DEVICES_MAX {
+                true => self.problem(&edited.name, None).await,
+                false => None,
+            };
+            results.push(DeviceEdited {
+                name: edited.name.to_string(),
+                existed: edited.existed,
+                former: edited
+                    .former
+                    .as_ref()
+                    .map(|former| output::assignment(former, None)),
+                had_script: edited.had_script,
+                waiting: edited.is_waiting,
+                assigned: edited.assigned.map(|target| target.to_string()),
+                problem,
+            });
+        }
+        Ok(results)
+    }
+
+    async fn ignore(self, call: Call, (): ()) -> Result<(), FileError> {
+        match input::parsed(call.name())? {
+            Device::Mac(_) | Device::Default => Err(invalid("only a UUID or `serial:TEXT` can be ignored")),
+            shared => self.change(Change::Ignore(shared)).await.map(drop),
+        }
+    }
+
+    async fn profiles(self, call: Call, (): ()) -> Result<BootProfiles, FileError> {
+        self.read(call.accepts_stale(), |state| {
             let stored = state.files_with(PROFILES).filter_map(|(path, _)| {
                 path.as_str()
                     .strip_prefix(PROFILES)?
@@ -301,76 +304,90 @@ impl BootInventory for Adapter {
                 profiles: profiles.collect(),
                 scripts: BTreeMap::from_iter(scripts),
             }
-        }))
-    }
-
-    fn profile(&self, name: String, accepts_stale: bool) -> Done<'_, Option<Marked<BootProfile>>> {
-        Box::pin(async move {
-            let name: ProfileName = input::parsed(&name)?;
-            let script = checked(&name.script_path())?;
-            self.read(accepts_stale, |state| {
-                let profile = match state.lookup(&script) {
-                    Some(_) => BootProfile {
-                        script: Some(tftp::boot::inventory::PROFILE_SCRIPT.to_owned()),
-                        ..BootProfile::default()
-                    },
-                    None => output::profile(state.inventory().profile(&name)?),
-                };
-                Some(Marked::new(profile, state.inventory().installs(&name)))
-            })
-            .await
         })
+        .await
     }
 
-    fn is_template(&self, cmdline: &str) -> bool {
-        tftp::boot::script::is_template(cmdline)
-    }
-
-    fn put_profile(&self, name: String, marked: Marked<BootProfile>) -> Done<'_, ProfileStored> {
-        Box::pin(async move {
-            self.check_own()?;
-            let (name, mut profile): (ProfileName, _) =
-                (input::parsed(&name)?, input::profile(marked.profile)?);
-            self.check_templates(&name, &mut profile).await?;
-            let problems = self.try_profile(&name, &profile).await?;
-            self.mark(&name, marked.installs).await?;
-            self.change(Change::PutProfile(name, profile)).await?;
-            Ok(ProfileStored { problems })
-        })
-    }
-
-    fn remove_profile(&self, name: String) -> Done<'_, ()> {
-        Box::pin(async move {
-            self.change(Change::RemoveProfile(input::parsed(&name)?))
-                .await
-                .map(drop)
-        })
-    }
-
-    fn declare_device(&self, name: String, device: Option<OnTerms<DeclaredDevice>>) -> Done<'_, ()> {
-        Box::pin(async move {
-            let change = match device {
-                Some(declared) => {
-                    let terms = input::terms(&declared, declared.device.installation.is_some())?;
-                    Change::declare(input::declared_device(name, declared.device)?, terms)
-                }
-                None => Change::Declare(Declared::ReleaseDevice(input::parsed(&name)?)),
+    async fn profile(self, call: Call, (): ()) -> Outcome<Marked<BootProfile>> {
+        let name: ProfileName = input::parsed(call.name())?;
+        let script = checked(&name.script_path())?;
+        let find = |state: &TftpState| {
+            let profile = match state.lookup(&script) {
+                Some(_) => BootProfile {
+                    script: Some(tftp::boot::inventory::PROFILE_SCRIPT.to_owned()),
+                    ..BootProfile::default()
+                },
+                None => output::profile(state.inventory().profile(&name)?),
             };
-            self.change(change).await.map(drop)
-        })
+            Some(Marked::new(profile, state.inventory().installs(&name)))
+        };
+        let found = self.read(call.accepts_stale(), find).await?;
+        let mut marked = found.ok_or_else(|| missing("profile", call.name()))?;
+        if matches!(call.reader, Reader::Anonymous(_))
+            && tftp::boot::script::is_template(&marked.profile.cmdline)
+        {
+            "(needs the token)".clone_into(&mut marked.profile.cmdline);
+        }
+        Ok(marked)
     }
 
-    fn declare_profile(&self, name: String, profile: Marked<DeclaredProfile>) -> Done<'_, ProfileProgress> {
-        Box::pin(async move { self.fetch_profile(input::parsed(&name)?, profile).await })
+    async fn put_profile(self, call: Call, marked: Marked<BootProfile>) -> Result<ProfileStored, FileError> {
+        self.check_own()?;
+        let (name, mut profile): (ProfileName, _) =
+            (input::parsed(call.name())?, input::profile(marked.profile)?);
+        self.check_templates(&name, &mut profile).await?;
+        let problems = self.try_profile(&name, &profile).await?;
+        self.mark(&name, marked.installs).await?;
+        self.change(Change::PutProfile(name, profile)).await?;
+        Ok(ProfileStored { problems })
     }
 
-    fn release_profile(&self, name: String) -> Done<'_, ()> {
-        Box::pin(async move {
-            let name = input::parsed(&name)?;
-            self.fetches.cancel(&name);
-            self.change(Change::Declare(Declared::ReleaseProfile(name)))
-                .await
-                .map(drop)
-        })
+    async fn remove_profile(self, call: Call, (): ()) -> Result<(), FileError> {
+        self.change(Change::RemoveProfile(input::parsed(call.name())?))
+            .await
+            .map(drop)
     }
+
+    async fn declare_device(self, call: Call, declared: OnTerms<DeclaredDevice>) -> Result<(), FileError> {
+        let terms = input::terms(&declared, declared.device.installation.is_some())?;
+        let device = input::declared_device(call.name().to_owned(), declared.device)?;
+        self.change(Change::declare(device, terms)).await.map(drop)
+    }
+
+    async fn release_device(self, call: Call, (): ()) -> Result<(), FileError> {
+        let release = Declared::ReleaseDevice(input::parsed(call.name())?);
+        self.change(Change::Declare(release)).await.map(drop)
+    }
+
+    async fn declare_profile(
+        self,
+        call: Call,
+        profile: Marked<DeclaredProfile>,
+    ) -> Result<ProfileProgress, FileError> {
+        self.fetch_profile(input::parsed(call.name())?, profile).await
+    }
+
+    async fn release_profile(self, call: Call, (): ()) -> Result<(), FileError> {
+        let name = input::parsed(call.name())?;
+        self.fetches.cancel(&name);
+        self.change(Change::Declare(Declared::ReleaseProfile(name)))
+            .await
+            .map(drop)
+    }
+}
+
+fn shown(device: BootDevice, reader: Reader) -> BootDevice {
+    let has_token = matches!(reader, Reader::Authorized);
+    BootDevice {
+        variables: device.variables.filter(|_| has_token),
+        // Its digest covers the variables.
+        declaration: device.declaration.filter(|_| has_token),
+        ..device
+    }
+}
+
+/// Status 404 for a `device` or a `profile`.
+fn missing(kind: &str, name: &str) -> ErrorResponse {
+    let error = format!("there is no {kind} `{name}`: see `quorate-agent {kind}s ls`");
+    ErrorResponse::new(StatusCode::NOT_FOUND, error)
 }
