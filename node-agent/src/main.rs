@@ -12,21 +12,23 @@
     )
 )]
 
+mod help;
 mod machine;
 mod memory;
 mod run;
 mod services;
 
+use std::ffi::OsString;
 use std::io::Write;
 use std::num::NonZero;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use operator_api::ServiceKind;
 
-/// Quorate replicates small network services so that their clients do not notice when a machine dies.
+/// Quorate runs a highly available TFTP/HTTP boot server, etcd-compatible store and ADC chat hub.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-agent", version = env!("BUILD_VERSION"))]
 struct Cli {
@@ -60,7 +62,7 @@ impl Command {
 
 fn main() -> ExitCode {
     reject_command_of_missing_service();
-    let cli = Cli::parse();
+    let cli = parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
     raise_open_file_limit();
     let outcome = runtime(&cli.command).and_then(|runtime| {
         let outcome = runtime.block_on(dispatch(cli.command));
@@ -77,6 +79,14 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn command_line() -> clap::Command {
+    help::with_groups(Cli::command())
+}
+
+fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches(&command_line().try_get_matches_from(words)?)
 }
 
 /// Each connection and upload needs a descriptor, and shells set a soft limit of 1,024 only for the sake of select(2).
@@ -155,7 +165,39 @@ mod tests {
 
     #[test]
     fn arguments_do_not_contradict_each_other() {
-        Cli::command().debug_assert();
+        command_line().debug_assert();
+    }
+
+    fn parse_line(line: &str) -> Result<Cli, clap::Error> {
+        parse(
+            format!("quorate-agent {line}")
+                .split(' ')
+                .map(OsString::from)
+                .collect(),
+        )
+    }
+
+    fn help_of(line: &str) -> String {
+        parse_line(line).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn help_lists_every_command_once_and_local_first() {
+        let help = help_of("--help");
+        for command in Cli::command().get_subcommands() {
+            let rows = help.matches(&format!("\n  {} ", command.get_name())).count();
+            assert_eq!(
+                rows,
+                usize::from(!command.is_hide_set()),
+                "{}: {help}",
+                command.get_name()
+            );
+        }
+        assert!(
+            help.contains("\n\nCommands that start a group:\n  local "),
+            "{help}"
+        );
+        assert!(!help_of("status --help").contains("Example:"));
     }
 
     #[test]
