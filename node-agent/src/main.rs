@@ -201,6 +201,17 @@ mod tests {
     }
 
     #[test]
+    fn help_of_restore_and_run_has_headings_and_no_refused_flag() {
+        let (restore, run) = (help_of("restore -h"), help_of("run -h"));
+        assert!(
+            restore.contains("\nVerify instead of restoring:\n      --check "),
+            "{restore}"
+        );
+        assert!(!restore.contains("--restore <FILE>"), "{restore}");
+        assert!(run.contains("\nVirtual IPs:\n      --address "), "{run}");
+    }
+
+    #[test]
     fn group_can_be_named_before_or_after_the_command() {
         for line in [
             "quorate-agent files ls --dir d",

@@ -54,7 +54,7 @@ use supervisor::Order;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The services to run; by default all that this binary was built with.
-    #[arg(value_name = "SERVICE", value_parser = service_parser())]
+    #[arg(value_name = "SERVICE", value_parser = service_parser(), help_heading = None)]
     services: Vec<ServiceKind>,
     /// The number of members in each group: 1, 3, 5 or 7. By default the value saved in --dir, or 3.
     #[arg(long, value_name = "N", value_parser = parse_replicas)]
@@ -64,8 +64,6 @@ pub struct Args {
     /// The groups' options are saved there too, except --tftp-root and --restore, and are the defaults of later starts.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    #[command(flatten)]
-    of_services: LocalArgs,
     /// The admin port of the first TFTP member. By default the value saved in --dir, or 9401.
     ///
     /// The other members use the next ports. The key-value store's ports start 10 higher, and the hub's 20 higher. The
@@ -100,6 +98,8 @@ pub struct Args {
     /// Print one line of JSON for each change instead of the table.
     #[arg(long)]
     json: bool,
+    #[command(flatten, next_help_heading = "Options of the services")]
+    of_services: LocalArgs,
 }
 
 /// Runs the groups until Ctrl-C.

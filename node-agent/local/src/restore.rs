@@ -23,23 +23,25 @@ pub struct RestoreArgs {
         conflicts_with_all = ["archive", "backup", "before", "to", "credentials_of_moment", "skip_files"]
     )]
     file: Option<PathBuf>,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Restore from an archive")]
     archived: BackupSelection,
     #[command(flatten)]
     exceptions: Exceptions,
     /// Only verify the whole backup, including all files of a TFTP group, and describe it.
-    #[arg(long)]
+    #[arg(long, help_heading = VERIFY_HEADING)]
     check: bool,
     /// Test the restore: bootstrap a temporary group from the backup, wait until it serves, and remove it.
-    #[arg(long, conflicts_with = "check")]
+    #[arg(long, conflicts_with = "check", help_heading = VERIFY_HEADING)]
     trial: bool,
     /// Leave out the users and roles of an etcd snapshot. Without a tokens file, every client may then read and write every
     /// key.
-    #[arg(long, conflicts_with = "archive")]
+    #[arg(long, conflicts_with = "archive", help_heading = None)]
     drop_users: bool,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "The restored group")]
     local: crate::Args,
 }
+
+const VERIFY_HEADING: &str = "Verify instead of restoring";
 
 /// Runs the command. Without `--check` or `--trial`, the restored group runs until Ctrl-C.
 pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {

@@ -11,11 +11,13 @@ use replication::Backup;
 /// The arguments of `quorate-agent restore`.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
+// The options of `local` include --restore, which this command refuses.
+#[command(mut_arg("restore", |restore| restore.hide(true)))]
 pub struct Args {
     #[command(flatten)]
     restore: super::RestoreArgs,
     /// With --check or --trial: also decrypt the group's configuration in the backup with this secret, and print its options.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = super::VERIFY_HEADING)]
     secret_file: Option<PathBuf>,
 }
 
