@@ -17,6 +17,7 @@ mod machine;
 mod memory;
 mod run;
 mod services;
+mod verbs;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -82,10 +83,11 @@ fn main() -> ExitCode {
 }
 
 fn command_line() -> clap::Command {
-    help::with_groups(Cli::command())
+    help::with_groups(verbs::with_synonyms(Cli::command()))
 }
 
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let words = verbs::backup_verb_as_flag(words);
     Cli::from_arg_matches(&command_line().try_get_matches_from(words)?)
 }
 
@@ -209,6 +211,38 @@ mod tests {
         );
         assert!(!restore.contains("--restore <FILE>"), "{restore}");
         assert!(run.contains("\nVirtual IPs:\n      --address "), "{run}");
+    }
+
+    #[test]
+    fn synonym_of_a_verb_parses_as_the_same_command() {
+        let parsed = |line: &str| format!("{:?}", parse_line(line).unwrap());
+        for (synonym, own) in [
+            ("files list", "files ls"),
+            ("files delete a", "files rm a"),
+            ("kv put a b", "kv set a b"),
+            ("kv list a", "kv range a"),
+            ("kv rm a", "kv delete a"),
+            ("kv lease delete 7", "kv lease revoke 7"),
+            ("members rm a", "members remove a"),
+            ("tokens rm a", "tokens revoke a"),
+            ("adc account list", "adc account ls"),
+            ("config get", "config show"),
+            ("backup ls --archive a --json", "backup --list --archive a --json"),
+            ("backup rm b --archive=a", "backup --remove b --archive a"),
+        ] {
+            assert_eq!(parsed(synonym), parsed(own));
+        }
+    }
+
+    #[test]
+    fn verb_that_is_a_valid_argument_stays_the_argument() {
+        for (line, field) in [
+            ("backup ls", r#"file: Some("ls")"#),
+            ("devices list", r#"matching: Some("list")"#),
+        ] {
+            let parsed = format!("{:?}", parse_line(line).unwrap());
+            assert!(parsed.contains(field), "{parsed}");
+        }
     }
 
     #[test]

@@ -29,13 +29,13 @@ pub struct Args {
     archive: ArchiveArgs,
     #[command(flatten)]
     create: CreateArgs,
-    /// List the archive's backups by group, oldest first, instead of taking a backup.
+    /// List the archive's backups by group, oldest first, instead of taking a backup. Also `backup ls`.
     #[arg(long, requires = "archive")]
     list: bool,
     /// With --list: print one line of JSON for each backup.
     #[arg(long, requires = "list")]
     json: bool,
-    /// Remove this backup from the archive instead of taking a backup.
+    /// Remove this backup from the archive instead of taking a backup. Also `backup rm NAME`.
     #[arg(long, value_name = "NAME", requires = "archive", conflicts_with = "list")]
     remove: Option<String>,
     /// Also write a JSON report of less than 4,096 bytes to this file.

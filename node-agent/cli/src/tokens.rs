@@ -35,6 +35,7 @@ enum Command {
     /// List the tokens.
     Ls,
     /// Make a token invalid.
+    #[command(visible_alias = "rm")]
     Revoke {
         /// The token's name.
         name: String,

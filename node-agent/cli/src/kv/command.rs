@@ -24,6 +24,7 @@ pub(super) enum Command {
         lifetime: Lifetime,
     },
     /// Print the keys with a prefix, and their values.
+    #[command(visible_alias = "ls")]
     Range {
         /// The key prefix; if it is empty, all keys match.
         #[arg(default_value = "")]
@@ -247,6 +248,7 @@ pub(super) enum Lease {
         id: u64,
     },
     /// Revoke a lease, and remove its keys.
+    #[command(visible_alias = "rm")]
     Revoke {
         /// The lease's ID.
         id: u64,
