@@ -272,6 +272,7 @@ mod tests {
             "quorate-agent kv cancel 7.1",
             "quorate-agent kv range app/ --limit 5 --dir d",
             "quorate-agent kv lease grant 60 --json",
+            "quorate-agent kv lease grant 90s",
             "quorate-agent kv extract server --whole-lines",
             "quorate-agent kv range --keys-only",
             "quorate-agent kv lock name --ttl 5 --dir d -- sh -c true --dir e",

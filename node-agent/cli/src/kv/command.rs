@@ -234,7 +234,8 @@ impl From<Lifetime> for kv_client::Lifetime {
 pub(super) enum Lease {
     /// Grant a lease, and print its ID.
     Grant {
-        /// The lease's TTL in seconds, 1 to 315360000.
+        /// The lease's TTL, such as `90` or `5m`: 1 to 315360000 seconds.
+        #[arg(value_parser = crate::target::seconds)]
         seconds: u32,
     },
     /// Print the keys of a lease, with their values; with --json also the remaining TTL.
