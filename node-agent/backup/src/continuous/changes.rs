@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use operator_api::ServiceKind;
 use replication::{ArchivedEntry, Replay, StateChange};
+use serde_json::json;
 use uuid::Uuid;
 
 use super::dates::Dates;
@@ -36,6 +37,9 @@ pub struct ChangesArgs {
     /// List only deletions of keys and files.
     #[arg(long)]
     deletions: bool,
+    /// Print each line as JSON, with the fields `time`, `index` and `changes`.
+    #[arg(long)]
+    json: bool,
 }
 
 fn time(text: &str) -> Result<u64, String> {
@@ -104,6 +108,7 @@ impl ChangesArgs {
             };
             let mut lines = Lines {
                 noun,
+                is_json: self.json,
                 open: Vec::new(),
                 out,
             };
@@ -176,6 +181,7 @@ async fn starts_with_log(recovery: Recovery<'_>, timeline: Uuid) -> anyhow::Resu
 /// Joins the changes of one second that do the same in the same folder.
 struct Lines<'a> {
     noun: &'static str,
+    is_json: bool,
     open: Vec<Line>,
     out: &'a mut dyn Write,
 }
@@ -266,12 +272,15 @@ impl Lines<'_> {
                 false if name.is_empty() => format!("{verb} {count} {noun}s"),
                 false => format!("{verb} {count} {noun}s under {name}"),
             };
-            writeln!(
-                self.out,
-                "{}  index:{}  {words}",
-                RecoveryTarget::Time(line.unix_ms),
-                line.index - 1
-            )?;
+            let (time, index) = (RecoveryTarget::Time(line.unix_ms).to_string(), line.index - 1);
+            match self.is_json {
+                true => writeln!(
+                    self.out,
+                    "{}",
+                    json!({"time": time, "index": index, "changes": words})
+                )?,
+                false => writeln!(self.out, "{time}  index:{index}  {words}")?,
+            }
         }
         Ok(())
     }
@@ -287,3 +296,27 @@ fn grouped(number: u64) -> String {
 
 /// Maximum number of lines that still collect changes.
 const OPEN_LINES_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn change_as_json_names_the_moment_before_it() {
+        let mut out = Vec::new();
+        let mut lines = Lines {
+            noun: "key",
+            is_json: true,
+            open: Vec::new(),
+            out: &mut out,
+        };
+        lines
+            .add(1000, 5, StateChange::Deleted("a".to_owned()), 0)
+            .unwrap();
+        lines.flush().unwrap();
+        assert_eq!(
+            serde_json::from_slice::<serde_json::Value>(&out).unwrap(),
+            json!({"time": "1970-01-01T00:00:01.000Z", "index": 4, "changes": "deleted the key a"})
+        );
+    }
+}
