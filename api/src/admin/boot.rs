@@ -301,6 +301,10 @@ pub struct DeclaredDevice {
 /// Maximum length of a declaration's digest.
 pub const DIGEST_BYTES_MAX: usize = 64;
 
+/// Follows the digest in [`ProfileSummary::declared`] while a file of the profile is not the declared one. Declaring the profile
+/// again repairs it.
+pub const FILES_CHANGED: &str = "-changed";
+
 /// The body of `PUT /v1/boot/declared/profiles/NAME`: a whole profile. Repeat the request until it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]

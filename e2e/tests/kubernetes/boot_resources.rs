@@ -200,6 +200,16 @@ fn device_is_ready_only_while_its_record_boots_what_the_resources_say() -> anyho
             Ok(())
         })?;
 
+        let stored = || agent("files ls --prefix quorate-boot/profiles/live/ --json");
+        let answers = serde_json::from_str::<Vec<Value>>(&stored()?)?[0]["path"].take();
+        let answers = answers.as_str().unwrap_or_default();
+        agent(&format!("files rm {answers}"))?;
+        eventually("the profile's file is stored again", DEADLINE, || {
+            ensure!(stored()?.contains(answers));
+            Ok(())
+        })?;
+        space.await_status("bootdevice", "web1", ("Ready", "True"), DEADLINE)?;
+
         // The next operator sees the deletion of the device, but only the absence of the profile.
         drop(operator);
         space.patch("bootprofile", "live", &json!({"metadata": {"finalizers": null}}))?;

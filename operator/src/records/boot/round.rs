@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use admin_client::ClientError;
 use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::Recorder;
 use kube::{Client, Resource as _, ResourceExt as _};
 use operator_api::admin::boot::{
@@ -227,6 +228,14 @@ impl<'a> Round<'a> {
         stored: Option<String>,
     ) -> Result<Standing, ClientError> {
         let declared = declared_profile(&resource.spec);
+        let was_ready = resource
+            .status
+            .as_ref()
+            .is_some_and(|status| status.state(resource.meta()) == "ready");
+        if was_ready && stored == Some(format!("{}{}", declared.profile.digest, admin::FILES_CHANGED)) {
+            self.report_drift(&resource.object_ref(&()), "profile's files")
+                .await;
+        }
         let progress = match stored.is_some_and(|digest| digest == declared.profile.digest) {
             true => Ok(ProfileProgress::Stored),
             false => refusal(
@@ -319,15 +328,20 @@ impl<'a> Round<'a> {
         if requests.len() < CHANGES_MAX {
             requests.push((request, Some(order)));
             if let Some(part) = drift {
-                let event = events::warning(
-                    "DriftUndone",
-                    &format!("a command had changed the device's {part}: change the resource instead"),
-                );
-                let recorder = Recorder::new(self.client.clone(), crate::names::MANAGER.into());
-                recorder.publish(&event, &device.object_ref(&())).await.ok();
+                self.report_drift(&device.object_ref(&()), &format!("device's {part}"))
+                    .await;
             }
         }
         Ok(None)
+    }
+
+    async fn report_drift(&self, resource: &ObjectReference, part: &str) {
+        let note = format!("a command had changed the {part}: change the resource instead");
+        let recorder = Recorder::new(self.client.clone(), crate::names::MANAGER.into());
+        recorder
+            .publish(&events::warning("DriftUndone", &note), resource)
+            .await
+            .ok();
     }
 
     /// The standing of a device whose record is what its resource says. The leader renders its profile for that.

@@ -293,7 +293,7 @@ impl Adapter {
                     .files_with(&name.directory())
                     .map(|(_, file)| file.size)
                     .sum(),
-                declared: state.inventory().declarations().profile(&name).map(str::to_owned),
+                declared: declared::stored_digest(state, &name),
                 name: name.to_string(),
             });
             let scripts = state.files_with(DEVICES).filter_map(|(path, _)| {

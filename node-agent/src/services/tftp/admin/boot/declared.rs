@@ -11,7 +11,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use operator_api::admin::boot::{
-    AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, Marked, ProfileProgress,
+    AttachedFile, BootProfile, DeclaredFile, DeclaredProfile, FILES_CHANGED, Marked, ProfileProgress,
 };
 use parking_lot::Mutex;
 use tftp::boot::content::{Content, HEAD_BYTES};
@@ -82,7 +82,7 @@ impl Adapter {
         let is_stored = |state: &TftpState| {
             let inventory = state.inventory();
             let checked = inventory.check_declarable(&name, state);
-            checked.map(|()| inventory.declarations().profile(&name) == Some(digest.as_str()))
+            checked.map(|()| stored_digest(state, &name).as_ref() == Some(&digest))
         };
         if self
             .read(false, is_stored)
@@ -228,6 +228,28 @@ impl Adapter {
     }
 }
 
+/// The digest of the resource that has declared a profile. It ends with [`FILES_CHANGED`] if a command has since replaced or
+/// removed one of its files.
+pub(super) fn stored_digest(state: &TftpState, name: &ProfileName) -> Option<String> {
+    let digest = state.inventory().declarations().profile(name)?;
+    let is_intact = |stored: &String| {
+        let path = checked(&format!("{}{stored}", name.directory())).ok();
+        let file = path.and_then(|path| state.lookup(&path).map(|file| file.content));
+        file.is_some_and(|content| stored.starts_with(&name_prefix(&content)))
+    };
+    let profile = state.inventory().profile(name);
+    Some(
+        match profile.is_some_and(|profile| profile.stored_files().all(is_intact)) {
+            true => digest.to_owned(),
+            false => format!("{digest}{FILES_CHANGED}"),
+        },
+    )
+}
+
+fn name_prefix(content: &ContentHash) -> String {
+    format!("{:.12}-", content.to_string())
+}
+
 /// Checks a declared profile, and names its files by their hashes, so that no version replaces a file of another.
 fn plan(declared: DeclaredProfile) -> Result<(Profile, Vec<Wanted>), FileError> {
     let mut files = Vec::new();
@@ -241,7 +263,7 @@ fn plan(declared: DeclaredProfile) -> Result<(Profile, Vec<Wanted>), FileError> 
                 .filter(|one| is_name_character(*one))
                 .take(NAME_CHARS_MAX),
         );
-        let stored = format!("{:.12}-{own}", hash.to_string());
+        let stored = format!("{}{own}", name_prefix(&hash));
         files.push(Wanted {
             stored: stored.clone(),
             hash,
