@@ -103,9 +103,16 @@ struct Heard {
     is_direct: bool,
     /// 0 if it is unknown.
     format: u32,
+    /// When this member first heard of the cache.
+    first: Option<Instant>,
 }
 
 impl Heard {
+    /// Whether the cache has only made requests so far, and its first report may still come.
+    fn may_report(&self) -> bool {
+        self.format == UNREPORTED_FORMAT && self.first.is_some_and(|first| first.elapsed() < SILENCE_MAX / 2)
+    }
+
     /// `None` if the cache is missing.
     fn age(&self) -> Option<Duration> {
         Some(self.at?.elapsed()).filter(|age| *age < SILENCE_MAX)
@@ -150,10 +157,12 @@ impl Caches {
                     .at
                     .is_none_or(|before| Some(before + CHECK_IN_INTERVAL / 2) < at)
         }) {
+            let first = known.get(&report.name).and_then(|heard| heard.first).or(at);
             known.insert(
                 report.name,
                 Heard {
                     at,
+                    first,
                     problems: report.problems,
                     format: report.format.unwrap_or(UNSTATED_FORMAT),
                     is_direct,
@@ -214,6 +223,7 @@ impl Caches {
     pub(super) fn findings(&self, format: u32) -> Vec<Finding> {
         let known = self.known.lock();
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
+            Some(_) if heard.may_report() => None,
             Some(_) if heard.format < format => {
                 let problem = format!(
                     "the edge cache {name} is older than the group's log format, so it may ignore access rules and boot profiles"
@@ -267,6 +277,33 @@ impl Caches {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cache_that_is_older_than_the_groups_format_degrades_it_once_a_report_is_overdue() {
+        let reasons = |format, age, of_group| {
+            let caches = Caches::from_file(None);
+            caches.hear(
+                CheckIn {
+                    format,
+                    age,
+                    ..CheckIn::default()
+                },
+                true,
+            );
+            String::from_iter(
+                caches
+                    .findings(of_group)
+                    .into_iter()
+                    .map(|finding| finding.reason),
+            )
+        };
+        let (unreported, overdue) = (Some(UNREPORTED_FORMAT), SILENCE_MAX / 2);
+        assert_eq!(reasons(unreported, Duration::ZERO, LOG_FORMAT), "");
+        assert_eq!(reasons(unreported, overdue, LOG_FORMAT), "CacheAlarm");
+        assert_eq!(reasons(None, Duration::ZERO, LOG_FORMAT), "CacheAlarm");
+        assert_eq!(reasons(None, Duration::ZERO, UNSTATED_FORMAT), "OlderCache");
+        assert_eq!(reasons(Some(LOG_FORMAT), Duration::ZERO, LOG_FORMAT), "");
+    }
 
     #[test]
     fn damaged_list_of_caches_is_a_finding_until_it_is_forgotten() {
