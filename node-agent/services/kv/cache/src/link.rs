@@ -11,11 +11,10 @@ use kv_requests::deadline::now;
 use kv_requests::peer::{self, FeedPart, Login, LoginOutcome, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
 use parking_lot::Mutex;
-use replication::edge::UpstreamLink;
+use replication::edge::{Feed, UpstreamLink};
 use replication::{AskError, Leadership, NodeId, Replica, ReplyStream, same_lineage};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::sync::{CacheSync, SyncStep, SyncUpdate};
@@ -51,6 +50,7 @@ pub struct KvCacheLink(Arc<LinkShared>);
 struct LinkShared {
     line: UpstreamLink,
     options: KvCacheOptions,
+    feed: Feed,
     link_state: Mutex<LinkState>,
 }
 
@@ -58,8 +58,6 @@ struct LinkShared {
 struct LinkState {
     /// When a member last responded.
     at: Option<Instant>,
-    /// Since when the feed has been failing, and why.
-    trouble: Option<(Instant, String)>,
     /// Whether the seed addresses now lead to a different, unrelated group, which this edge cache has not accepted as
     /// its upstream yet.
     doubts_group: bool,
@@ -79,6 +77,7 @@ impl KvCacheLink {
         Self(Arc::new(LinkShared {
             line,
             options,
+            feed: Feed::new("the keys"),
             link_state: Mutex::default(),
         }))
     }
@@ -86,9 +85,7 @@ impl KvCacheLink {
     /// For how long the feed from the group has been failing, and why; `None` while it works.
     #[must_use]
     pub fn trouble(&self) -> Option<(Duration, String)> {
-        let link_state = self.0.link_state.lock();
-        let trouble = link_state.trouble.as_ref();
-        trouble.map(|(since, why)| (since.elapsed(), why.clone()))
+        self.0.feed.outage()
     }
 
     /// Why this edge cache is not ready; `None` once its first copy of the keys is complete.
@@ -134,7 +131,6 @@ impl KvCacheLink {
         }
         let options = &self.0.options;
         let mut sync = CacheSync::new(self.id(), &options.prefixes, options.bytes_max);
-        let mut failures = 0_u32;
         // The group whose tokens have been fetched since the feed last failed.
         let mut tokens_of = None;
         loop {
@@ -152,16 +148,7 @@ impl KvCacheLink {
             };
             let listened = listened.await;
             tokens_of = listened.is_ok().then_some(group);
-            let Err(why) = listened else {
-                failures = 0;
-                continue;
-            };
-            failures = failures.saturating_add(1);
-            // A single failure is not reported: the next request resumes the feed.
-            if failures > 1 {
-                self.record_feed_failure(&why);
-            }
-            sleep(RETRY_AFTER).await;
+            self.0.feed.after(listened).await;
         }
     }
 
@@ -184,7 +171,8 @@ impl KvCacheLink {
             let received: FeedPart = peer::decode(&reply)
                 .map_err(|error| format!("cannot decode a member's response: {error}"))?;
             self.check_group(replica, sync, &received).await?;
-            self.record_feed_progress();
+            self.record_response();
+            self.0.feed.note_data();
             has_heard = true;
             let SyncUpdate {
                 part,
@@ -245,25 +233,6 @@ impl KvCacheLink {
         if let Some(rate) = self.0.options.rate_max {
             let micros = (bytes as u64).saturating_mul(1_000_000) / rate.max(1);
             sleep(Duration::from_micros(micros)).await;
-        }
-    }
-
-    fn record_feed_failure(&self, why: &str) {
-        let mut link_state = self.0.link_state.lock();
-        if link_state.trouble.is_none() {
-            warn!(
-                why,
-                "lost the feed from the group: this edge cache serves possibly stale data until it reconnects"
-            );
-            link_state.trouble = Some((now(), why.to_owned()));
-        }
-    }
-
-    fn record_feed_progress(&self) {
-        let mut link_state = self.0.link_state.lock();
-        link_state.at = Some(now());
-        if let Some((since, _)) = link_state.trouble.take() {
-            info!(after = ?since.elapsed(), "the feed from the group has resumed");
         }
     }
 

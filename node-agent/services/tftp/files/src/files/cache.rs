@@ -27,6 +27,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use replication::edge::Feed;
 use replication::{AskError, Leadership, ProposeError, ReplyStream, same_lineage};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -140,6 +141,8 @@ struct Inner<G: Group, L> {
     rate_limiter: RateLimiter,
     /// The upstream group's files that match the configured prefixes.
     list: watch::Sender<Arc<List>>,
+    /// The polls of that list.
+    feed: Feed,
     cache: Mutex<CacheState>,
     /// Notified when a client requests a file that has not been fetched yet.
     missed: Notify,
@@ -161,8 +164,6 @@ struct CacheState {
     has_connected: bool,
     /// Whether the list came from upstream. After a restart it initially holds the locally cached files.
     has_list: bool,
-    /// When and why contact with the upstream group was lost.
-    trouble: Option<(Instant, String)>,
 }
 
 /// The synchronization status of an edge cache.
@@ -211,6 +212,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             rate_limiter: RateLimiter::new(options.rate_max),
             options,
             list: watch::Sender::default(),
+            feed: Feed::new("the file list"),
             cache: Mutex::default(),
             missed: Notify::new(),
             complete: Notify::new(),
@@ -241,13 +243,12 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     pub fn progress(&self) -> FileCacheStatus {
         let own = self.own_list();
         let cache = self.inner.cache.lock();
-        let trouble = cache.trouble.as_ref();
         FileCacheStatus {
             files: own.len(),
             bytes: self.inner.files.inner.group.local(|state| state.content_bytes()),
             lacks: cache.lacking.values().sum(),
             left_out: cache.left_out.len(),
-            trouble: trouble.map(|(since, why)| (since.elapsed(), why.clone())),
+            trouble: self.inner.feed.outage(),
         }
     }
 
@@ -265,7 +266,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         {
             return None;
         }
-        let why = cache.trouble.as_ref().map(|(_, why)| format!(": {why}"));
+        let why = self.inner.feed.outage().map(|(_, why)| format!(": {why}"));
         Some(format!(
             "has not reached its upstream group yet{}",
             why.unwrap_or_default()
@@ -296,18 +297,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     }
 
     async fn watch_list(&self) -> Infallible {
-        let mut failures = 0_u32;
+        let feed = &self.inner.feed;
         loop {
-            let Err(why) = self.poll_list(failures > 0).await else {
-                failures = 0;
-                continue;
-            };
-            failures = failures.saturating_add(1);
-            // A single failure is not reported, because the next request resumes where this one stopped.
-            if failures > 1 {
-                self.note_failure(&why);
-            }
-            sleep(RETRY_AFTER).await;
+            feed.after(self.poll_list(feed.is_retrying()).await).await;
         }
     }
 
@@ -413,7 +405,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
 
     /// Accepts the group's file list as of its log index `index`.
     fn take_list(&self, list: List, index: u64) {
-        self.note_success();
+        self.inner.feed.note_data();
         self.inner.list.send_if_modified(|known| {
             let is_new = **known != list;
             if is_new {
@@ -422,7 +414,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             is_new
         });
         let mut cache = self.inner.cache.lock();
-        (cache.index, cache.is_behind) = (index, false);
+        (cache.index, cache.is_behind, cache.has_connected) = (index, false, true);
     }
 
     /// Whether the file list comes from an unrelated group: neither the group that this cache has mirrored, nor one
@@ -440,22 +432,6 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut cache = self.inner.cache.lock();
         let is_older = index < cache.index;
         !std::mem::replace(&mut cache.is_behind, is_older) && is_older
-    }
-
-    fn note_failure(&self, why: &str) {
-        let mut cache = self.inner.cache.lock();
-        if cache.trouble.is_none() {
-            tracing::warn!(why, "the upstream group is unreachable; serving cached files");
-            cache.trouble = Some((Instant::now(), why.to_owned()));
-        }
-    }
-
-    fn note_success(&self) {
-        let mut cache = self.inner.cache.lock();
-        cache.has_connected = true;
-        if let Some((since, _)) = cache.trouble.take() {
-            tracing::info!(after = ?since.elapsed(), "the upstream group is reachable again");
-        }
     }
 
     async fn keep_fetching(&self) -> Infallible {
