@@ -12,7 +12,7 @@ use e2e::group::pid;
 use e2e::process::cpu_time;
 use e2e::{AdcUser, Group, GroupOptions};
 use operator_api::config::ServiceKind;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// Concurrent logins during the initial login wave.
 const WAVE_AT_ONCE: usize = 100;
@@ -61,7 +61,7 @@ pub(crate) struct HubPlan {
 }
 
 /// Measurements of one hub with one number of users. A field is `None` if the run failed before reaching it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HubMeasurement {
     /// Name of the hub in tables.
@@ -71,7 +71,6 @@ pub(crate) struct HubMeasurement {
     /// Seconds from the first connection until the last user has received its own INF.
     pub(crate) wave_seconds: Option<f64>,
     /// CPU time of the hub during the login wave, in seconds.
-    #[serde(rename = "waveProcessorSeconds")]
     pub(crate) wave_cpu_seconds: Option<f64>,
     /// Resident memory per idle user, summed over all members, in KiB.
     pub(crate) idle_kib_per_user: Option<f64>,

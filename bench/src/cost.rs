@@ -11,7 +11,7 @@ use e2e::clock::now;
 use e2e::latency::{Latencies, Percentiles};
 use e2e::process::{cpu_time, resident_bytes};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// Number of `fdatasync` calls in a measurement of the disk.
 const SYNCS: u64 = 600;
@@ -71,7 +71,8 @@ impl Counters {
     }
 }
 
-fn written_bytes(pid: u32) -> anyhow::Result<u64> {
+/// Bytes that a process has caused to be written to disk; see proc_pid_io(5).
+pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<u64> {
     let path = format!("/proc/{pid}/io");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
     let value = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
@@ -121,7 +122,7 @@ pub(crate) fn sync_latency(directory: &Path) -> anyhow::Result<Percentiles> {
 }
 
 /// A description of the machine that ran the benchmark.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Machine {
     /// Number of available CPUs.

@@ -1,5 +1,6 @@
 //! Output formats of the benchmarks: Markdown tables, SVG plots and JSON.
 
+use std::cmp::Ordering;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -69,11 +70,40 @@ impl std::fmt::Display for Table {
     clippy::cast_precision_loss,
     reason = "a rank among a few thousand values"
 )]
-pub(crate) fn percentile(values: &[Duration], part: f64) -> Option<Duration> {
+pub(crate) fn percentile<T: Copy + PartialOrd>(values: &[T], part: f64) -> Option<T> {
     let mut sorted = values.to_vec();
-    sorted.sort_unstable();
+    sorted.sort_by(|one, other| one.partial_cmp(other).unwrap_or(Ordering::Equal));
     let rank = (part * sorted.len() as f64).ceil() as usize;
     sorted.get(rank.saturating_sub(1)).copied()
+}
+
+/// The [`percentile`] of durations, in milliseconds.
+#[must_use]
+pub(crate) fn percentile_ms(values: &[Duration], part: f64) -> Option<f64> {
+    percentile(values, part).map(|value| value.as_secs_f64() * 1e3)
+}
+
+/// Formats a number with about three significant digits and thousands separators, and `None` as a dash.
+#[must_use]
+pub(crate) fn readable(number: Option<f64>) -> String {
+    let Some(number) = number else {
+        return "-".to_owned();
+    };
+    let decimals = match number {
+        _ if number.fract() == 0.0 || number >= 100.0 => 0,
+        10.0.. => 1,
+        _ => 2,
+    };
+    let text = format!("{number:.decimals$}");
+    let whole = text.find('.').unwrap_or(text.len());
+    let mut grouped = String::new();
+    for (place, digit) in text.chars().enumerate() {
+        if place > 0 && place < whole && (whole - place).is_multiple_of(3) {
+            grouped.push(',');
+        }
+        grouped.push(digit);
+    }
+    grouped
 }
 
 /// Formats a duration in milliseconds for a table, and `None` as a dash.
@@ -180,7 +210,18 @@ mod tests {
         let values: Vec<Duration> = (1..=10).rev().map(Duration::from_millis).collect();
         assert_eq!(percentile(&values, 0.5), Some(Duration::from_millis(5)));
         assert_eq!(percentile(&values, 1.0), Some(Duration::from_millis(10)));
-        assert_eq!(percentile(&[], 0.5), None);
+        assert_eq!(percentile::<Duration>(&[], 0.5), None);
+    }
+
+    #[test]
+    fn numbers_have_three_significant_digits() {
+        let shown =
+            [1_529_212.4, 100.4, 999.5, 96.4, 8.157, 0.333, 0.0, 20.0].map(|number| readable(Some(number)));
+        assert_eq!(
+            shown,
+            ["1,529,212", "100", "1,000", "96.4", "8.16", "0.33", "0", "20"]
+        );
+        assert_eq!(readable(None), "-");
     }
 
     #[test]

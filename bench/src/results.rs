@@ -1,201 +1,229 @@
-//! Benchmark results, and their rendering in `bench/RESULTS.md`.
-//!
-//! A benchmark writes all its measurements as JSON to `bench/results`. Its section of the page, between two markers, is
-//! generated from that file alone, so no figure is copied by hand.
+//! The results of a benchmark: rows of case, figure, unit, Quorate's value and its peers' values.
 
-pub(crate) mod adc;
-pub(crate) mod boot_storm;
-pub(crate) mod comparison;
-pub(crate) mod continuous_backup;
-pub(crate) mod elections;
-pub(crate) mod etcd;
-pub(crate) mod failover;
-pub(crate) mod figures;
-pub(crate) mod growth;
-pub(crate) mod http_throughput;
-pub(crate) mod kubernetes;
-pub(crate) mod kv;
-pub(crate) mod operator;
-pub(crate) mod slow;
-pub(crate) mod small_files;
-pub(crate) mod suspicion;
-pub(crate) mod tftp_failover;
-pub(crate) mod tftp_throughput;
+use std::collections::{BTreeMap, BTreeSet};
 
-use std::fs;
-use std::path::{Path, PathBuf};
-
-use anyhow::Context;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use crate::report::write_json;
-use figures::Figures;
+use crate::report::{Table, readable};
 
-/// Results of one benchmark.
-pub(crate) trait Summary: Serialize + DeserializeOwned {
-    /// Name of the benchmark in `bench/run`, of its JSON file, and of its marker in RESULTS.md.
-    const NAME: &'static str;
+/// Quorate's name in [`Results::of`]. Every other name is a peer's.
+pub(crate) const OURS: &str = "quorate";
 
-    /// The table that RESULTS.md shows.
-    fn figures(&self) -> Figures;
+/// The note of a benchmark that starts its groups with `quorate-agent local`.
+pub(crate) const LOCAL: &str = "`quorate-agent local` ran the members, without TLS between them.";
 
-    /// A sentence for measurements that do not fit the table.
-    fn note(&self) -> Option<String> {
-        None
-    }
-}
-
-/// Command-line options that say where and how results are saved. `bench/run` sets them.
-#[derive(Debug, clap::Args)]
-pub(crate) struct ResultWriter {
-    /// Directory for the result files. A RESULTS.md next to it is updated too.
-    #[arg(long)]
-    pub(crate) results: PathBuf,
-    /// The arguments of `bench/run`, to be quoted in RESULTS.md.
-    #[arg(long)]
-    called: String,
-    /// The date of this run, to be quoted in RESULTS.md.
-    #[arg(long)]
-    date: String,
-}
-
-impl ResultWriter {
-    /// Writes the results to their JSON file and to RESULTS.md, and returns the rendered section.
-    ///
-    /// # Errors
-    /// When a file cannot be written, or RESULTS.md lacks the benchmark's markers.
-    pub(crate) fn save<S: Summary>(&self, results: &S) -> anyhow::Result<String> {
-        let run = Run {
-            called: self.called.clone(),
-            date: self.date.clone(),
-            results,
-        };
-        write_json(&self.results.join(S::NAME).with_extension("json"), &run)?;
-        let page = self.results.with_file_name("RESULTS.md");
-        if page.is_file() {
-            let text = fs::read_to_string(&page).context("reading RESULTS.md")?;
-            fs::write(&page, with_figures(&text, &self.results)?).context("writing RESULTS.md")?;
-        }
-        Ok(Section::of(&run).to_string())
-    }
-}
-
-/// The content of a benchmark's JSON file.
+/// What one run of a benchmark has found.
 #[derive(Debug, Serialize, Deserialize)]
-struct Run<T> {
-    called: String,
-    date: String,
-    results: T,
+pub(crate) struct Results {
+    /// How the servers were set up, and whatever else does not fit a row, in Markdown.
+    pub(crate) note: String,
+    layout: Layout,
+    pub(crate) rows: Vec<Row>,
+    /// The single trials and further details behind the rows, for readers of the JSON file. No code reads them.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub(crate) measurements: Value,
 }
 
-/// The section of RESULTS.md for one run.
-struct Section {
-    name: &'static str,
-    called: String,
-    date: String,
-    figures: Figures,
-    note: Option<String>,
+/// One figure of one case.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Row {
+    case: String,
+    figure: String,
+    /// Empty for a count.
+    unit: String,
+    /// `None` if only peers were measured.
+    pub(crate) ours: Option<f64>,
+    /// What `ours` is compared with, by name: other servers, or Quorate under other conditions.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    peers: BTreeMap<String, f64>,
 }
 
-impl Section {
-    fn of<S: Summary>(run: &Run<&S>) -> Self {
+/// How rows are arranged in a table.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Layout {
+    /// A line for each row.
+    List,
+    /// A line for each case, and columns for each figure. It suits cases that have the same few figures.
+    Grid,
+}
+
+/// Records the figures of one server in one case.
+pub(crate) struct Recorder<'a> {
+    rows: &'a mut Vec<Row>,
+    server: &'a str,
+    case: &'a str,
+}
+
+impl Results {
+    /// Results without rows.
+    pub(crate) fn new(layout: Layout, note: impl Into<String>) -> Self {
         Self {
-            name: S::NAME,
-            called: run.called.clone(),
-            date: run.date.clone(),
-            figures: run.results.figures(),
-            note: run.results.note(),
+            note: note.into(),
+            layout,
+            rows: Vec::new(),
+            measurements: Value::Null,
         }
     }
 
-    fn read<S: Summary>(path: &Path) -> anyhow::Result<Self> {
-        let text = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-        let Run {
-            called,
-            date,
-            results,
-        } = serde_json::from_slice::<Run<S>>(&text)
-            .with_context(|| format!("{} holds no results of `{}`", path.display(), S::NAME))?;
-        Ok(Self::of(&Run {
-            called,
-            date,
-            results: &results,
-        }))
+    /// Begins to record figures of `server`, which is [`OURS`] or a peer.
+    pub(crate) fn of<'a>(&'a mut self, server: &'a str, case: &'a str) -> Recorder<'a> {
+        Recorder {
+            rows: &mut self.rows,
+            server,
+            case,
+        }
+    }
+
+    /// The rows in the order in which they were first recorded, with Quorate's ratio to each peer.
+    pub(crate) fn table(&self) -> Table {
+        match self.layout {
+            Layout::List => self.list(),
+            Layout::Grid => self.grid(),
+        }
+    }
+
+    fn list(&self) -> Table {
+        let peers = peers_of(self.rows.iter());
+        let mut table = Table::new(&[vec!["case"], titles("Quorate", &peers)].concat());
+        for row in &self.rows {
+            table.row([vec![row.name()], cells(Some(row), &peers)].concat());
+        }
+        table
+    }
+
+    fn grid(&self) -> Table {
+        let (mut header, mut columns) = (vec!["case"], Vec::new());
+        let figures = distinct(self.rows.iter().map(Row::title));
+        for figure in &figures {
+            let peers = peers_of(self.rows.iter().filter(|row| row.title() == *figure));
+            header.extend(titles(figure, &peers));
+            columns.push((figure, peers));
+        }
+        let mut table = Table::new(&header);
+        for case in distinct(self.rows.iter().map(|row| row.case.clone())) {
+            let mut line = vec![case.clone()];
+            for (figure, peers) in &columns {
+                let is_wanted = |row: &&Row| row.case == case && row.title() == **figure;
+                line.extend(cells(self.rows.iter().find(is_wanted), peers));
+            }
+            table.row(line);
+        }
+        table
     }
 }
 
-impl std::fmt::Display for Section {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            name, called, date, ..
-        } = self;
-        writeln!(f, "`bench/run {called}`, {date}; [data](results/{name}.json)")?;
-        write!(f, "\n{}", self.figures)?;
-        self.note.iter().try_for_each(|note| writeln!(f, "\n{note}"))
+impl Row {
+    /// The case, the figure and the unit, which together identify a row.
+    pub(crate) fn name(&self) -> String {
+        format!("{}: {}", self.case, self.title())
+    }
+
+    fn title(&self) -> String {
+        match self.unit.as_str() {
+            "" => self.figure.clone(),
+            unit => format!("{}, {unit}", self.figure),
+        }
     }
 }
 
-type Read = fn(&Path) -> anyhow::Result<Section>;
-
-/// All benchmarks.
-const BENCHMARKS: [(&str, Read); 16] = [
-    benchmark::<Vec<slow::Cell>>(),
-    benchmark::<continuous_backup::Results>(),
-    benchmark::<small_files::Results>(),
-    benchmark::<Vec<growth::Case>>(),
-    benchmark::<Vec<tftp_failover::Trial>>(),
-    benchmark::<tftp_throughput::Results>(),
-    benchmark::<boot_storm::Storm>(),
-    benchmark::<Vec<http_throughput::Case>>(),
-    benchmark::<Vec<failover::Trial>>(),
-    benchmark::<operator::OperatorUsage>(),
-    benchmark::<kv::Results>(),
-    benchmark::<etcd::Results>(),
-    benchmark::<etcd::Pair<Vec<kubernetes::Round>>>(),
-    benchmark::<Vec<adc::HubMeasurement>>(),
-    benchmark::<elections::Results>(),
-    benchmark::<Vec<suspicion::Network>>(),
-];
-
-const fn benchmark<S: Summary>() -> (&'static str, Read) {
-    (S::NAME, Section::read::<S>)
-}
-
-/// Returns `page` with each marked section regenerated from the files in `results`.
-fn with_figures(page: &str, results: &Path) -> anyhow::Result<String> {
-    let mut page = page.to_owned();
-    for (name, read) in BENCHMARKS {
-        let (begin, end) = (format!("<!-- {name} -->\n"), "<!-- end -->");
-        let parts = page
-            .split_once(&begin)
-            .and_then(|(before, rest)| Some((before, rest.split_once(end)?.1)));
-        let (before, after) =
-            parts.with_context(|| format!("RESULTS.md lacks the marker `{}`", begin.trim_end()))?;
-        let file = results.join(name).with_extension("json");
-        let shown = if file.is_file() {
-            read(&file)?.to_string()
-        } else {
-            format!("`bench/run {name}` has not been run on a quiet machine.\n")
+impl Recorder<'_> {
+    /// Records a value, unless it is `None`, which stands for one that was not measured.
+    pub(crate) fn add(&mut self, figure: &str, unit: &str, value: impl Into<Option<f64>>) -> &mut Self {
+        let Some(value) = value.into() else {
+            return self;
         };
-        page = format!("{before}{begin}\n{shown}\n{end}{after}");
+        let is_wanted = |row: &Row| row.case == self.case && row.figure == figure && row.unit == unit;
+        let index = self.rows.iter().position(is_wanted).unwrap_or(self.rows.len());
+        if index == self.rows.len() {
+            self.rows.push(Row {
+                case: self.case.to_owned(),
+                figure: figure.to_owned(),
+                unit: unit.to_owned(),
+                ours: None,
+                peers: BTreeMap::new(),
+            });
+        }
+        if self.server == OURS {
+            self.rows[index].ours = Some(value);
+        } else {
+            self.rows[index].peers.insert(self.server.to_owned(), value);
+        }
+        self
     }
-    Ok(page)
+}
+
+fn peers_of<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<&'a str> {
+    rows.flat_map(|row| row.peers.keys().map(String::as_str))
+        .collect()
+}
+
+/// The column titles of [`cells`].
+fn titles<'a>(ours: &'a str, peers: &BTreeSet<&'a str>) -> Vec<&'a str> {
+    let mut titles = vec![ours];
+    titles.extend(peers.iter().flat_map(|peer| [*peer, "ratio"]));
+    titles
+}
+
+/// Quorate's value, followed by each peer's value and the ratio to it.
+fn cells(row: Option<&Row>, peers: &BTreeSet<&str>) -> Vec<String> {
+    let ours = row.and_then(|row| row.ours);
+    let mut cells = vec![readable(ours)];
+    for peer in peers {
+        let theirs = row.and_then(|row| row.peers.get(*peer).copied());
+        let both = ours.zip(theirs).filter(|(_, theirs)| *theirs > 0.0);
+        cells.extend([theirs, both.map(|(ours, theirs)| ours / theirs)].map(readable));
+    }
+    cells
+}
+
+/// The names in the order of their first occurrence.
+pub(crate) fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    names.filter(|name| seen.insert(name.clone())).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use expect_test::expect_file;
+    use expect_test::expect;
 
     use super::*;
-    use e2e::program::source_root;
 
-    /// `UPDATE_EXPECT=1` regenerates the page.
+    fn table(layout: Layout) -> String {
+        let mut results = Results::new(layout, "");
+        results.of("etcd", "put").add("rate", "1/s", 4.0);
+        results
+            .of(OURS, "put")
+            .add("rate", "1/s", 2.0)
+            .add("errors", "", 0.0);
+        results
+            .of(OURS, "get")
+            .add("rate", "1/s", 8.0)
+            .add("errors", "", None);
+        results.table().to_string()
+    }
+
     #[test]
-    fn page_shows_the_figures_of_the_results_beside_it() {
-        let folder = source_root().join("bench");
-        let page = fs::read_to_string(folder.join("RESULTS.md")).unwrap();
-        let current = with_figures(&page, &folder.join("results")).unwrap();
-        expect_file![folder.join("RESULTS.md")].assert_eq(&current);
+    fn list_shows_each_figure_beside_its_peer() {
+        expect![[r"
+            | case           | Quorate | etcd | ratio |
+            |----------------|--------:|-----:|------:|
+            | put: rate, 1/s |       2 |    4 |  0.50 |
+            | put: errors    |       0 |    - |     - |
+            | get: rate, 1/s |       8 |    - |     - |
+        "]]
+        .assert_eq(&table(Layout::List));
+    }
+
+    #[test]
+    fn grid_shows_each_case_on_one_line() {
+        expect![[r"
+            | case | rate, 1/s | etcd | ratio | errors |
+            |------|----------:|-----:|------:|-------:|
+            | put  |         2 |    4 |  0.50 |      0 |
+            | get  |         8 |    - |     - |      - |
+        "]]
+        .assert_eq(&table(Layout::Grid));
     }
 }

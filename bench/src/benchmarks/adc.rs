@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use e2e::adc::load::Rate;
 use e2e::adc::swarm::raise_limit_of_files;
 
 use crate::adc_hub::{Hub, HubMeasurement, HubPlan, measure};
-use crate::report::plot_distribution_of;
-use crate::results::ResultWriter;
-use crate::results::figures::readable;
+use crate::page::ResultWriter;
+use crate::report::{plot_distribution_of, readable};
+use crate::results::{LOCAL, Layout, OURS, Results};
 
 /// Measures logins, chat, private messages, memory, slow readers and failover, with thousands of users.
 #[derive(Args)]
@@ -67,9 +68,64 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
             all.push(measured);
         }
     }
-    println!("\n{}", arguments.writer.save(&all)?);
     let largest = all.iter().map(|one| one.users).max().unwrap_or(0);
+    arguments.writer.save("adc", results(largest, &all)?)?;
     plot(&arguments.writer.results.join("adc.svg"), largest, &all)
+}
+
+/// Compares each of Quorate's hubs with uhub, at this number of users.
+fn results(users: usize, all: &[HubMeasurement]) -> anyhow::Result<Results> {
+    let count = readable(Some(users as f64));
+    let mut results = Results::new(Layout::List, format!("There were {count} users. {LOCAL}"));
+    let measured = || all.iter().filter(|hub| hub.users == users);
+    for ours in measured() {
+        let Some(case) = ours.hub.strip_prefix("quorate, ") else {
+            continue;
+        };
+        let peer = if case.ends_with("TLS") {
+            "uhub, TLS"
+        } else {
+            "uhub"
+        };
+        let uhub = measured().find(|hub| hub.hub == peer).map(|hub| ("uhub", hub));
+        for (server, hub) in [(OURS, ours)].into_iter().chain(uhub) {
+            let rate = |rate: &Option<Rate>| rate.as_ref().map(|rate| rate.per_second);
+            let mut figures = results.of(server, case);
+            figures
+                .add("initial login of all users", "s", hub.wave_seconds)
+                .add("chat messages delivered", "1/s", rate(&hub.broadcast))
+                .add("private messages", "1/s", rate(&hub.relay))
+                .add("memory per idle user", "KiB", hub.idle_kib_per_user);
+            // A single member has no failover, so its cases stay short.
+            if !case.starts_with("1 member") {
+                let loss = hub.loss.as_ref();
+                figures
+                    .add(
+                        "chat latency, p99",
+                        "ms",
+                        hub.broadcast.as_ref().map(|chat| chat.p99_ms),
+                    )
+                    .add(
+                        "chat while 1 % do not read",
+                        "1/s",
+                        rate(&hub.broadcast_with_slow_readers),
+                    )
+                    .add("reconnect storm", "s", hub.storm_seconds)
+                    .add(
+                        "leader killed, users disconnected",
+                        "",
+                        loss.map(|loss| loss.cut as f64),
+                    )
+                    .add(
+                        "leader killed, all reconnected",
+                        "ms",
+                        loss.map(|loss| loss.all_back_ms),
+                    );
+            }
+        }
+    }
+    results.measurements = serde_json::to_value(all)?;
+    Ok(results)
 }
 
 fn plan(arguments: &Arguments) -> anyhow::Result<HubPlan> {

@@ -12,8 +12,8 @@ use e2e::data::{MIB, random_bytes};
 use e2e::{Group, GroupOptions};
 use serde_json::json;
 
-use crate::results::ResultWriter;
-use crate::results::boot_storm::Storm;
+use crate::page::ResultWriter;
+use crate::results::{LOCAL, Layout, OURS, Results};
 use crate::tftp_swarm::Swarm;
 
 /// Measures many concurrent downloads of one file, with and without a failover.
@@ -79,13 +79,17 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     });
     let killed = killed.context("the storm whose leader was killed")?;
     println!("leader killed: {killed:?}");
-    let storm = Storm {
-        clients: arguments.clients,
-        size_mib: arguments.size,
-        lost_per_mille: arguments.lost,
-        undisturbed_seconds: undisturbed.as_secs_f64(),
-        killed_seconds: killed.as_secs_f64(),
-    };
-    println!("\n{}", arguments.writer.save(&storm)?);
-    Ok(())
+    let (clients, size, lost) = (
+        arguments.clients,
+        arguments.size,
+        f64::from(arguments.lost) / 10.0,
+    );
+    let case = format!("{clients} clients, {size} MiB each, {lost} % packet loss");
+    let mut results = Results::new(Layout::Grid, LOCAL);
+    for (server, took) in [(OURS, killed), ("undisturbed", undisturbed)] {
+        results
+            .of(server, &case)
+            .add("all downloads with the leader killed", "s", took.as_secs_f64());
+    }
+    arguments.writer.save("boot-storm", results)
 }

@@ -10,8 +10,11 @@ use e2e::process::peak_resident_bytes;
 use e2e::{Group, GroupOptions};
 use operator_api::ServiceKind;
 
-use crate::results::ResultWriter;
-use crate::results::continuous_backup::Results;
+use crate::page::ResultWriter;
+use crate::results::{LOCAL, Layout, OURS, Results};
+
+/// The name of the store that has no continuous backup.
+const WITHOUT: &str = "without backup";
 
 /// Measures puts with and without continuous backup to S3, and a replay of all of them.
 #[derive(Args)]
@@ -57,12 +60,34 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     };
     let rounds = (0..arguments.rounds)
         .map(|_| Ok([load(&archived)?, load(&plain)?]))
-        .collect::<anyhow::Result<_>>()?;
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let bases = archive.run("backup --list")?.matches("PITR-base").count();
     ensure!(
         bases == 1,
         "a later base backup would shorten the replay: make fewer puts"
     );
+    let (replay_seconds, replay_mib) = replay(&archive)?;
+    let member_mib = (peak_resident_bytes(e2e::group::pid(&plain.leader()?)?)? >> 20) as f64;
+    let puts = arguments.rounds * arguments.puts;
+    let mut results = Results::new(Layout::List, LOCAL);
+    for (side, server) in [OURS, WITHOUT].into_iter().enumerate() {
+        let seconds: f64 = rounds.iter().map(|round| round[side]).sum();
+        results
+            .of(server, "puts")
+            .add("rate", "1/s", f64::from(puts) / seconds);
+    }
+    let (case, memory) = (format!("replay of {puts} puts"), "peak memory, beside a member's");
+    results
+        .of(OURS, &case)
+        .add("time", "s", replay_seconds)
+        .add(memory, "MiB", replay_mib);
+    results.of(WITHOUT, &case).add(memory, "MiB", member_mib);
+    results.measurements = serde_json::json!({"rounds": rounds});
+    arguments.writer.save("continuous-backup", results)
+}
+
+/// Replays the archive, and returns the seconds and the peak memory in MiB that it took.
+fn replay(archive: &TestArchive) -> anyhow::Result<(f64, f64)> {
     let (mut replay, began) = (Command::new("/usr/bin/time"), now());
     let replay = replay
         .args(["-f", "%M"])
@@ -76,15 +101,5 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         .last()
         .context("no peak memory")?
         .parse()?;
-    let results = Results {
-        puts: arguments.rounds * arguments.puts,
-        rounds,
-        replay_seconds: began.elapsed().as_secs_f64(),
-        peak_mib: [
-            peak_kib / 1024.0,
-            (peak_resident_bytes(e2e::group::pid(&plain.leader()?)?)? >> 20) as f64,
-        ],
-    };
-    println!("\n{}", arguments.writer.save(&results)?);
-    Ok(())
+    Ok((began.elapsed().as_secs_f64(), peak_kib / 1024.0))
 }

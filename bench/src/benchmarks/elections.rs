@@ -3,7 +3,9 @@
 //! with phi accrual failure detection.
 
 mod plot;
+mod published;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -15,10 +17,12 @@ use e2e::group::detail;
 use e2e::process::Process;
 use e2e::{Group, GroupOptions};
 use operator_api::{MemberStatus, Role};
+use serde::Serialize;
 
-use crate::results::ResultWriter;
-use crate::results::elections::{Counts, Results, Setting, Starved};
-use crate::results::suspicion::{DetectorResult, Network};
+use crate::page::ResultWriter;
+use crate::report::percentile_ms;
+use crate::results::{LOCAL, Layout, OURS, Results};
+use published::PAPER;
 
 /// Measures elections.
 #[derive(Args)]
@@ -57,12 +61,28 @@ const GROUPS: usize = 4;
 /// Number of busy loops that compete with the members for CPU.
 const LOOPS: usize = 30;
 
+/// A histogram: the number of occurrences of each value.
+type Counts = BTreeMap<u64, usize>;
+
+/// The elections of one timeout setting.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Setting {
+    /// The election timeout: a range in milliseconds, or a timing profile.
+    time_outs: String,
+    /// Milliseconds until a new leader committed, in the simulation.
+    simulated: Counts,
+    /// Number of requests and responses that the members exchanged to elect the new leader.
+    messages: Counts,
+    /// Milliseconds until a new leader committed, with real processes.
+    real: Counts,
+}
+
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let Arguments {
         simulation, writer, ..
     } = &arguments;
-    let networks = model(simulation, arguments.hours)?;
-    println!("{}", writer.save(&networks)?);
+    writer.save("suspicion", model(simulation, arguments.hours)?)?;
     let in_virtual_time = arguments.time_outs.iter().map(|time_outs| {
         let (simulated, messages) = simulate(simulation, time_outs, arguments.simulated)?;
         anyhow::Ok(Setting {
@@ -78,12 +98,46 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         setting.real = kill_leaders(&setting.time_outs, arguments.real)?;
         println!("{}: measured", setting.time_outs);
     }
-    let results = Results {
-        settings,
-        starved: starve(arguments.starved)?,
-    };
-    println!("{}", writer.save(&results)?);
-    plot::plot(&writer.results.join("elections.svg"), &results.settings)
+    let mut results = results(&settings)?;
+    let (seconds, moves) = (arguments.starved, starve(arguments.starved)?);
+    if seconds > 0 {
+        results.note +=
+            &format!(" Leader changes in {seconds} s of CPU starvation by {LOOPS} busy loops: {moves}.");
+    }
+    writer.save("elections", results)?;
+    plot::plot(&writer.results.join("elections.svg"), &settings)
+}
+
+fn results(settings: &[Setting]) -> anyhow::Result<Results> {
+    let mut results = Results::new(Layout::Grid, LOCAL);
+    let at = |counts: &Counts, part| percentile_ms(&durations(counts), part);
+    for setting in settings {
+        let case = &setting.time_outs;
+        results
+            .of(OURS, case)
+            .add("simulated, median", "ms", at(&setting.simulated, 0.5))
+            .add("simulated, max", "ms", at(&setting.simulated, 1.0))
+            .add("real, median", "ms", at(&setting.real, 0.5))
+            .add("real, max", "ms", at(&setting.real, 1.0))
+            .add("messages, min", "", at(&setting.messages, 0.0))
+            .add("messages, median", "", at(&setting.messages, 0.5));
+        if let Some(paper) = PAPER.iter().find(|line| line.name == case) {
+            let published = |part| paper.points.iter().find(|(of, _)| *of == part).map(|(_, ms)| *ms);
+            results
+                .of("Raft paper", case)
+                .add("simulated, median", "ms", published(0.5))
+                .add("simulated, max", "ms", published(1.0));
+        }
+    }
+    results.measurements = serde_json::to_value(settings)?;
+    Ok(results)
+}
+
+/// Expands a histogram of milliseconds into a list of durations.
+fn durations(counts: &Counts) -> Vec<Duration> {
+    let each = counts.iter();
+    each.flat_map(|(ms, count)| std::iter::repeat_n(Duration::from_millis(*ms), *count))
+        .collect()
 }
 
 /// Runs the simulation and returns its output: one line per result, split into words.
@@ -113,29 +167,25 @@ fn simulate(simulation: &Path, time_outs: &str, trials: u64) -> anyhow::Result<(
 }
 
 /// Compares fixed timeouts with phi accrual on each network model.
-fn model(simulation: &Path, hours: u64) -> anyhow::Result<Vec<Network>> {
+fn model(simulation: &Path, hours: u64) -> anyhow::Result<Results> {
+    let mut results = Results::new(
+        Layout::Grid,
+        "The columns before \"fixed\" are those of phi accrual.",
+    );
     let lines = ask(simulation, ["--suspicion", &hours.to_string()], "lan")?;
-    let detector = |line: &[String]| -> anyhow::Result<DetectorResult> {
+    // Each network has a line for each failure detector.
+    for (line, detector) in lines.iter().zip(["fixed", OURS].into_iter().cycle()) {
         let number = |at: usize| -> anyhow::Result<f64> {
             let word = line.get(at).context("a number is missing")?;
             word.parse().with_context(|| format!("`{word}` is not a number"))
         };
-        Ok(DetectorResult {
-            needless: number(2)?,
-            missed_p50: number(3)?,
-            missed_p99: number(4)?,
-        })
-    };
-    let pairs = lines.chunks_exact(2);
-    pairs
-        .map(|pair| {
-            Ok(Network {
-                name: pair[0][0].to_lowercase(),
-                fixed: detector(&pair[0])?,
-                by_degrees: detector(&pair[1])?,
-            })
-        })
-        .collect()
+        results
+            .of(detector, &line[0].to_lowercase())
+            .add("spurious elections", "1/h", number(2)?)
+            .add("failover, median", "ms", number(3)?)
+            .add("failover, p99", "ms", number(4)?);
+    }
+    Ok(results)
 }
 
 /// Kills the leaders of real groups, and returns a histogram of the milliseconds until a new leader commits.
@@ -181,7 +231,7 @@ fn has_successor(group: &Group, old: &MemberStatus) -> bool {
 }
 
 /// Counts leader changes among three members under CPU starvation.
-fn starve(seconds: u64) -> anyhow::Result<Starved> {
+fn starve(seconds: u64) -> anyhow::Result<u64> {
     let moves = std::thread::spawn(move || -> anyhow::Result<u64> {
         // Applies to this thread and its children, so that other processes on this machine keep priority.
         rustix::process::nice(19).context("lowering the priority")?;
@@ -201,9 +251,5 @@ fn starve(seconds: u64) -> anyhow::Result<Starved> {
         drop(busy);
         Ok(group.leader()?.term - before)
     });
-    Ok(Starved {
-        loops: LOOPS,
-        seconds,
-        moves: moves.join().expect("the thread does not panic")?,
-    })
+    moves.join().expect("the thread does not panic")
 }

@@ -1,5 +1,6 @@
 //! Benchmark: Quorate's etcd API compared with etcd in the same run, using etcd's own load generator.
 
+mod measurement;
 mod scale;
 
 use std::path::PathBuf;
@@ -14,8 +15,10 @@ use serde::Deserialize;
 
 use crate::cost::{allow_many_files, largest_resident_mib};
 use crate::cost::{serial_percent, thread_times};
-use crate::results::ResultWriter;
-use crate::results::etcd::{EtcdMeasurement, Pair, Results};
+use crate::page::ResultWriter;
+use crate::report::readable;
+use crate::results::{LOCAL, Layout, Results};
+use measurement::EtcdMeasurement;
 
 /// How many keys are written.
 const KEYS: &str = "10000";
@@ -28,7 +31,7 @@ pub(crate) struct Arguments {
     /// Number of runs per case; the median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Number of puts, and of reads, per run with 1,000 clients. The single-client case does a twentieth.
+    /// Number of puts, and of reads, per run with 1,000 clients. The cases of one client and of watchers do a twentieth.
     #[arg(long, default_value_t = 100_000)]
     puts: usize,
     /// Puts on 10,000 keys before memory is measured.
@@ -44,12 +47,8 @@ pub(crate) struct Arguments {
     writer: ResultWriter,
 }
 
-/// The two running stores and etcd's tools.
-struct Bench {
-    quorate: RunningStore,
-    etcd: RunningStore,
-    tools: Tools,
-}
+/// The stores that are compared.
+const STORES: [Store; 2] = [Store::Quorate, Store::Etcd];
 
 /// The directory of etcd's binaries.
 struct Tools(PathBuf);
@@ -67,15 +66,58 @@ const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     allow_many_files()?;
     let tools = Tools(all_programs()?);
-    let large = one_by_one(|kind| scale::large_store(&tools, kind, arguments.large))?;
-    let list_seconds = one_by_one(|kind| scale::paged_list(&tools, kind, arguments.listed))?;
-    let bench = Bench::start()?;
-    let puts = |total: usize| {
-        let keys = ["--sequential-keys", "--key-space-size", KEYS];
-        let total = total.max(1).to_string();
-        words(&["put", "--val-size=256", "--total", &total], &keys)
+    let mut results = Results::new(Layout::List, LOCAL);
+    side_by_side(&tools, &arguments, &mut results)?;
+    // Each of the other cases starts from an empty store, while no other store runs.
+    for kind in STORES {
+        let case = format!("20 s after {} puts and a compaction", count(arguments.fill));
+        results
+            .of(kind.name(), &case)
+            .add("memory", "MiB", memory(&tools, kind, arguments.fill)?);
+    }
+    for kind in STORES {
+        let case = format!("{} keys of 100 B", count(arguments.listed));
+        let seconds = scale::paged_list(&tools, kind, arguments.listed)?;
+        results
+            .of(kind.name(), &case)
+            .add("list in pages of 500", "s", seconds);
+    }
+    for kind in STORES {
+        let case = format!("{} keys of 10 KB", count(arguments.large));
+        scale::large_store(&tools, kind, arguments.large, results.of(kind.name(), &case))?;
+    }
+    arguments.writer.save("etcd", results)
+}
+
+/// Measures the cases in which the stores take turns.
+fn side_by_side(tools: &Tools, arguments: &Arguments, results: &mut Results) -> anyhow::Result<()> {
+    let stores = STORES
+        .iter()
+        .map(|kind| kind.start(3))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    for store in &stores {
+        tools.etcdctl(store, &["put", READ_KEY, &"x".repeat(256)])?;
+    }
+    scale::idle(&stores, results)?;
+    let mut measure = |case: &str, clients: &[&str], load: &[String]| -> anyhow::Result<()> {
+        let medians = tools.rounds(&stores, arguments.rounds, clients, load)?;
+        for (store, measured) in stores.iter().zip(medians) {
+            let serial = measured.serial_percent.filter(|_| clients == MANY);
+            results
+                .of(store.kind.name(), case)
+                .add("rate", "1/s", measured.per_second)
+                .add("CPU time each", "us", measured.cpu_us)
+                .add(
+                    "latency, median",
+                    "ms",
+                    (clients == ONE).then_some(measured.p50_ms),
+                )
+                .add("latency, p99", "ms", (clients == ONE).then_some(measured.p99_ms))
+                .add("leader's CPU time on its busiest serial thread", "%", serial);
+        }
+        Ok(())
     };
-    let total = arguments.puts.to_string();
+    let (total, few) = (arguments.puts.to_string(), (arguments.puts / 20).max(1));
     let reads = |consistency| {
         words(
             &["range", READ_KEY, "--total", &total],
@@ -90,43 +132,33 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             "--watch-per-stream=100",
             "--watched-key-total=100",
         ],
-        &["--sequential-keys", "--key-space-size=100", "--put-total=5000"],
+        &[
+            "--sequential-keys",
+            "--key-space-size=100",
+            &format!("--put-total={few}"),
+        ],
     );
-    bench.on_both(|store| {
-        bench
-            .tools
-            .etcdctl(store, &["put", READ_KEY, &"x".repeat(256)])
-            .map(drop)
-    })?;
-    let measure = |clients: &[&str], load: Vec<String>| bench.rounds(arguments.rounds, clients, &load);
-    let results = Results {
-        idle_cpu: Some(bench.on_both(scale::idle_cpu)?),
-        many_puts: measure(&MANY, puts(arguments.puts))?,
-        lone_puts: measure(&ONE, puts(arguments.puts / 20))?,
-        reads: measure(&MANY, reads("l"))?,
-        serializable_reads: measure(&MANY, reads("s"))?,
-        events: measure(&WATCHERS, watched)?,
-        watched_puts: {
-            let _watchers = bench.on_both(|store| scale::idle_watchers(store, IDLE_WATCHERS))?;
-            Some(measure(&ONE, puts(arguments.puts / 20))?)
-        },
-        compacted_mib: {
-            drop(bench);
-            memory(&puts(arguments.fill))?
-        },
-        list_seconds: Some(list_seconds),
-        large: Some(large),
-    };
-    println!("\n{}", arguments.writer.save(&results)?);
-    Ok(())
+    measure("puts of 1,000 clients", &MANY, &puts(arguments.puts))?;
+    measure("puts of 1 client", &ONE, &puts(few))?;
+    measure("reads of 1,000 clients", &MANY, &reads("l"))?;
+    measure("serializable reads of 1,000 clients", &MANY, &reads("s"))?;
+    measure("events for 10,000 watchers", &WATCHERS, &watched)?;
+    let watchers = stores
+        .iter()
+        .map(|store| scale::idle_watchers(store, IDLE_WATCHERS));
+    let _watchers = watchers.collect::<anyhow::Result<Vec<_>>>()?;
+    measure("puts of 1 client beside 5,000 idle watchers", &ONE, &puts(few))
 }
 
-/// Measures each store while the other does not run.
-fn one_by_one<T>(measure: impl Fn(Store) -> anyhow::Result<T>) -> anyhow::Result<Pair<T>> {
-    Ok(Pair {
-        quorate: measure(Store::Quorate)?,
-        etcd: measure(Store::Etcd)?,
-    })
+fn puts(total: usize) -> Vec<String> {
+    words(
+        &["put", "--val-size=256", "--total", &total.max(1).to_string()],
+        &["--sequential-keys", "--key-space-size", KEYS],
+    )
+}
+
+fn count(number: usize) -> String {
+    readable(Some(number as f64))
 }
 
 fn words(first: &[&str], then: &[&str]) -> Vec<String> {
@@ -136,19 +168,18 @@ fn words(first: &[&str], then: &[&str]) -> Vec<String> {
 /// Delay between a compaction and the memory measurement. Both stores release memory gradually.
 const REST: Duration = Duration::from_secs(20);
 
-/// Memory of fresh stores after these puts and a compaction, in MiB.
-fn memory(puts: &[String]) -> anyhow::Result<Pair<f64>> {
-    let bench = Bench::start()?;
-    bench.on_both(|store| {
-        bench.tools.load(store, &MANY, puts)?;
-        let read = bench.tools.etcdctl(store, &["get", "none", "--write-out=json"])?;
-        let Read { header } = serde_json::from_str(&read).context("reading what etcdctl printed")?;
-        bench
-            .tools
-            .etcdctl(store, &["compaction", "--physical", &header.revision.to_string()])?;
-        std::thread::sleep(REST);
-        largest_resident_mib(&store.pids)
-    })
+/// Memory of a fresh store after this many puts and a compaction, in MiB.
+fn memory(tools: &Tools, kind: Store, total: usize) -> anyhow::Result<f64> {
+    let store = kind.start(3)?;
+    tools.load(&store, &MANY, &puts(total))?;
+    let read = tools.etcdctl(&store, &["get", "none", "--write-out=json"])?;
+    let Read { header } = serde_json::from_str(&read).context("reading what etcdctl printed")?;
+    tools.etcdctl(
+        &store,
+        &["compaction", "--physical", &header.revision.to_string()],
+    )?;
+    std::thread::sleep(REST);
+    largest_resident_mib(&store.pids)
 }
 
 /// What `etcdctl get` prints as JSON.
@@ -162,48 +193,26 @@ struct Header {
     revision: u64,
 }
 
-impl Bench {
-    fn start() -> anyhow::Result<Self> {
-        Ok(Self {
-            quorate: Store::Quorate.start(3)?,
-            etcd: Store::Etcd.start(3)?,
-            tools: Tools(all_programs()?),
-        })
-    }
-
-    fn on_both<T>(&self, act: impl Fn(&RunningStore) -> anyhow::Result<T>) -> anyhow::Result<Pair<T>> {
-        Ok(Pair {
-            quorate: act(&self.quorate)?,
-            etcd: act(&self.etcd)?,
-        })
-    }
-
-    /// Loads the stores alternately, and returns the median run of each.
+impl Tools {
+    /// Loads the stores in turn, and returns each one's run with the median rate.
     fn rounds(
         &self,
+        stores: &[RunningStore],
         rounds: usize,
         clients: &[&str],
         load: &[String],
-    ) -> anyhow::Result<Pair<EtcdMeasurement>> {
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    ) -> anyhow::Result<Vec<EtcdMeasurement>> {
+        let mut runs = vec![Vec::new(); stores.len()];
         for round in 0..rounds {
-            // Alternate the order, so that neither store always runs on a warm machine.
-            if round % 2 == 0 {
-                ours.push(self.tools.load(&self.quorate, clients, load)?);
-                theirs.push(self.tools.load(&self.etcd, clients, load)?);
-            } else {
-                theirs.push(self.tools.load(&self.etcd, clients, load)?);
-                ours.push(self.tools.load(&self.quorate, clients, load)?);
+            // Rotate the order, so that no store always runs on a warm machine.
+            for turn in 0..stores.len() {
+                let index = (turn + round) % stores.len();
+                runs[index].push(self.load(&stores[index], clients, load)?);
             }
         }
-        Ok(Pair {
-            quorate: median(ours)?,
-            etcd: median(theirs)?,
-        })
+        runs.into_iter().map(median).collect()
     }
-}
 
-impl Tools {
     fn program(&self, name: &str) -> Command {
         Command::new(self.0.join(name))
     }

@@ -7,6 +7,7 @@
 mod probe;
 mod report;
 mod route;
+mod trial;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,11 +18,11 @@ use e2e::clock::now;
 use e2e::kubernetes::faults::{CutNode, PausedPod, kill_pod, kill_processes};
 use e2e::kubernetes::{ADMIN_PORT, Cluster, DEADLINE, KvCluster, Namespace, Operator, Resource, TftpCluster};
 
-use crate::results::ResultWriter;
-use crate::results::failover::{Fault, Service, Trial};
+use crate::page::ResultWriter;
 use probe::{Probe, ProbeTarget, Request};
-use report::{plot, summary};
+use report::{plot, results, summary};
 use route::{Election, Route};
+use trial::{Fault, Service, Trial};
 
 /// Measures the downtime of the leader's Service for several kinds of leader failure.
 #[derive(Args)]
@@ -66,7 +67,6 @@ const ROUTES_SETTLE: Duration = Duration::from_millis(1500);
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let trials = measure(&arguments)?;
-    println!("\n{}", arguments.writer.save(&trials)?);
     for service in [Service::Tftp, Service::Kv] {
         plot(&arguments.writer.results, service, &trials)?;
     }
@@ -104,7 +104,7 @@ fn measure(arguments: &Arguments) -> anyhow::Result<Vec<Trial>> {
                 &mut broken,
             )?;
             // Save after each block, so that an aborted run leaves partial results.
-            arguments.writer.save(&trials)?;
+            arguments.writer.save("failover", results(&trials)?)?;
         }
     }
     drop(operator);

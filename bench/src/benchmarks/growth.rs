@@ -11,8 +11,8 @@ use e2e::Group;
 use e2e::group::pid;
 
 use crate::cost::{ThreadTimes, allow_many_files, thread_times};
-use crate::results::ResultWriter;
-use crate::results::growth::Case;
+use crate::page::ResultWriter;
+use crate::results::{LOCAL, Layout, OURS, Results};
 
 /// The usual number of keys, files and accounts. The other numbers are fractions of it.
 const USUAL: usize = 2000;
@@ -27,19 +27,17 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     allow_many_files()?;
-    let mut cases = Vec::new();
+    let mut results = Results::new(Layout::Grid, LOCAL);
     for measure in [kv::measure, adc::measure, tftp::measure] {
-        let pairs = measure(USUAL)?
-            .cpu_ms
-            .into_iter()
-            .zip(measure(10 * USUAL)?.cpu_ms);
-        cases.extend(pairs.map(|((name, usual), (_, large))| Case {
-            name: name.to_owned(),
-            cpu_ms: [usual, large],
-        }));
+        for (size, count) in [("usual size", USUAL), (OURS, 10 * USUAL)] {
+            for (step, cpu_ms) in measure(count)?.cpu_ms {
+                results
+                    .of(size, step)
+                    .add("CPU time at ten times the size", "ms", cpu_ms);
+            }
+        }
     }
-    println!("\n{}", arguments.writer.save(&cases)?);
-    Ok(())
+    arguments.writer.save("growth", results)
 }
 
 /// The members' CPU time in consecutive steps. Each step keeps what the earlier ones have created.

@@ -17,9 +17,9 @@ use e2e::{Group, GroupOptions};
 use rustix::process::Signal;
 
 use crate::cgroup::Cgroup;
-use crate::results::ResultWriter;
-use crate::results::http_throughput::Case;
-use crate::results::tftp_throughput::Throughput;
+use crate::page::ResultWriter;
+use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::throughput::Throughput;
 
 /// Downloads a file with one client and with many at once.
 #[derive(Args)]
@@ -97,7 +97,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let nginx = Nginx::start(&arguments.reference, place.path())?;
     let member = pid(&group.leader()?)?;
     let megabytes = arguments.size * MIB;
-    let mut cases = Vec::new();
+    let mut results = Results::new(Layout::Grid, LOCAL);
     for clients in arguments.clients {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..arguments.rounds {
@@ -108,19 +108,13 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
                 nginx.cgroup.cpu_time()
             })?);
         }
-        let case = Case {
-            clients,
-            quorate: Throughput::median(&ours),
-            nginx: Throughput::median(&theirs),
-        };
-        println!("{case:?}");
-        cases.push(case);
+        let case = format!("{clients} x curl, {} MiB", arguments.size);
+        Throughput::median(&ours).record(results.of(OURS, &case));
+        Throughput::median(&theirs).record(results.of("nginx", &case));
     }
-    println!("\n{}", arguments.writer.save(&cases)?);
-    Ok(())
+    arguments.writer.save("http-throughput", results)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a rate for display")]
 fn measure(
     port: u16,
     clients: usize,
@@ -153,9 +147,5 @@ fn measure(
         );
     }
     let (took, used) = (started.elapsed(), used()?.saturating_sub(before));
-    let megabytes = (bytes * clients) as f64 / 1e6;
-    Ok(Throughput {
-        megabytes_a_second: megabytes / took.as_secs_f64(),
-        megabytes_per_cpu_second: megabytes / used.as_secs_f64().max(0.01),
-    })
+    Ok(Throughput::new(bytes * clients, took, used))
 }

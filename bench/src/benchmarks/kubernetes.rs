@@ -16,14 +16,15 @@ use e2e::kubernetes::{Cluster, DEADLINE, Proxy};
 use e2e::program::{agent, source_root};
 use parking_lot::Mutex;
 use reqwest::Method;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use crate::fake_node::FakeNode;
-use crate::results::ResultWriter;
-use crate::results::etcd::Pair;
-use crate::results::kubernetes::{Round, WriteOutage};
+use crate::page::ResultWriter;
+use crate::report::percentile;
+use crate::results::{Layout, Results};
 
 /// Starts pods on a Kubernetes with either store, and kills the store's leader while objects are written.
 #[derive(Args)]
@@ -69,15 +70,34 @@ const MEMBERS: [&str; 3] = [
 /// The namespace of all objects that this benchmark creates.
 const NAMESPACE: &str = "default";
 
+/// The results of one fresh cluster.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Round {
+    /// Pods started per second.
+    pods_per_second: f64,
+    /// 99th percentile latency of API server requests while the pods started, in milliseconds.
+    request_p99_ms: f64,
+    /// One entry for each kill of the datastore's leader.
+    losses: Vec<WriteOutage>,
+}
+
+/// What writers saw when the store's leader was killed.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct WriteOutage {
+    /// Time during which no write succeeded, in milliseconds.
+    pause_ms: f64,
+    /// Duration of the slowest write including its retries, in milliseconds.
+    slowest_ms: f64,
+}
+
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     if arguments.beside {
         println!("{}", serde_json::to_string(&measure(&arguments)?)?);
         return Ok(());
     }
-    let mut results = Pair::<Vec<Round>> {
-        quorate: Vec::new(),
-        etcd: Vec::new(),
-    };
+    let mut rounds = BTreeMap::<_, Vec<Round>>::new();
     for round in 0..arguments.rounds {
         // Alternate the order, so that neither store always runs on a warm machine.
         let mut stores = [Store::Quorate, Store::Etcd];
@@ -85,14 +105,37 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         for store in stores {
             let measured = on_new_cluster(store)?;
             println!("{}: {measured:?}", store.name());
-            match store {
-                Store::Quorate => results.quorate.push(measured),
-                Store::Etcd => results.etcd.push(measured),
-            }
+            rounds.entry(store.name()).or_default().push(measured);
         }
     }
-    println!("\n{}", arguments.writer.save(&results)?);
-    Ok(())
+    arguments.writer.save("kubernetes", results(&rounds)?)
+}
+
+/// Summarizes the rounds of each store.
+fn results(stores: &BTreeMap<&str, Vec<Round>>) -> anyhow::Result<Results> {
+    let note = "`quorate-agent local` ran Quorate's members. Neither store used TLS between its members.";
+    let mut results = Results::new(Layout::List, note);
+    for (store, rounds) in stores {
+        let median = |read: fn(&Round) -> f64| percentile(&Vec::from_iter(rounds.iter().map(read)), 0.5);
+        results
+            .of(store, "pod starts")
+            .add("rate", "1/s", median(|round| round.pods_per_second))
+            .add(
+                "API request latency, p99",
+                "ms",
+                median(|round| round.request_p99_ms),
+            );
+        let losses = || rounds.iter().flat_map(|round| &round.losses);
+        let pauses = Vec::from_iter(losses().map(|loss| loss.pause_ms));
+        let slowest = Vec::from_iter(losses().map(|loss| loss.slowest_ms));
+        results
+            .of(store, "leader killed")
+            .add("write outage, median", "ms", percentile(&pauses, 0.5))
+            .add("write outage, max", "ms", percentile(&pauses, 1.0))
+            .add("slowest write, median", "ms", percentile(&slowest, 0.5));
+    }
+    results.measurements = serde_json::to_value(stores)?;
+    Ok(results)
 }
 
 /// Starts a cluster, runs this binary in its network namespace, and stops the cluster.

@@ -1,5 +1,6 @@
 //! Benchmark: the key-value store compared with etcd, in the same run and with the same load generator.
 
+mod case;
 mod plot;
 
 use std::path::PathBuf;
@@ -14,8 +15,10 @@ use crate::cost::{Counters, Machine, allow_many_files, largest_resident_mib, loa
 use crate::kv_load::generator::{self, Load, Mix, Outcome, Pace, Protocol, Until};
 use crate::kv_load::grpc::Api;
 use crate::kv_load::wire::Operation;
-use crate::results::ResultWriter;
-use crate::results::kv::{Case, KvMeasurement, Results};
+use crate::page::ResultWriter;
+use crate::report::readable;
+use crate::results::{LOCAL, Layout, Results};
+use case::{Case, KvMeasurement};
 use plot::plot_over_time;
 
 /// Compares the key-value store with etcd: 1 to 1,000 clients, fixed rates, memory, disk writes and CPU time.
@@ -103,21 +106,51 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
     if let Some(reference) = &arguments.reference {
         programs.push(("etcd".to_owned(), program_mb(reference)?));
     }
-    let results = Results {
-        machine,
-        load_after: load_average()?,
-        program_mb: programs,
-        idle_mib,
-        filled: filled.context("no group size was given")?,
-        cases,
-        rates,
-    };
-    println!("\n{}", arguments.writer.save(&results)?);
-    let figures: Vec<_> = results.rates.iter().map(figure).collect();
+    let filled = filled.context("no group size was given")?;
+    let mut results = results(&filled, &cases);
+    results.measurements = serde_json::json!({
+        "machine": machine,
+        "loadAfter": load_average()?,
+        "programMb": programs,
+        "idleMib": idle_mib,
+        "filled": filled,
+        "cases": cases,
+        "rates": rates,
+    });
+    arguments.writer.save("kv", results)?;
+    let figures: Vec<_> = rates.iter().map(figure).collect();
     if figures.is_empty() {
         return Ok(());
     }
     plot_over_time(&arguments.writer.results.join("kv-rates.svg"), &figures)
+}
+
+/// The main cases of the first group size, whose stores `filled` has filled.
+fn results(filled: &Case, cases: &[Case]) -> Results {
+    let note = format!("Each store had {} members. {LOCAL}", filled.members);
+    let mut results = Results::new(Layout::List, note);
+    for case in cases {
+        let is_main = matches!((case.name.as_str(), case.clients), ("put", _) | ("get", 64));
+        if !is_main || case.members != filled.members || case.value_bytes != 256 {
+            continue;
+        }
+        let name = format!("{} of 256 B, {} at once", case.name, case.clients);
+        for side in &case.sides {
+            results
+                .of(&side.store, &name)
+                .add("rate", "1/s", side.per_second)
+                .add("latency, p99", "ms", side.latency.p99)
+                .add("CPU time each", "us", side.cpu_us_per_request);
+        }
+    }
+    let puts = filled.sides.iter().map(|side| side.right).max();
+    let name = format!("after {} puts of 1 KiB", readable(puts.map(|puts| puts as f64)));
+    for side in &filled.sides {
+        results
+            .of(&side.store, &name)
+            .add("memory", "MiB", side.resident_mib);
+    }
+    results
 }
 
 /// The members that receive the requests.

@@ -12,8 +12,9 @@ use e2e::process::{cpu_time, resident_bytes};
 use serde_json::{Value, json};
 
 use crate::fake_node::FakeNode;
-use crate::results::ResultWriter;
-use crate::results::operator::{OperatorUsage, UsageSample};
+use crate::page::ResultWriter;
+use crate::report::readable;
+use crate::results::{Layout, OURS, Results};
 
 /// Measures the operator's memory and CPU time with many resources.
 #[derive(Args)]
@@ -51,19 +52,22 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let space = Namespace::new(&cluster, "many")?;
     let operator = Operator::start(&space)?;
     let begun = now();
-    let mut looks = Vec::new();
-    let mut look = |resources: u64| -> anyhow::Result<()> {
-        let seen = UsageSample {
-            resources,
-            memory_mib: resident_bytes(operator.pid())? as f64 / f64::from(1 << 20),
-            cpu_seconds: cpu_time(operator.pid())?.as_secs_f64(),
-            seconds: begun.elapsed().as_secs_f64(),
-        };
-        println!("{seen:?}");
-        looks.push(seen);
+    let mut results = Results::new(Layout::Grid, "");
+    let mut look = |groups: u64, when: &str| -> anyhow::Result<()> {
+        let case = format!("{} groups{when}", readable(Some(groups as f64)));
+        println!("{case}");
+        results
+            .of(OURS, &case)
+            .add(
+                "memory",
+                "MiB",
+                resident_bytes(operator.pid())? as f64 / f64::from(1 << 20),
+            )
+            .add("total CPU time", "s", cpu_time(operator.pid())?.as_secs_f64())
+            .add("elapsed", "s", begun.elapsed().as_secs_f64());
         Ok(())
     };
-    look(0)?;
+    look(0, "")?;
     let mut made = 0;
     while made < arguments.resources {
         let batch: Vec<_> = (made..(made + arguments.batch).min(arguments.resources))
@@ -83,26 +87,26 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             std::thread::sleep(POLL_INTERVAL);
             bail!("{ready} of {made}")
         })?;
-        look(made)?;
+        look(made, "")?;
     }
     // The last pods have only just become ready, and the operator is still reacting to that.
     std::thread::sleep(QUIET);
-    look(made)?;
+    look(made, ", settled")?;
     let asked = operator.requests()?;
     std::thread::sleep(QUIET);
     let asked = operator.requests()? - asked;
-    look(made)?;
+    look(made, ", after an idle minute")?;
     let change_seconds = (0..CHANGES.min(made.div_ceil(KINDS.len() as u64)))
         .map(|number| change(&space, number))
-        .collect::<anyhow::Result<_>>()?;
-    let many = OperatorUsage {
-        looks,
-        requests_when_quiet: asked,
-        quiet_seconds: QUIET.as_secs_f64(),
-        change_seconds,
-    };
-    println!("{}", arguments.writer.save(&many)?);
-    Ok(())
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    results.note = format!(
+        "API server requests in {} s of idling, apart from lease renewals: {asked}. Slowest of {} StatefulSet updates: {} s.",
+        QUIET.as_secs(),
+        change_seconds.len(),
+        readable(change_seconds.iter().copied().reduce(f64::max)),
+    );
+    results.measurements = json!({"changeSeconds": change_seconds});
+    arguments.writer.save("operator", results)
 }
 
 /// Changes a group's pod template, and returns the seconds until the API server has the new template, including the run

@@ -15,9 +15,9 @@ use e2e::slow::{Throttle, slow_links, with_slow_disk};
 use e2e::{Setup, Site as _, curl};
 use operator_api::ServiceKind;
 
+use crate::page::ResultWriter;
 use crate::report::write_json;
-use crate::results::ResultWriter;
-use crate::results::slow::{Cell, Outcome, SERVERS};
+use crate::results::{Layout, OURS, Results};
 
 /// The requests before the kill, and again after the pause, and the time between two.
 const REQUESTS: u32 = 20;
@@ -45,6 +45,19 @@ pub(crate) struct Arguments {
     writer: ResultWriter,
 }
 
+/// The servers that are measured. etcd is the peer of `kv`.
+const SERVERS: [&str; 4] = ["etcd", "kv", "tftp", "adc"];
+
+/// What one server's clients saw.
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Outcome {
+    /// The share of successful requests, in percent. Half are sent before the kill, and half after the pause.
+    served: f64,
+    /// From the leader's kill until a request that was sent after it succeeded; `None` if none did.
+    pause_seconds: Option<f64>,
+}
+
 /// One server under one condition.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Trial {
@@ -62,23 +75,37 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let trial: Trial = serde_json::from_str(trial)?;
         return run_isolated(&[], || write_json(&trial.outcome, &trial.measure()?));
     }
-    let mut cells = vec![cell("quiet LAN", None, false)?];
+    let mut conditions = vec![("quiet LAN".to_owned(), None, false)];
     for flush in &arguments.flushes {
         for round_trip in &arguments.round_trips {
-            cells.push(cell(
-                &format!("{flush} ms, {round_trip} ms"),
-                Some([*flush, *round_trip]),
-                false,
-            )?);
+            let name = format!("flush {flush} ms, round trip {round_trip} ms");
+            conditions.push((name, Some([*flush, *round_trip]), false));
         }
     }
-    cells.push(cell("starved CPUs", None, true)?);
-    println!("{}", arguments.writer.save(&cells)?);
-    Ok(())
+    conditions.push(("starved CPUs".to_owned(), None, true));
+    let note = "Quorate's members had seeds and a secret, so they used mTLS. etcd's used no TLS.";
+    let mut results = Results::new(Layout::Grid, note);
+    for (name, delays, is_starved) in conditions {
+        let outcomes = outcomes(delays, is_starved)?;
+        println!("{name}: {outcomes:.2?}");
+        for (server, outcome) in SERVERS.into_iter().zip(outcomes) {
+            let (server, service) = if server == "etcd" {
+                (server, "kv")
+            } else {
+                (OURS, server)
+            };
+            results.of(server, &name).add(service, "%", outcome.served).add(
+                service,
+                "s",
+                outcome.pause_seconds,
+            );
+        }
+    }
+    arguments.writer.save("slow", results)
 }
 
 /// Measures all servers at the same time, so that they meet the same machine.
-fn cell(name: &str, delays: Option<[u64; 2]>, is_starved: bool) -> anyhow::Result<Cell> {
+fn outcomes(delays: Option<[u64; 2]>, is_starved: bool) -> anyhow::Result<Vec<Outcome>> {
     let (place, etcd) = (tempfile::tempdir()?, e2e::etcd::programs()?.join("etcd"));
     let measure = &|server: &str| -> anyhow::Result<Outcome> {
         let service = serde_json::from_value(server.into()).ok();
@@ -96,17 +123,12 @@ fn cell(name: &str, delays: Option<[u64; 2]>, is_starved: bool) -> anyhow::Resul
         )?;
         Ok(serde_json::from_slice(&std::fs::read(&trial.outcome)?)?)
     };
-    let outcomes = scope(|threads| {
+    scope(|threads| {
         let trials = SERVERS.map(|server| threads.spawn(move || measure(server)));
         trials
             .into_iter()
             .map(|trial| trial.join().ok().context("a trial panicked")?)
-            .collect::<anyhow::Result<_>>()
-    })?;
-    println!("{name}: {outcomes:.2?}");
-    Ok(Cell {
-        name: name.to_owned(),
-        outcomes,
+            .collect()
     })
 }
 

@@ -11,9 +11,9 @@ use e2e::Group;
 use e2e::clock::now;
 use e2e::data::random_bytes;
 
+use crate::page::ResultWriter;
 use crate::reference::Reference;
-use crate::results::ResultWriter;
-use crate::results::small_files::Results;
+use crate::results::{LOCAL, Layout, OURS, Results};
 
 const FILE_BYTES: usize = 3000;
 /// Files in one round of downloads.
@@ -40,21 +40,19 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         .map(|program| Reference::start(program))
         .collect::<anyhow::Result<_>>()?;
     let rates = download_rates(&references)?;
-    let results = Results {
-        rate: rates[0],
-        other_rates: references
-            .iter()
-            .map(Reference::name)
-            .zip(rates[1..].iter().copied())
-            .collect(),
-        imports: arguments
-            .files
-            .iter()
-            .map(|files| Ok((*files, import_seconds(*files)?)))
-            .collect::<anyhow::Result<_>>()?,
-    };
-    println!("\n{}", arguments.writer.save(&results)?);
-    Ok(())
+    let mut results = Results::new(Layout::List, LOCAL);
+    let servers = std::iter::once(OURS.to_owned()).chain(references.iter().map(Reference::name));
+    for (server, rate) in servers.zip(rates) {
+        results.of(&server, "downloads of 3 KB").add("rate", "1/s", rate);
+    }
+    for files in arguments.files {
+        for (server, seconds) in [OURS, "`cp -r`"].into_iter().zip(import_seconds(files)?) {
+            results
+                .of(server, &format!("import of {files} files"))
+                .add("time", "s", seconds);
+        }
+    }
+    arguments.writer.save("small-files", results)
 }
 
 /// Writes numbered files, and returns their concatenated content.

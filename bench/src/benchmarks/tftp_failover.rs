@@ -13,11 +13,12 @@ use e2e::data::{MIB, random_bytes};
 use e2e::{Client, Group, Link, Proxy};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use serde::Serialize;
 
+use crate::page::ResultWriter;
 use crate::reference::Reference;
-use crate::report::{milliseconds, plot_distribution};
-use crate::results::ResultWriter;
-use crate::results::tftp_failover::{Event, Trial, pauses};
+use crate::report::{milliseconds, percentile_ms, plot_distribution};
+use crate::results::{LOCAL, Layout, OURS, Results};
 
 /// Measures how many downloads survive a failover, and how long they stall.
 #[derive(Args)]
@@ -56,6 +57,43 @@ const SUPERVISOR_PAUSE: Duration = Duration::from_millis(100);
 /// The name of the file on the servers.
 const NAME: &str = "image.bin";
 
+/// How a server is disturbed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Event {
+    /// The leader gets SIGKILL.
+    Killed,
+    /// Leadership is transferred.
+    Transferred,
+    /// tftpd-hpa gets SIGKILL.
+    ReferenceKilled,
+}
+
+/// One download.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Trial {
+    /// What happened to the server.
+    event: Event,
+    /// The client and its options.
+    client: String,
+    /// The block at which the event happened.
+    at_block: u64,
+    /// Number of blocks of the file.
+    blocks: u64,
+    /// Whether the client received an identical file.
+    identical: bool,
+    /// The longest gap between two new blocks that ended after the event. For the reference server: the time from the
+    /// event to the complete file, restarting the client if it gave up.
+    without_data: Option<Duration>,
+    /// Number of retransmissions by the client.
+    client_time_outs: u32,
+    /// Number of blocks that the server retransmitted.
+    server_repeats: u32,
+    /// Why the download failed.
+    problem: Option<String>,
+}
+
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let content = random_bytes(arguments.seed, arguments.size * MIB);
     let mut rng = StdRng::seed_from_u64(arguments.seed);
@@ -75,8 +113,40 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             &mut rng,
         )?);
     }
-    println!("\n{}", arguments.writer.save(&trials)?);
+    arguments
+        .writer
+        .save("tftp-failover", results(arguments.size, &trials)?)?;
     plot(&arguments.writer.results.join("tftp-failover.svg"), &trials)
+}
+
+fn results(size_mib: usize, trials: &[Trial]) -> anyhow::Result<Results> {
+    let mut results = Results::new(Layout::List, format!("The file had {size_mib} MiB. {LOCAL}"));
+    for (server, case, event) in [
+        (OURS, "server killed", Event::Killed),
+        ("tftpd-hpa", "server killed", Event::ReferenceKilled),
+        (OURS, "leadership transfer", Event::Transferred),
+    ] {
+        let all = Vec::from_iter(trials.iter().filter(|trial| trial.event == event));
+        let intact = all.iter().filter(|trial| trial.identical).count();
+        let stalls = pauses(trials, event);
+        results
+            .of(server, case)
+            .add(
+                "files intact",
+                "%",
+                (!all.is_empty()).then(|| 100.0 * intact as f64 / all.len() as f64),
+            )
+            .add("stall, median", "ms", percentile_ms(&stalls, 0.5))
+            .add("stall, max", "ms", percentile_ms(&stalls, 1.0));
+    }
+    results.measurements = serde_json::to_value(trials)?;
+    Ok(results)
+}
+
+/// The stall durations of the trials with this event.
+fn pauses(trials: &[Trial], event: Event) -> Vec<Duration> {
+    let trials = trials.iter().filter(|trial| trial.event == event);
+    trials.filter_map(|trial| trial.without_data).collect()
 }
 
 fn quorate_trials(arguments: &Arguments, content: &[u8], rng: &mut StdRng) -> anyhow::Result<Vec<Trial>> {

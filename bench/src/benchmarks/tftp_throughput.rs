@@ -1,5 +1,6 @@
 //! Benchmark: TFTP throughput and CPU cost, compared with other TFTP servers in the same run.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
@@ -12,11 +13,13 @@ use e2e::data::{MIB, ensure_identical, random_bytes};
 use e2e::group::pid;
 use e2e::process::{cpu_time, resident_bytes};
 use e2e::{Client, Group, GroupOptions};
+use serde_json::{Value, json};
 
+use crate::page::ResultWriter;
 use crate::reference::Reference;
-use crate::results::ResultWriter;
-use crate::results::tftp_throughput::{Case, Idle, Results, Throughput};
+use crate::results::{LOCAL, Layout, OURS, Results};
 use crate::tftp_swarm::Swarm;
+use crate::throughput::Throughput;
 
 /// Measures the throughput of single and concurrent downloads, and the resource usage of idle members.
 #[derive(Args)]
@@ -86,7 +89,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     // Download into memory, so that the client's disk is not part of the measurement.
     let scratch = tempfile::tempdir_in("/dev/shm").context("creating a directory in /dev/shm")?;
     let watch = Duration::from_secs(arguments.idle);
-    let (mut cases, mut idle) = (Vec::new(), Vec::new());
+    let mut results = Results::new(Layout::Grid, LOCAL);
+    let (mut others, mut idle) = (BTreeMap::new(), Vec::new());
     for members in [3, 1] {
         let group = Group::start_with(GroupOptions {
             replicas: members,
@@ -111,18 +115,23 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             };
             bench.put()?;
             for downloader in downloaders {
-                let case = bench.case(*downloader)?;
-                println!("{case:?}");
-                cases.push(case);
+                let size = if members == 1 { ", one member" } else { "" };
+                let case = format!("{} x {}{size}", downloader.clients(), downloader.name());
+                let (ours, theirs) = bench.case(*downloader)?;
+                println!("{case}: {ours:?}, {theirs:?}");
+                ours.record(results.of(OURS, &case));
+                if let Some(best) = theirs.values().copied().reduce(Throughput::best) {
+                    best.record(results.of("best other", &case));
+                    others.insert(case, theirs);
+                }
             }
         }
         if members == 3 {
             idle.extend(watch_idle(&group, "after them", watch)?);
         }
     }
-    let results = Results { cases, idle };
-    println!("\n{}", arguments.writer.save(&results)?);
-    Ok(())
+    results.measurements = json!({"others": others, "idle": idle});
+    arguments.writer.save("tftp-throughput", results)
 }
 
 /// The file that is downloaded.
@@ -147,7 +156,8 @@ impl Bench<'_> {
         Ok(())
     }
 
-    fn case(&self, downloader: Downloader) -> anyhow::Result<Case> {
+    /// Returns the median throughput of the group, and of each other server by its name.
+    fn case(&self, downloader: Downloader) -> anyhow::Result<(Throughput, BTreeMap<String, Throughput>)> {
         // The reference servers were already measured in the three-member run.
         let others = if self.members == 3 { self.references } else { &[] };
         let ours = SocketAddr::from((Ipv4Addr::LOCALHOST, self.group.tftp_port()));
@@ -164,16 +174,10 @@ impl Bench<'_> {
             }
         }
         let mut sides = sides.into_iter().map(|rounds| Throughput::median(&rounds));
-        Ok(Case {
-            client: downloader.name(),
-            clients: downloader.clients(),
-            members: self.members,
-            quorate: sides.next().context("no round")?,
-            others: others.iter().map(Reference::name).zip(sides).collect(),
-        })
+        let ours = sides.next().context("no round")?;
+        Ok((ours, others.iter().map(Reference::name).zip(sides).collect()))
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "a rate for display")]
     fn measure(
         &self,
         downloader: Downloader,
@@ -183,12 +187,11 @@ impl Bench<'_> {
         let before = used()?;
         let took = self.download(downloader, server)?;
         let used = used()?.saturating_sub(before);
-        let megabytes = (self.content.len() * downloader.clients()) as f64 / 1e6;
-        Ok(Throughput {
-            megabytes_a_second: megabytes / took.as_secs_f64(),
-            // The kernel counts in hundredths of a second.
-            megabytes_per_cpu_second: megabytes / used.as_secs_f64().max(0.01),
-        })
+        Ok(Throughput::new(
+            self.content.len() * downloader.clients(),
+            took,
+            used,
+        ))
     }
 
     fn download(&self, downloader: Downloader, server: SocketAddr) -> anyhow::Result<Duration> {
@@ -230,7 +233,7 @@ fn group_cpu_time(group: &Group) -> anyhow::Result<Duration> {
 
 /// Measures each member's CPU and memory usage while the group is idle.
 #[expect(clippy::cast_precision_loss, reason = "MiB for display")]
-fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<Idle>> {
+fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<Value>> {
     let members: Vec<_> = group.statuses().into_iter().flatten().collect();
     let times =
         || -> anyhow::Result<Vec<Duration>> { members.iter().map(|member| cpu_time(pid(member)?)).collect() };
@@ -242,12 +245,12 @@ fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<
         .iter()
         .zip(used)
         .map(|(member, used)| {
-            Ok(Idle {
-                when: when.to_owned(),
-                role: member.role,
-                cpu_percent: used.as_secs_f64() / watch.as_secs_f64() * 100.0,
-                resident_mib: resident_bytes(pid(member)?)? as f64 / MIB as f64,
-            })
+            Ok(json!({
+                "when": when,
+                "role": member.role,
+                "cpuPercent": used.div_duration_f64(watch) * 100.0,
+                "residentMib": resident_bytes(pid(member)?)? as f64 / MIB as f64,
+            }))
         })
         .collect()
 }

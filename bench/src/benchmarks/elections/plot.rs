@@ -8,7 +8,8 @@ use plotters::prelude::{
     PathElement, SVGBackend, SeriesLabelPosition, WHITE,
 };
 
-use crate::results::elections::{Counts, PAPER, Published, Setting, durations};
+use super::published::{PAPER, Published};
+use super::{Counts, Setting, durations};
 
 /// etcd 3.4.23 with its default election timeouts of 1,000 to 2,000 ms: the minimum, median and maximum of 12 elections
 /// among three members, on the same machine as the other results.
@@ -21,7 +22,7 @@ const ETCD: Published = Published {
 const SHOWN_MS: std::ops::Range<f64> = 50.0..20_000.0;
 
 /// Draws the elections in virtual time above those of real processes. Circles are published points.
-pub(crate) fn plot(path: &Path, settings: &[Setting]) -> anyhow::Result<()> {
+pub(super) fn plot(path: &Path, settings: &[Setting]) -> anyhow::Result<()> {
     draw(path, settings).map_err(|error| anyhow!("drawing {}: {error}", path.display()))
 }
 

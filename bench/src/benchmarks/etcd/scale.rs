@@ -17,7 +17,8 @@ use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
 use super::{Tools, words};
-use crate::results::etcd::LargeStore;
+use crate::cost::written_bytes;
+use crate::results::{Recorder, Results};
 
 /// How long an idle group rests before it is measured, and how long it is measured.
 const IDLE: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(10)];
@@ -28,9 +29,9 @@ const FILLERS: [&str; 2] = ["--clients=100", "--conns=10"];
 /// How long a large store may take to serve again.
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
-/// CPU time of all members without clients, in milliseconds per second.
-pub(super) fn idle_cpu(store: &RunningStore) -> anyhow::Result<f64> {
-    let cpu = || {
+/// Measures the stores without clients, all in the same seconds.
+pub(super) fn idle(stores: &[RunningStore], results: &mut Results) -> anyhow::Result<()> {
+    let cpu = |store: &RunningStore| {
         store
             .pids
             .iter()
@@ -39,9 +40,16 @@ pub(super) fn idle_cpu(store: &RunningStore) -> anyhow::Result<f64> {
             .sum::<anyhow::Result<Duration>>()
     };
     std::thread::sleep(IDLE[0]);
-    let before = cpu()?;
+    let before = stores.iter().map(cpu).collect::<anyhow::Result<Vec<_>>>()?;
     std::thread::sleep(IDLE[1]);
-    Ok((cpu()? - before).as_secs_f64() * 1e3 / IDLE[1].as_secs_f64())
+    for (store, before) in stores.iter().zip(before) {
+        results.of(store.kind.name(), "idle group").add(
+            "CPU time",
+            "ms/s",
+            (cpu(store)? - before).div_duration_f64(IDLE[1]) * 1e3,
+        );
+    }
+    Ok(())
 }
 
 /// Opens streams that each watch a key that is never written, spread over the members. They end when they are dropped.
@@ -112,7 +120,12 @@ fn list(port: u16, keys: usize) -> anyhow::Result<f64> {
 }
 
 /// Fills a fresh store with values of 10 KB, saves a snapshot beside a writer, and restarts all members.
-pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Result<LargeStore> {
+pub(super) fn large_store(
+    tools: &Tools,
+    kind: Store,
+    keys: usize,
+    mut figures: Recorder<'_>,
+) -> anyhow::Result<()> {
     let (mut store, runtime) = (kind.start(3)?, runtime()?);
     let filled = tools.load(&store, &FILLERS, &fill(keys, 10_000))?;
     let beside_save = |file: tempfile::TempDir| {
@@ -132,7 +145,7 @@ pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Re
         .iter()
         .map(|pid| written_bytes(*pid))
         .sum::<anyhow::Result<_>>()?;
-    let longest_put_tmpfs_ms = Some(beside_save(tempfile::tempdir_in("/dev/shm")?)?);
+    let longest_put_tmpfs_ms = beside_save(tempfile::tempdir_in("/dev/shm")?)?;
     // The writer has added one key.
     let listing = std::thread::spawn(move || list(store.leader, keys + 1));
     let beside_list = runtime.block_on(longest_put(store.leader, || listing.is_finished()))?;
@@ -145,15 +158,26 @@ pub(super) fn large_store(tools: &Tools, kind: Store, keys: usize) -> anyhow::Re
     runtime
         .block_on(serving)
         .context("waiting for the restarted members")?;
-    #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
-    Ok(LargeStore {
-        put_cpu_us: filled.cpu_us,
-        written_gb: written as f64 / 1e9,
-        longest_put_ms,
-        longest_put_tmpfs_ms,
-        longest_put_listing_ms: Some(beside_list.as_secs_f64() * 1e3),
-        restart_seconds: began.elapsed().as_secs_f64(),
-    })
+    figures
+        .add(
+            "restart after all were killed",
+            "s",
+            began.elapsed().as_secs_f64(),
+        )
+        .add("CPU time per put", "us", filled.cpu_us)
+        .add("written to disk", "GB", written as f64 / 1e9)
+        .add("longest put during `snapshot save`", "ms", longest_put_ms)
+        .add(
+            "longest put during `snapshot save` to a tmpfs",
+            "ms",
+            longest_put_tmpfs_ms,
+        )
+        .add(
+            "longest put during a paged list",
+            "ms",
+            beside_list.as_secs_f64() * 1e3,
+        );
+    Ok(())
 }
 
 async fn longest_put(port: u16, is_over: impl Fn() -> bool) -> anyhow::Result<Duration> {
@@ -188,13 +212,4 @@ async fn all_serve(ports: &[u16]) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
-}
-
-/// Bytes that a process has caused to be written to disk; see proc_pid_io(5).
-fn written_bytes(pid: u32) -> anyhow::Result<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
-    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    Ok(bytes
-        .context("the kernel does not count written bytes")?
-        .parse()?)
 }

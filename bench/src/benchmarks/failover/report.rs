@@ -1,10 +1,47 @@
-//! Trials as text and as plots.
+//! Trials as text, as rows and as plots.
 
 use std::path::Path;
 use std::time::Duration;
 
-use crate::report::plot_distribution;
-use crate::results::failover::{Fault, Service, Trial};
+use super::trial::{Fault, Service, Trial};
+use crate::report::{percentile, plot_distribution};
+use crate::results::{Layout, OURS, Results};
+
+/// Summarizes the trials in which the operator was running.
+pub(crate) fn results(trials: &[Trial]) -> anyhow::Result<Results> {
+    let mut results = Results::new(Layout::Grid, "The operator ran the groups with its defaults.");
+    for fault in Fault::ALL {
+        let of = |service| {
+            let is_wanted =
+                move |trial: &&Trial| trial.operator && (trial.service, trial.fault) == (service, fault);
+            trials.iter().filter(is_wanted)
+        };
+        let mut figures = results.of(OURS, fault.name());
+        for service in [Service::Tftp, Service::Kv] {
+            let gaps = Vec::from_iter(of(service).map(|trial| trial.without_answer));
+            figures
+                .add(
+                    &format!("{} downtime, median", service.name()),
+                    "ms",
+                    percentile(&gaps, 0.5),
+                )
+                .add(
+                    &format!("{} downtime, max", service.name()),
+                    "ms",
+                    percentile(&gaps, 1.0),
+                );
+        }
+        let failed: usize = of(Service::Kv).map(|trial| trial.failed).sum();
+        let requests: usize = of(Service::Kv).map(|trial| trial.requests).sum();
+        figures.add(
+            "KV failed",
+            "%",
+            (requests > 0).then(|| 100.0 * failed as f64 / requests as f64),
+        );
+    }
+    results.measurements = serde_json::to_value(trials)?;
+    Ok(results)
+}
 
 /// Formats one trial as a line of text.
 pub(crate) fn summary(trial: &Trial) -> String {

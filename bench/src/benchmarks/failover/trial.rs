@@ -1,16 +1,10 @@
-//! Results of the Kubernetes failover benchmark.
-
-use std::time::Duration;
+//! The faults, the services, and the record of one trial.
 
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
-
-use super::Summary;
-use super::figures::Figures;
-use crate::report::percentile;
+use serde::Serialize;
 
 /// What happens to the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Fault {
     /// The leader's pod is deleted with no grace period.
@@ -49,7 +43,7 @@ impl Fault {
 }
 
 /// The service under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Service {
     /// A TFTP server.
@@ -70,7 +64,7 @@ impl Service {
 }
 
 /// One trial. Times are in milliseconds.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Trial {
     /// The service under test.
@@ -92,50 +86,4 @@ pub(crate) struct Trial {
     pub(crate) requests: usize,
     /// Number of requests that did not succeed within 5 s.
     pub(crate) failed: usize,
-}
-
-impl Summary for Vec<Trial> {
-    const NAME: &'static str = "failover";
-
-    fn figures(&self) -> Figures {
-        let mut figures = Figures::new(&[
-            "downtime, ms",
-            "TFTP: median",
-            "max",
-            "KV: median",
-            "max",
-            "KV: failed, %",
-        ]);
-        for fault in Fault::ALL {
-            let of = |service, part| gap(self, service, fault, part);
-            let kv = self
-                .iter()
-                .filter(|trial| trial.operator && (trial.service, trial.fault) == (Service::Kv, fault));
-            let (failed, requests) = kv.fold((0, 0), |(failed, requests), trial| {
-                (failed + trial.failed, requests + trial.requests)
-            });
-            figures.row(
-                fault.name(),
-                vec![
-                    of(Service::Tftp, 0.5),
-                    of(Service::Tftp, 1.0),
-                    of(Service::Kv, 0.5),
-                    of(Service::Kv, 1.0),
-                    (requests > 0).then(|| 100.0 * failed as f64 / requests as f64),
-                ],
-            );
-        }
-        figures
-    }
-}
-
-/// A percentile of the service's downtime in milliseconds, over the trials with the operator running.
-fn gap(trials: &[Trial], service: Service, fault: Fault, part: f64) -> Option<f64> {
-    let trials = trials
-        .iter()
-        .filter(|trial| trial.operator && (trial.service, trial.fault) == (service, fault));
-    let gaps: Vec<_> = trials
-        .map(|trial| Duration::from_secs_f64(trial.without_answer / 1e3))
-        .collect();
-    Some(percentile(&gaps, part)?.as_secs_f64() * 1e3)
 }
