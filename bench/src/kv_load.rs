@@ -1,9 +1,30 @@
-//! A load generator for Quorate's key-value store and for etcd.
+//! A load generator for Quorate's native key-value API and for etcd.
 //!
-//! The generator shares the machine with the servers, so its overhead must be small and equal for both. It uses one
-//! thread, encodes requests by hand, and parses a response only far enough to check that it is correct.
+//! It shares the machine with the servers, and uses one thread. A request over gRPC costs it several times as much as one
+//! over HTTP/1.1, which lowers the rate, but not the servers' CPU time.
 
 pub(crate) mod generator;
-pub(crate) mod grpc;
-pub(crate) mod http;
-pub(crate) mod wire;
+mod grpc;
+mod http;
+
+/// What a request does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// Stores a value under a quorum.
+    Put,
+    /// Reads linearizably.
+    Get,
+    /// Reads the member's local state, without a quorum (serializable, in etcd's terms).
+    LocalGet,
+}
+
+/// One request.
+#[derive(Debug, Clone, Copy)]
+struct Request<'a> {
+    /// What it does.
+    operation: Operation,
+    /// The key.
+    key: &'a str,
+    /// The value that a put stores. For a get, only its length is checked.
+    value: &'a [u8],
+}

@@ -12,9 +12,8 @@ use e2e::etcd::{RunningStore, Store};
 use e2e::program::agent;
 
 use crate::cost::{Counters, Machine, allow_many_files, largest_resident_mib, load_average, program_mb};
+use crate::kv_load::Operation;
 use crate::kv_load::generator::{self, Load, Mix, Outcome, Pace, Protocol, Until};
-use crate::kv_load::grpc::Api;
-use crate::kv_load::wire::Operation;
 use crate::page::ResultWriter;
 use crate::report::readable;
 use crate::results::{LOCAL, Layout, Results};
@@ -30,7 +29,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     writer: ResultWriter,
     /// Uses gRPC over 100 shared connections for Quorate, as for etcd, instead of one HTTP/1.1 connection per client.
-    /// With 1,000 clients the put rate is about the same either way.
+    /// The load generator then has the same cost for both stores, so the rates can be compared.
     #[arg(long)]
     grpc: bool,
     /// Runs for a few minutes only: three members, short phases.
@@ -107,7 +106,7 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
         programs.push(("etcd".to_owned(), program_mb(reference)?));
     }
     let filled = filled.context("no group size was given")?;
-    let mut results = results(&filled, &cases);
+    let mut results = results(&filled, &cases, arguments.grpc);
     results.measurements = serde_json::json!({
         "machine": machine,
         "loadAfter": load_average()?,
@@ -126,8 +125,13 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
 }
 
 /// The main cases of the first group size, whose stores `filled` has filled.
-fn results(filled: &Case, cases: &[Case]) -> Results {
-    let note = format!("Each store had {} members. {LOCAL}", filled.members);
+fn results(filled: &Case, cases: &[Case], is_grpc: bool) -> Results {
+    let clients = if is_grpc {
+        "All clients used gRPC."
+    } else {
+        "Quorate's clients used HTTP/1.1 and etcd's gRPC, which costs the load generator more: the rates favour Quorate."
+    };
+    let note = format!("Each store had {} members. {LOCAL}\n{clients}", filled.members);
     let mut results = Results::new(Layout::List, note);
     for case in cases {
         let is_main = matches!((case.name.as_str(), case.clients), ("put", _) | ("get", 64));
@@ -170,8 +174,8 @@ impl Bench<'_> {
     /// The protocol that the load generator uses for this store.
     fn protocol(&self, store: Store) -> Protocol {
         match store {
-            Store::Etcd => Protocol::Grpc(Api::Etcd),
-            Store::Quorate if self.arguments.grpc => Protocol::Grpc(Api::Quorate),
+            Store::Etcd => Protocol::Etcd,
+            Store::Quorate if self.arguments.grpc => Protocol::Grpc,
             Store::Quorate => Protocol::Http,
         }
     }

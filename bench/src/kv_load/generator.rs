@@ -1,33 +1,24 @@
 //! Generates closed-loop or fixed-rate load from a single thread.
 
-use std::collections::VecDeque;
-use std::fmt;
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpStream};
-use std::os::fd::OwnedFd;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
 use e2e::clock::now;
 use e2e::latency::Latencies;
-use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use tokio::task::{JoinSet, LocalSet};
+use tokio::time::{sleep_until, timeout};
+use tonic::transport::Channel;
 
-use super::grpc::{Api, Grpc};
+use super::grpc::{ask_etcd, ask_quorate};
 use super::http::Http;
-use super::wire::{Completion, Operation, Request, Wire};
+use super::{Operation, Request};
 
 /// How many keys are in use.
 pub(crate) const KEYS: u64 = 10_000;
 
-/// Maximum number of bytes read from a connection at a time.
-const READ_BYTES: usize = 64 << 10;
-
-/// How long to wait for outstanding responses after the last request.
-const DRAIN: Duration = Duration::from_secs(10);
-
-/// The longest sleep, so that the end of a phase is noticed.
-const NAP: Duration = Duration::from_millis(20);
+/// A request without a response after this time is lost.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of connections that gRPC clients share: etcd's own benchmark spreads a thousand clients over a
 /// hundred connections (`--conns=100 --clients=1000`).
@@ -38,8 +29,10 @@ const GRPC_CONNECTIONS_MAX: usize = 100;
 pub(crate) enum Protocol {
     /// HTTP/1.1 and JSON, with a connection for each client.
     Http,
-    /// gRPC, clients sharing connections.
-    Grpc(Api),
+    /// Quorate's native gRPC API. Clients share connections.
+    Grpc,
+    /// etcd's gRPC API. Clients share connections.
+    Etcd,
 }
 
 /// The parameters of a load.
@@ -96,9 +89,9 @@ pub(crate) struct Outcome {
     pub(crate) seconds: f64,
     /// Number of correct responses, including those during the warm-up and after the end.
     pub(crate) right: u64,
-    /// Number of wrong responses, including those during the warm-up and after the end.
+    /// Number of wrong responses and gRPC errors, including those during the warm-up and after the end.
     pub(crate) wrong: u64,
-    /// Number of requests without a response.
+    /// Number of requests that timed out, or whose HTTP/1.1 connection broke.
     pub(crate) lost: u64,
     /// Correct responses in each second since the first request.
     pub(crate) by_second: Vec<u64>,
@@ -116,314 +109,152 @@ impl Outcome {
 /// Runs a load against the servers at these loopback ports, spreading the clients evenly.
 ///
 /// # Errors
-/// When a server is unreachable, closes a connection, or violates the protocol.
+/// When a server is unreachable at the start. Later failures are counted in the outcome.
 pub(crate) fn run(protocol: Protocol, ports: &[u16], load: &Load) -> anyhow::Result<Outcome> {
-    Generator::new(protocol, ports, load)?.run()
-}
-
-/// A request that awaits its response.
-#[derive(Debug)]
-struct InFlight {
-    ticket: u32,
-    since: Instant,
-}
-
-#[derive(Debug)]
-struct Connection {
-    socket: TcpStream,
-    wire: Box<dyn Wire>,
-    input: Vec<u8>,
-    output: Vec<u8>,
-    in_flight: Vec<InFlight>,
-}
-
-struct Generator<'a> {
-    load: &'a Load,
-    epoll: OwnedFd,
-    connections: Vec<Connection>,
-    /// The connection index of each idle client.
-    free: VecDeque<usize>,
-    chance: u64,
-    key: String,
-    value: Vec<u8>,
-    /// Shared read buffer. A per-connection buffer would have to be zeroed before each read.
-    read: Box<[u8]>,
-    answered: Vec<Completion>,
-    sent: u64,
-    started: Instant,
-    outcome: Outcome,
-}
-
-impl fmt::Debug for Generator<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Generator({} connections)", self.connections.len())
-    }
-}
-
-impl<'a> Generator<'a> {
-    fn new(protocol: Protocol, ports: &[u16], load: &'a Load) -> anyhow::Result<Self> {
-        let count = match protocol {
-            Protocol::Http => load.clients,
-            Protocol::Grpc(_) => load.clients.min(GRPC_CONNECTIONS_MAX),
-        };
-        let epoll = epoll::create(CreateFlags::CLOEXEC).context("creating an epoll instance")?;
-        let connect = |index: usize| -> anyhow::Result<Connection> {
-            let port = ports[index % ports.len()];
-            let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))
-                .with_context(|| format!("connecting to port {port}"))?;
-            socket.set_nodelay(true)?;
-            socket.set_nonblocking(true)?;
-            epoll::add(&epoll, &socket, EventData::new_u64(index as u64), EventFlags::IN)?;
-            Ok(Connection {
-                socket,
-                wire: match protocol {
-                    Protocol::Http => Box::new(Http::default()),
-                    Protocol::Grpc(api) => Box::new(Grpc::new(api)),
-                },
-                input: Vec::new(),
-                output: Vec::new(),
-                in_flight: Vec::new(),
-            })
-        };
-        let connections = (0..count).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
-        Ok(Self {
-            load,
-            epoll,
-            free: (0..load.clients).map(|client| client % count).collect(),
-            connections,
-            chance: 0x9e37_79b9_7f4a_7c15,
-            key: String::new(),
-            value: (b'!'..=b'~')
-                .filter(|byte| !br#"\""#.contains(byte))
-                .cycle()
-                .take(load.value_bytes)
-                .collect(),
-            read: vec![0; READ_BYTES].into(),
-            answered: Vec::new(),
-            sent: 0,
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    LocalSet::new().block_on(&runtime, async {
+        let clients = connect(protocol, ports, load.clients).await?;
+        let generator = Rc::new(Generator {
+            load: *load,
             started: now(),
-            outcome: Outcome::default(),
+            sent: Cell::new(0),
+            outcome: RefCell::default(),
+        });
+        let mut tasks = JoinSet::new();
+        for client in clients {
+            let generator = Rc::clone(&generator);
+            tasks.spawn_local(async move { generator.drive(client).await });
+        }
+        tasks.join_all().await;
+        let measured = match load.until {
+            Until::Time(time) => time,
+            Until::Count(_) => generator.started.elapsed().saturating_sub(load.warm_up),
+        };
+        Ok(Outcome {
+            seconds: measured.as_secs_f64(),
+            ..generator.outcome.take()
         })
-    }
+    })
+}
 
-    fn run(mut self) -> anyhow::Result<Outcome> {
-        self.started = now();
-        loop {
-            let is_over = self.is_over();
-            if !is_over {
-                self.send()?;
+/// A client, which has one request in flight at a time.
+enum Client {
+    Http(Http),
+    Grpc(Channel),
+    Etcd(Channel),
+}
+
+async fn connect(protocol: Protocol, ports: &[u16], count: usize) -> anyhow::Result<Vec<Client>> {
+    let (mut clients, ports) = (Vec::new(), ports.iter().cycle().take(count));
+    let with_channel = match protocol {
+        Protocol::Grpc => Client::Grpc,
+        Protocol::Etcd => Client::Etcd,
+        Protocol::Http => {
+            for port in ports {
+                clients.push(Client::Http(Http::connect(*port).await?));
             }
-            if is_over && self.free.len() == self.load.clients {
-                break;
+            return Ok(clients);
+        }
+    };
+    let mut channels = Vec::new();
+    for port in ports.take(GRPC_CONNECTIONS_MAX) {
+        channels.push(
+            Channel::from_shared(format!("http://127.0.0.1:{port}"))?
+                .connect()
+                .await?,
+        );
+    }
+    Ok(channels
+        .into_iter()
+        .cycle()
+        .take(count)
+        .map(with_channel)
+        .collect())
+}
+
+impl Client {
+    /// Whether the response is the expected success, or `None` if the connection broke.
+    async fn ask(&mut self, request: Request<'_>) -> Option<bool> {
+        match self {
+            Self::Http(http) => http.ask(request).await.ok(),
+            Self::Grpc(channel) => Some(ask_quorate(channel.clone(), request).await),
+            Self::Etcd(channel) => Some(ask_etcd(channel.clone(), request).await),
+        }
+    }
+}
+
+/// What the clients of a load share.
+struct Generator {
+    load: Load,
+    started: Instant,
+    sent: Cell<u64>,
+    outcome: RefCell<Outcome>,
+}
+
+impl Generator {
+    /// Sends requests through one client until the load is over.
+    async fn drive(&self, mut client: Client) {
+        // JSON needs no escapes for these characters.
+        let characters = (b'!'..=b'~').filter(|byte| !br#"\""#.contains(byte));
+        let mut value = Vec::from_iter(characters.cycle().take(self.load.value_bytes));
+        while let Some((number, mut since)) = self.claim() {
+            if since > now() {
+                sleep_until(since.into()).await;
+                // The timer is up to a millisecond late, which is not the server's latency.
+                since = now();
             }
-            if is_over && self.idle_for() > DRAIN {
-                self.outcome.lost = (self.load.clients - self.free.len()) as u64;
-                break;
+            let key = match self.load.until {
+                // A load that fills a store takes all keys in turn, so that none is missing.
+                Until::Count(_) => number,
+                Until::Time(_) => rand::random(),
+            };
+            // The number at the beginning makes every value different.
+            value[..16].copy_from_slice(format!("{number:016x}").as_bytes());
+            let request = Request {
+                operation: match self.load.mix {
+                    Mix::Only(operation) => operation,
+                    Mix::Half if rand::random() => Operation::Put,
+                    Mix::Half => Operation::Get,
+                },
+                key: &format!("bench/{:08}", key % KEYS),
+                value: &value,
+            };
+            match timeout(REQUEST_TIMEOUT, client.ask(request)).await {
+                Ok(Some(true)) => self.count_right(since),
+                Ok(Some(false)) => self.outcome.borrow_mut().wrong += 1,
+                Ok(None) | Err(_) => self.outcome.borrow_mut().lost += 1,
             }
-            self.wait_and_hear()?;
-        }
-        if let Until::Time(time) = self.load.until {
-            self.outcome.seconds = time.as_secs_f64();
-        } else {
-            let counted = self.started.elapsed().saturating_sub(self.load.warm_up);
-            self.outcome.seconds = counted.as_secs_f64();
-        }
-        Ok(self.outcome)
-    }
-
-    fn is_over(&self) -> bool {
-        match self.load.until {
-            Until::Time(time) => self.started.elapsed() >= self.load.warm_up + time,
-            Until::Count(count) => self.sent >= count,
         }
     }
 
-    /// Time since the newest of the unanswered requests was sent.
-    fn idle_for(&self) -> Duration {
-        let all = self
-            .connections
-            .iter()
-            .flat_map(|connection| &connection.in_flight);
-        all.map(|one| one.since.elapsed()).min().unwrap_or_default()
-    }
-
-    /// Sends what is due.
-    fn send(&mut self) -> anyhow::Result<()> {
-        let left = match self.load.until {
-            Until::Count(count) => count - self.sent,
-            Until::Time(_) => u64::MAX,
+    /// Takes the next request, and returns its number and the time when it is due. `None` ends the load.
+    fn claim(&self) -> Option<(u64, Instant)> {
+        let (number, now) = (self.sent.get(), now());
+        let due = match self.load.pace {
+            Pace::Closed => now,
+            Pace::Open(rate) => self.started + Duration::from_secs(number) / rate,
         };
-        match self.load.pace {
-            Pace::Closed => {
-                for _ in 0..left.min(self.free.len() as u64) {
-                    self.send_one(now())?;
-                }
-            }
-            Pace::Open(rate) => {
-                while !self.free.is_empty() {
-                    let due = self.started + Duration::from_secs_f64(self.due_after(rate));
-                    if due > now() {
-                        break;
-                    }
-                    self.send_one(due)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "a count of requests")]
-    fn due_after(&self, rate: u32) -> f64 {
-        self.sent as f64 / f64::from(rate)
-    }
-
-    fn send_one(&mut self, since: Instant) -> anyhow::Result<()> {
-        let index = self.free.pop_front().expect("the caller saw a free client");
-        self.sent += 1;
-        let drawn = self.draw();
-        // A load that fills a store takes all keys in turn, so that none is missing.
-        let key = match self.load.until {
-            Until::Count(_) => self.sent,
-            Until::Time(_) => drawn,
+        let is_over = match self.load.until {
+            Until::Time(time) => due.max(now) >= self.started + self.load.warm_up + time,
+            Until::Count(count) => number >= count,
         };
-        write_key(&mut self.key, key % KEYS);
-        let operation = match self.load.mix {
-            Mix::Only(operation) => operation,
-            Mix::Half if drawn & (1 << 40) == 0 => Operation::Put,
-            Mix::Half => Operation::Get,
-        };
-        // The number at the beginning makes every value different.
-        let number = format!("{:016x}", self.sent);
-        self.value[..16].copy_from_slice(number.as_bytes());
-        let connection = &mut self.connections[index];
-        let request = Request {
-            operation,
-            key: &self.key,
-            value: &self.value,
-        };
-        let was_empty = connection.output.is_empty();
-        let ticket = connection.wire.ask(request, &mut connection.output);
-        connection.in_flight.push(InFlight { ticket, since });
-        if was_empty {
-            self.flush(index)?;
+        if is_over {
+            return None;
         }
-        Ok(())
+        self.sent.set(number + 1);
+        Some((number, due))
     }
 
-    /// SplitMix64.
-    fn draw(&mut self) -> u64 {
-        self.chance = self.chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.chance ^ (self.chance >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn flush(&mut self, index: usize) -> anyhow::Result<()> {
-        let connection = &mut self.connections[index];
-        let mut written = 0;
-        while written < connection.output.len() {
-            match connection.socket.write(&connection.output[written..]) {
-                Ok(bytes) => written += bytes,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error).context("writing to a server"),
-            }
+    fn count_right(&self, since: Instant) {
+        let (mut outcome, at) = (self.outcome.borrow_mut(), self.started.elapsed());
+        outcome.right += 1;
+        let second = usize::try_from(at.as_secs()).expect("a load lasts minutes");
+        if outcome.by_second.len() <= second {
+            outcome.by_second.resize(second + 1, 0);
         }
-        let was_blocked = written < connection.output.len();
-        connection.output.drain(..written);
-        let flags = if was_blocked {
-            EventFlags::IN | EventFlags::OUT
-        } else {
-            EventFlags::IN
-        };
-        if was_blocked {
-            epoll::modify(
-                &self.epoll,
-                &connection.socket,
-                EventData::new_u64(index as u64),
-                flags,
-            )?;
-        }
-        Ok(())
-    }
-
-    fn wait_and_hear(&mut self) -> anyhow::Result<()> {
-        let nap = match self.load.pace {
-            Pace::Open(rate) if !self.free.is_empty() && !self.is_over() => {
-                let due = self.started + Duration::from_secs_f64(self.due_after(rate));
-                due.saturating_duration_since(now()).min(NAP)
-            }
-            _ => NAP,
-        };
-        let timeout = Timespec::try_from(nap).context("a short time")?;
-        let mut events: Vec<Event> = Vec::with_capacity(256);
-        match epoll::wait(
-            &self.epoll,
-            rustix::buffer::spare_capacity(&mut events),
-            Some(&timeout),
-        ) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error).context("waiting for responses"),
-        }
-        for event in events {
-            let (index, flags) = (event.data.u64(), event.flags);
-            let index = usize::try_from(index)?;
-            if flags.contains(EventFlags::OUT) {
-                let socket = &self.connections[index].socket;
-                epoll::modify(
-                    &self.epoll,
-                    socket,
-                    EventData::new_u64(index as u64),
-                    EventFlags::IN,
-                )?;
-                self.flush(index)?;
-            }
-            self.receive(index)?;
-        }
-        Ok(())
-    }
-
-    fn receive(&mut self, index: usize) -> anyhow::Result<()> {
-        let connection = &mut self.connections[index];
-        let read = match connection.socket.read(&mut self.read) {
-            Ok(0) => bail!("a server closed a connection"),
-            Ok(read) => read,
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,
-            Err(error) => return Err(error).context("reading from a server"),
-        };
-        connection.input.extend_from_slice(&self.read[..read]);
-        let taken = connection
-            .wire
-            .receive(&connection.input, &mut connection.output, &mut self.answered)?;
-        connection.input.drain(..taken);
-        let mut answered = std::mem::take(&mut self.answered);
-        for answer in answered.drain(..) {
-            self.count(index, answer)?;
-        }
-        self.answered = answered;
-        if !self.connections[index].output.is_empty() {
-            self.flush(index)?;
-        }
-        Ok(())
-    }
-
-    fn count(&mut self, index: usize, Completion { ticket, is_right }: Completion) -> anyhow::Result<()> {
-        let in_flight = &mut self.connections[index].in_flight;
-        let place = in_flight.iter().position(|one| one.ticket == ticket);
-        ensure!(place.is_some(), "a response matches no request");
-        let since = in_flight.swap_remove(place.unwrap_or_default()).since;
-        self.free.push_back(index);
-        if !is_right {
-            self.outcome.wrong += 1;
-            return Ok(());
-        }
-        self.outcome.right += 1;
-        let at = self.started.elapsed();
-        let second = usize::try_from(at.as_secs())?;
-        if self.outcome.by_second.len() <= second {
-            self.outcome.by_second.resize(second + 1, 0);
-        }
-        self.outcome.by_second[second] += 1;
+        outcome.by_second[second] += 1;
         let is_late = matches!(self.load.until, Until::Time(time) if at >= self.load.warm_up + time);
         // At a fixed rate, late responses are the ones that matter, so a request counts at the time when it was due.
         let counts = match self.load.pace {
@@ -431,14 +262,7 @@ impl<'a> Generator<'a> {
             Pace::Open(_) => true,
         };
         if counts && at >= self.load.warm_up {
-            self.outcome.latencies.add(since.elapsed());
+            outcome.latencies.add(since.elapsed());
         }
-        Ok(())
     }
-}
-
-fn write_key(key: &mut String, number: u64) {
-    use std::fmt::Write as _;
-    key.clear();
-    write!(key, "bench/{number:08}").expect("writing to a String cannot fail");
 }
