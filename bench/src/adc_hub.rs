@@ -7,12 +7,12 @@ use anyhow::{Context, ensure};
 use e2e::adc::load::{FailoverImpact, Probes, Rate, broadcast, broadcast_beside, relay, resident, survive};
 use e2e::adc::{Swarm, Uhub, unlimited};
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{DEADLINE, eventually, now};
-use e2e::group::pid;
+use e2e::clock::now;
 use e2e::process::cpu_time;
-use e2e::{AdcUser, Group, GroupOptions};
-use operator_api::config::ServiceKind;
+use e2e::{AdcUser, Setup};
 use serde::Serialize;
+
+use crate::members::Members;
 
 /// Concurrent logins during the initial login wave.
 const WAVE_AT_ONCE: usize = 100;
@@ -38,7 +38,7 @@ const SLOW_WAVE: Duration = Duration::from_secs(150);
 /// A hub in the benchmark.
 pub(crate) enum Hub {
     /// A Quorate group and its number of members.
-    Quorate(Box<Group>, u16),
+    Quorate(Box<Members>, u16),
     /// Debian's uhub.
     Uhub(Uhub),
 }
@@ -100,12 +100,11 @@ impl Hub {
     /// Starts a Quorate group without rate or connection limits.
     pub(crate) fn quorate(replicas: u16, plan: &HubPlan) -> anyhow::Result<Self> {
         pin_self(&plan.hub_cores)?;
-        let group = Group::start_with(GroupOptions {
-            replicas,
-            service: ServiceKind::Adc,
-            adc_options: Some(unlimited(plan.threads)),
-            ..GroupOptions::default()
-        });
+        let group = Members::start(
+            &Setup::adc()
+                .members(replicas.into())
+                .options(unlimited(plan.threads)),
+        );
         pin_self(&plan.swarm_cores)?;
         Ok(Self::Quorate(Box::new(group?), replicas))
     }
@@ -133,44 +132,35 @@ impl Hub {
 
     fn ports(&self) -> Vec<u16> {
         match self {
-            Self::Quorate(group, _) => group.adc_member_ports(),
+            Self::Quorate(group, _) => group.member_ports(),
             Self::Uhub(uhub) => vec![uhub.port()],
         }
     }
 
     fn pids(&self) -> anyhow::Result<Vec<u32>> {
         match self {
-            Self::Quorate(group, replicas) => eventually("all members respond", DEADLINE, || {
-                // A busy member responds late.
-                let found = group
-                    .statuses()
-                    .iter()
-                    .flatten()
-                    .map(pid)
-                    .collect::<anyhow::Result<Vec<_>>>()?;
-                ensure!(
-                    found.len() == usize::from(*replicas),
-                    "{} members answer",
-                    found.len()
-                );
-                Ok(found)
-            }),
+            Self::Quorate(group, _) => Ok(group.pids()),
             Self::Uhub(uhub) => Ok(vec![uhub.pid().context("uhub does not run")?]),
         }
     }
 
     /// Kills uhub or Quorate's leader. The process is restarted at once, as a supervisor would.
-    fn kill_leader(&mut self, leader: Option<u32>) -> anyhow::Result<()> {
+    fn kill_leader(&mut self, leader: Option<usize>, plan: &HubPlan) -> anyhow::Result<()> {
         match (self, leader) {
             (Self::Uhub(uhub), _) => uhub.launch(),
-            (Self::Quorate(..), Some(leader)) => e2e::process::signal(leader, rustix::process::Signal::KILL),
+            (Self::Quorate(group, _), Some(leader)) => {
+                group.kill(leader);
+                pin_self(&plan.hub_cores)?;
+                group.revive()?;
+                pin_self(&plan.swarm_cores)
+            }
             (Self::Quorate(..), None) => anyhow::bail!("no leader"),
         }
     }
 
-    fn leader(&self) -> anyhow::Result<Option<u32>> {
+    fn leader(&self) -> anyhow::Result<Option<usize>> {
         match self {
-            Self::Quorate(group, _) => Ok(Some(pid(&group.all_ready()?)?)),
+            Self::Quorate(group, _) => group.ready().map(Some),
             Self::Uhub(_) => Ok(None),
         }
     }
@@ -243,7 +233,7 @@ fn cases(hub: &mut Hub, plan: &HubPlan, measured: &mut HubMeasurement) -> anyhow
     measured.storm_mib = Some(kib(resident(&pids)?) / 1024.0);
     settle(&mut swarm)?;
     let leader = hub.leader()?;
-    let loss = survive(&mut swarm, within, || hub.kill_leader(leader)).context("the loss")?;
+    let loss = survive(&mut swarm, within, || hub.kill_leader(leader, plan)).context("the loss")?;
     measured.loss = Some(loss);
     Ok(())
 }

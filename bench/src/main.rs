@@ -1,6 +1,6 @@
 //! Quorate's benchmarks. `bench/run` builds this binary and the agent, provides the reference servers, and runs it.
 //!
-//! Each module of [`benchmarks`] is one subcommand. It starts its servers with the `e2e` harness and passes its
+//! Each module of [`benchmarks`] is one subcommand. It starts its servers, Quorate's as [`members`], and passes its
 //! [`results`] to [`page`], which stores them as JSON and renders the tables of `bench/RESULTS.md`.
 #![expect(clippy::print_stdout, reason = "this binary prints progress and tables")]
 
@@ -11,10 +11,12 @@ mod compare;
 mod cost;
 mod fake_node;
 mod kv_load;
+mod members;
 mod page;
 mod reference;
 mod report;
 mod results;
+mod store;
 mod tftp_swarm;
 mod throughput;
 

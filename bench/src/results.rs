@@ -10,9 +10,6 @@ use crate::report::{Table, readable};
 /// Quorate's name in [`Results::of`]. Every other name is a peer's.
 pub(crate) const OURS: &str = "quorate";
 
-/// The note of a benchmark that starts its groups with `quorate-agent local`.
-pub(crate) const LOCAL: &str = "`quorate-agent local` ran the members, without TLS between them.";
-
 /// What one run of a benchmark has found.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Results {

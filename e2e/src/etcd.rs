@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use clap::ValueEnum;
 
 use crate::program::source_root;
-pub use running::RunningStore;
+pub use running::{QUOTA_BYTES, RunningStore};
 
 /// A store that serves etcd's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

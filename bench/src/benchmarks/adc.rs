@@ -9,9 +9,10 @@ use e2e::adc::load::Rate;
 use e2e::adc::swarm::raise_limit_of_files;
 
 use crate::adc_hub::{Hub, HubMeasurement, HubPlan, measure};
+use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
 use crate::report::{plot_distribution_of, readable};
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 
 /// Measures logins, chat, private messages, memory, slow readers and failover, with thousands of users.
 #[derive(Args)]
@@ -76,7 +77,7 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
 /// Compares each of Quorate's hubs with uhub, at this number of users.
 fn results(users: usize, all: &[HubMeasurement]) -> anyhow::Result<Results> {
     let count = readable(Some(users as f64));
-    let mut results = Results::new(Layout::List, format!("There were {count} users. {LOCAL}"));
+    let mut results = Results::new(Layout::List, format!("There were {count} users. {DEPLOYED}"));
     let measured = || all.iter().filter(|hub| hub.users == users);
     for ours in measured() {
         let Some(case) = ours.hub.strip_prefix("quorate, ") else {

@@ -1,7 +1,6 @@
 //! Benchmark: many machines download a large file over TFTP at once, with packet loss. It runs once undisturbed and
 //! once with the leader killed halfway.
 
-use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -9,11 +8,12 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::clock::eventually;
 use e2e::data::{MIB, random_bytes};
-use e2e::{Group, GroupOptions};
+use e2e::{Setup, Site as _};
 use serde_json::json;
 
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 use crate::tftp_swarm::Swarm;
 
 /// Measures many concurrent downloads of one file, with and without a failover.
@@ -39,16 +39,13 @@ pub(crate) struct Arguments {
 const HALF_WITHIN: Duration = Duration::from_secs(1800);
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let group = Group::start_with(GroupOptions {
-        tftp_options: Some(
-            json!({"sessionsMax": 2 * arguments.clients, "sessionsPerClientMax": 2 * arguments.clients}),
-        ),
-        ..GroupOptions::default()
-    })?;
+    let sessions = 2 * arguments.clients;
+    let options = json!({"sessionsMax": sessions, "sessionsPerClientMax": sessions});
+    let mut group = Members::start(&Setup::tftp().options(options))?;
     let content = random_bytes(arguments.seed, arguments.size * MIB + 123);
     group.put("image", &content)?;
     let swarm = Swarm {
-        server: (Ipv4Addr::LOCALHOST, group.tftp_port()).into(),
+        server: group.client_address()?,
         file: "image",
         content: &content,
         clients: arguments.clients,
@@ -72,7 +69,9 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             );
             Ok(())
         })?;
-        group.kill_leader()?;
+        group.kill(group.await_leader()?);
+        group.await_leader()?;
+        group.revive()?;
         storm
             .join()
             .map_err(|_| anyhow::anyhow!("the clients panicked"))?
@@ -85,7 +84,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         f64::from(arguments.lost) / 10.0,
     );
     let case = format!("{clients} clients, {size} MiB each, {lost} % packet loss");
-    let mut results = Results::new(Layout::Grid, LOCAL);
+    let mut results = Results::new(Layout::Grid, DEPLOYED);
     for (server, took) in [(OURS, killed), ("undisturbed", undisturbed)] {
         results
             .of(server, &case)

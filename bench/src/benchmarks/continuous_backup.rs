@@ -4,14 +4,14 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::archive::{TestArchive, await_archived};
+use e2e::archive::{TestArchive, await_archived_by};
 use e2e::clock::now;
 use e2e::process::peak_resident_bytes;
-use e2e::{Group, GroupOptions};
-use operator_api::ServiceKind;
+use e2e::{Admin, Setup, Site as _};
 
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 
 /// The name of the store that has no continuous backup.
 const WITHOUT: &str = "without backup";
@@ -34,29 +34,25 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         TestArchive::bucket()?,
         e2e::etcd::all_programs()?.join("benchmark"),
     );
-    let start = || {
-        Group::start_with(GroupOptions {
-            service: ServiceKind::Kv,
-            ..GroupOptions::default()
-        })
-    };
-    let (archived, plain) = (start()?, start()?);
-    archive.attach(&archived)?;
-    let load = |group: &Group| {
+    let archived = Members::start(&Setup::kv().archive(&archive))?;
+    let (plain, admin) = (Members::start(&Setup::kv())?, Admin::new()?);
+    let await_archived = || await_archived_by(&admin, || archived.member_status(archived.await_leader()?));
+    await_archived()?;
+    let load = |group: &Members| {
         let (mut command, began) = (Command::new(&generator), now());
         command.args(
             "put --clients=1000 --conns=100 --val-size=100 --sequential-keys --key-space-size=100000"
                 .split(' '),
         );
         command.args([
-            format!("--endpoints=127.0.0.1:{}", group.kv_port()),
+            format!("--endpoints=127.0.0.1:{}", group.port()),
             format!("--total={}", arguments.puts),
         ]);
         let report = e2e::kubernetes::run(command, None)?;
         ensure!(!report.contains("Error distribution"), "{report}");
         let seconds = began.elapsed().as_secs_f64();
         // The last upload must not slow the other store down.
-        await_archived(&archived).map(|_| seconds)
+        await_archived().map(|_| seconds)
     };
     let rounds = (0..arguments.rounds)
         .map(|_| Ok([load(&archived)?, load(&plain)?]))
@@ -67,9 +63,9 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         "a later base backup would shorten the replay: make fewer puts"
     );
     let (replay_seconds, replay_mib) = replay(&archive)?;
-    let member_mib = (peak_resident_bytes(e2e::group::pid(&plain.leader()?)?)? >> 20) as f64;
+    let member_mib = (peak_resident_bytes(plain.pids()[plain.await_leader()? - 1])? >> 20) as f64;
     let puts = arguments.rounds * arguments.puts;
-    let mut results = Results::new(Layout::List, LOCAL);
+    let mut results = Results::new(Layout::List, DEPLOYED);
     for (side, server) in [OURS, WITHOUT].into_iter().enumerate() {
         let seconds: f64 = rounds.iter().map(|round| round[side]).sum();
         results

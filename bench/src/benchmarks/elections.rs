@@ -15,13 +15,14 @@ use clap::Args;
 use e2e::clock::{DEADLINE, now};
 use e2e::group::detail;
 use e2e::process::Process;
-use e2e::{Group, GroupOptions};
+use e2e::{Setup, Site as _};
 use operator_api::{MemberStatus, Role};
 use serde::Serialize;
 
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
 use crate::report::percentile_ms;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 use published::PAPER;
 
 /// Measures elections.
@@ -109,7 +110,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 }
 
 fn results(settings: &[Setting]) -> anyhow::Result<Results> {
-    let mut results = Results::new(Layout::Grid, LOCAL);
+    let mut results = Results::new(Layout::Grid, DEPLOYED);
     let at = |counts: &Counts, part| percentile_ms(&durations(counts), part);
     for setting in settings {
         let case = &setting.time_outs;
@@ -190,21 +191,16 @@ fn model(simulation: &Path, hours: u64) -> anyhow::Result<Results> {
 
 /// Kills the leaders of real groups, and returns a histogram of the milliseconds until a new leader commits.
 fn kill_leaders(time_outs: &str, trials: usize) -> anyhow::Result<Counts> {
-    let start = |_| {
-        Group::start_with(GroupOptions {
-            replicas: 5,
-            time_outs: Some(time_outs.to_owned()),
-            ..GroupOptions::default()
-        })
-    };
-    let groups = (0..GROUPS.min(trials))
+    let start = |_| Members::start_with_time_outs(&Setup::tftp().members(5), Some(time_outs));
+    let mut groups = (0..GROUPS.min(trials))
         .map(start)
         .collect::<anyhow::Result<Vec<_>>>()?;
     let mut missed = Counts::new();
-    for group in groups.iter().cycle().take(trials) {
-        let leader = group.all_ready()?;
-        let killed = now();
-        group.kill(&leader)?;
+    for trial in 0..trials {
+        let group = &mut groups[trial % GROUPS];
+        let number = group.ready()?;
+        let (leader, killed) = (group.member_status(number)?, now());
+        group.kill(number);
         while !has_successor(group, &leader) {
             ensure!(
                 killed.elapsed() < DEADLINE,
@@ -216,18 +212,19 @@ fn kill_leaders(time_outs: &str, trials: usize) -> anyhow::Result<Counts> {
         *missed
             .entry(u64::try_from(killed.elapsed().as_millis())?)
             .or_default() += 1;
+        group.revive()?;
     }
     Ok(missed)
 }
 
 /// Whether another member has succeeded `old`. A member reports itself as leader once it has committed an entry of its
 /// own term.
-fn has_successor(group: &Group, old: &MemberStatus) -> bool {
+fn has_successor(group: &Members, old: &MemberStatus) -> bool {
     let leads = |member: MemberStatus| {
         let serves = detail(&member).is_ok_and(|detail| detail.serving);
         member.role == Role::Leader && serves && member.term > old.term
     };
-    group.statuses().into_iter().flatten().any(leads)
+    (1..=group.size()).any(|member| group.member_status(member).is_ok_and(leads))
 }
 
 /// Counts leader changes among three members under CPU starvation.
@@ -235,8 +232,9 @@ fn starve(seconds: u64) -> anyhow::Result<u64> {
     let moves = std::thread::spawn(move || -> anyhow::Result<u64> {
         // Applies to this thread and its children, so that other processes on this machine keep priority.
         rustix::process::nice(19).context("lowering the priority")?;
-        let group = Group::start()?;
-        let before = group.leader()?.term;
+        let group = Members::start(&Setup::tftp())?;
+        let term = || anyhow::Ok(group.member_status(group.await_leader()?)?.term);
+        let before = term()?;
         let busy = |number: usize| {
             let mut command = Command::new("sh");
             command.args(["-c", "while :; do :; done"]);
@@ -249,7 +247,7 @@ fn starve(seconds: u64) -> anyhow::Result<u64> {
         let busy = (0..LOOPS).map(busy).collect::<anyhow::Result<Vec<_>>>()?;
         std::thread::sleep(Duration::from_secs(seconds));
         drop(busy);
-        Ok(group.leader()?.term - before)
+        Ok(term()? - before)
     });
     moves.join().expect("the thread does not panic")
 }

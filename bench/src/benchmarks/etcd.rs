@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::etcd::{RunningStore, Store, all_programs};
+use e2e::etcd::all_programs;
 use e2e::process::cpu_time;
 use serde::Deserialize;
 
 use crate::cost::{allow_many_files, largest_resident_mib};
 use crate::cost::{serial_percent, thread_times};
+use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
 use crate::report::readable;
-use crate::results::{LOCAL, Layout, Results};
+use crate::results::{Layout, Results};
+use crate::store::{Kind, Store};
 use measurement::EtcdMeasurement;
 
 /// How many keys are written.
@@ -47,9 +49,6 @@ pub(crate) struct Arguments {
     writer: ResultWriter,
 }
 
-/// The stores that are compared.
-const STORES: [Store; 2] = [Store::Quorate, Store::Etcd];
-
 /// The directory of etcd's binaries.
 struct Tools(PathBuf);
 
@@ -66,23 +65,25 @@ const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     allow_many_files()?;
     let tools = Tools(all_programs()?);
-    let mut results = Results::new(Layout::List, LOCAL);
-    side_by_side(&tools, &arguments, &mut results)?;
+    let mut results = Results::new(Layout::List, DEPLOYED);
+    let etcd = tools.0.join("etcd");
+    let kinds = Kind::all(Some(&etcd));
+    side_by_side(&tools, &kinds, &arguments, &mut results)?;
     // Each of the other cases starts from an empty store, while no other store runs.
-    for kind in STORES {
+    for &kind in &kinds {
         let case = format!("20 s after {} puts and a compaction", count(arguments.fill));
         results
             .of(kind.name(), &case)
             .add("memory", "MiB", memory(&tools, kind, arguments.fill)?);
     }
-    for kind in STORES {
+    for &kind in &kinds {
         let case = format!("{} keys of 100 B", count(arguments.listed));
         let seconds = scale::paged_list(&tools, kind, arguments.listed)?;
         results
             .of(kind.name(), &case)
             .add("list in pages of 500", "s", seconds);
     }
-    for kind in STORES {
+    for &kind in &kinds {
         let case = format!("{} keys of 10 KB", count(arguments.large));
         scale::large_store(&tools, kind, arguments.large, results.of(kind.name(), &case))?;
     }
@@ -90,8 +91,13 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 }
 
 /// Measures the cases in which the stores take turns.
-fn side_by_side(tools: &Tools, arguments: &Arguments, results: &mut Results) -> anyhow::Result<()> {
-    let stores = STORES
+fn side_by_side(
+    tools: &Tools,
+    kinds: &[Kind<'_>],
+    arguments: &Arguments,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let stores = kinds
         .iter()
         .map(|kind| kind.start(3))
         .collect::<anyhow::Result<Vec<_>>>()?;
@@ -169,7 +175,7 @@ fn words(first: &[&str], then: &[&str]) -> Vec<String> {
 const REST: Duration = Duration::from_secs(20);
 
 /// Memory of a fresh store after this many puts and a compaction, in MiB.
-fn memory(tools: &Tools, kind: Store, total: usize) -> anyhow::Result<f64> {
+fn memory(tools: &Tools, kind: Kind<'_>, total: usize) -> anyhow::Result<f64> {
     let store = kind.start(3)?;
     tools.load(&store, &MANY, &puts(total))?;
     let read = tools.etcdctl(&store, &["get", "none", "--write-out=json"])?;
@@ -197,7 +203,7 @@ impl Tools {
     /// Loads the stores in turn, and returns each one's run with the median rate.
     fn rounds(
         &self,
-        stores: &[RunningStore],
+        stores: &[Store<'_>],
         rounds: usize,
         clients: &[&str],
         load: &[String],
@@ -218,12 +224,7 @@ impl Tools {
     }
 
     /// Puts a load on one store.
-    fn load(
-        &self,
-        store: &RunningStore,
-        clients: &[&str],
-        load: &[String],
-    ) -> anyhow::Result<EtcdMeasurement> {
+    fn load(&self, store: &Store<'_>, clients: &[&str], load: &[String]) -> anyhow::Result<EtcdMeasurement> {
         let mut benchmark = if clients == WATCHERS {
             self.command("benchmark", store)
         } else {
@@ -243,7 +244,7 @@ impl Tools {
         Ok(measured)
     }
 
-    fn etcdctl(&self, store: &RunningStore, words: &[&str]) -> anyhow::Result<String> {
+    fn etcdctl(&self, store: &Store<'_>, words: &[&str]) -> anyhow::Result<String> {
         let mut etcdctl = self.command("etcdctl", store);
         // etcd's physical compaction can take longer than the default of 5 s.
         etcdctl.arg("--command-timeout=120s").args(words);
@@ -251,7 +252,7 @@ impl Tools {
     }
 
     /// Returns a command that runs one of etcd's tools against this store.
-    fn command(&self, program: &str, store: &RunningStore) -> Command {
+    fn command(&self, program: &str, store: &Store<'_>) -> Command {
         let endpoints = store.members.iter().map(|port| format!("127.0.0.1:{port}"));
         let mut command = self.program(program);
         command.args(["--endpoints", &endpoints.collect::<Vec<_>>().join(",")]);

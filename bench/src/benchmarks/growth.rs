@@ -7,12 +7,11 @@ mod tftp;
 use std::time::Duration;
 
 use clap::Args;
-use e2e::Group;
-use e2e::group::pid;
 
 use crate::cost::{ThreadTimes, allow_many_files, thread_times};
+use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 
 /// The usual number of keys, files and accounts. The other numbers are fractions of it.
 const USUAL: usize = 2000;
@@ -27,7 +26,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     allow_many_files()?;
-    let mut results = Results::new(Layout::Grid, LOCAL);
+    let mut results = Results::new(Layout::Grid, DEPLOYED);
     for measure in [kv::measure, adc::measure, tftp::measure] {
         for (size, count) in [("usual size", USUAL), (OURS, 10 * USUAL)] {
             for (step, cpu_ms) in measure(count)?.cpu_ms {
@@ -54,17 +53,6 @@ impl Steps {
             pids,
             cpu_ms: Vec::new(),
         })
-    }
-
-    fn of_group(group: &Group) -> anyhow::Result<Self> {
-        Self::begin(
-            group
-                .statuses()
-                .iter()
-                .flatten()
-                .map(pid)
-                .collect::<anyhow::Result<_>>()?,
-        )
     }
 
     fn done(&mut self, name: &'static str) -> anyhow::Result<()> {

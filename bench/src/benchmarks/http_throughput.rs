@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use e2e::Setup;
 use e2e::clock::{DEADLINE, eventually, now};
 use e2e::data::{MIB, random_bytes};
-use e2e::group::pid;
 use e2e::ports::free_run;
 use e2e::process::{Process, cpu_time};
-use e2e::{Group, GroupOptions};
 use rustix::process::Signal;
 
 use crate::cgroup::Cgroup;
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 use crate::throughput::Throughput;
 
 /// Downloads a file with one client and with many at once.
@@ -88,22 +88,19 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let content = random_bytes(1, arguments.size * MIB);
     fs::write(place.path().join("image"), &content).context("writing the file")?;
     // Neither server is limited in CPUs. One member is compared with one nginx.
-    let group = Group::start_with(GroupOptions {
-        replicas: 1,
-        ..GroupOptions::default()
-    })?;
+    let port = free_run(1)?;
+    let options = serde_json::json!({"http": {"listen": format!("127.0.0.1:{port}")}});
+    let group = Members::start(&Setup::tftp().members(1).options(options))?;
     group.put("image", &content)?;
     drop(content);
     let nginx = Nginx::start(&arguments.reference, place.path())?;
-    let member = pid(&group.leader()?)?;
+    let member = group.pids()[0];
     let megabytes = arguments.size * MIB;
-    let mut results = Results::new(Layout::Grid, LOCAL);
+    let mut results = Results::new(Layout::Grid, DEPLOYED);
     for clients in arguments.clients {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..arguments.rounds {
-            ours.push(measure(group.tftp_port(), clients, megabytes, || {
-                cpu_time(member)
-            })?);
+            ours.push(measure(port, clients, megabytes, || cpu_time(member))?);
             theirs.push(measure(nginx.port, clients, megabytes, || {
                 nginx.cgroup.cpu_time()
             })?);

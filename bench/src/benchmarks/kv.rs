@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use e2e::etcd::{RunningStore, Store};
 use e2e::program::agent;
 
 use crate::cost::{Counters, Machine, allow_many_files, largest_resident_mib, load_average, program_mb};
 use crate::kv_load::Operation;
 use crate::kv_load::generator::{self, Load, Mix, Outcome, Pace, Protocol, Until};
+use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
 use crate::report::readable;
-use crate::results::{LOCAL, Layout, Results};
+use crate::results::{Layout, Results};
+use crate::store::{Kind, Store};
 use case::{Case, KvMeasurement};
 use plot::plot_over_time;
 
@@ -79,7 +80,11 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
     };
     let (mut cases, mut rates, mut filled, mut idle_mib) = (Vec::new(), Vec::new(), None, Vec::new());
     for (place, members) in arguments.members.iter().enumerate() {
-        let sides = bench.start(*members)?;
+        let kinds = Kind::all(arguments.reference.as_deref());
+        let sides = kinds
+            .iter()
+            .map(|kind| kind.start(*members))
+            .collect::<anyhow::Result<Vec<_>>>()?;
         if filled.is_none() {
             for side in &sides {
                 idle_mib.push((side.kind.name().to_owned(), largest_resident_mib(&side.pids)?));
@@ -131,7 +136,7 @@ fn results(filled: &Case, cases: &[Case], is_grpc: bool) -> Results {
     } else {
         "Quorate's clients used HTTP/1.1 and etcd's gRPC, which costs the load generator more: the rates favour Quorate."
     };
-    let note = format!("Each store had {} members. {LOCAL}\n{clients}", filled.members);
+    let note = format!("Each store had {} members. {DEPLOYED}\n{clients}", filled.members);
     let mut results = Results::new(Layout::List, note);
     for case in cases {
         let is_main = matches!((case.name.as_str(), case.clients), ("put", _) | ("get", 64));
@@ -172,31 +177,17 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     /// The protocol that the load generator uses for this store.
-    fn protocol(&self, store: Store) -> Protocol {
+    fn protocol(&self, store: Kind<'_>) -> Protocol {
         match store {
-            Store::Etcd => Protocol::Etcd,
-            Store::Quorate if self.arguments.grpc => Protocol::Grpc,
-            Store::Quorate => Protocol::Http,
+            Kind::Etcd(_) | Kind::EtcdPeerTls(_) => Protocol::Etcd,
+            Kind::Quorate if self.arguments.grpc => Protocol::Grpc,
+            Kind::Quorate => Protocol::Http,
         }
     }
 
-    fn start(&self, members: u16) -> anyhow::Result<Vec<RunningStore>> {
-        let mut sides = vec![RunningStore::quorate(members)?];
-        if let Some(reference) = &self.arguments.reference {
-            sides.insert(0, RunningStore::etcd(reference, members)?);
-        }
-        Ok(sides)
-    }
-
-    fn case(
-        &mut self,
-        sides: &[RunningStore],
-        name: &str,
-        load: &Load,
-        target: Target,
-    ) -> anyhow::Result<Case> {
+    fn case(&mut self, sides: &[Store<'_>], name: &str, load: &Load, target: Target) -> anyhow::Result<Case> {
         self.turn += 1;
-        let measure = |side: &RunningStore| {
+        let measure = |side: &Store<'_>| {
             let measured = measure(side, self.protocol(side.kind), load, target)
                 .with_context(|| format!("{}: {name}, {} clients", side.kind.name(), load.clients))?;
             println!(
@@ -235,7 +226,7 @@ impl Bench<'_> {
 
 #[expect(clippy::cast_precision_loss, reason = "figures for display")]
 fn measure(
-    side: &RunningStore,
+    side: &Store<'_>,
     protocol: Protocol,
     load: &Load,
     target: Target,

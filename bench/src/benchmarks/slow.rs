@@ -15,6 +15,7 @@ use e2e::slow::{Throttle, slow_links, with_slow_disk};
 use e2e::{Setup, Site as _, curl};
 use operator_api::ServiceKind;
 
+use crate::members::DEPLOYED;
 use crate::page::ResultWriter;
 use crate::report::write_json;
 use crate::results::{Layout, OURS, Results};
@@ -83,7 +84,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
     }
     conditions.push(("starved CPUs".to_owned(), None, true));
-    let note = "Quorate's members had seeds and a secret, so they used mTLS. etcd's used no TLS.";
+    let note = format!("{DEPLOYED} etcd's used no TLS.");
     let mut results = Results::new(Layout::Grid, note);
     for (name, delays, is_starved) in conditions {
         let outcomes = outcomes(delays, is_starved)?;

@@ -1,19 +1,19 @@
 //! Benchmark: small files, downloaded one after the other and imported in bulk.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::ensure;
 use clap::Args;
-use e2e::Group;
 use e2e::clock::now;
 use e2e::data::random_bytes;
+use e2e::{Setup, Site as _};
 
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
 use crate::reference::Reference;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 
 const FILE_BYTES: usize = 3000;
 /// Files in one round of downloads.
@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         .map(|program| Reference::start(program))
         .collect::<anyhow::Result<_>>()?;
     let rates = download_rates(&references)?;
-    let mut results = Results::new(Layout::List, LOCAL);
+    let mut results = Results::new(Layout::List, DEPLOYED);
     let servers = std::iter::once(OURS.to_owned()).chain(references.iter().map(Reference::name));
     for (server, rate) in servers.zip(rates) {
         results.of(&server, "downloads of 3 KB").add("rate", "1/s", rate);
@@ -68,14 +68,11 @@ fn write_tree(tree: &Path, files: usize) -> anyhow::Result<Vec<u8>> {
 
 /// The median rates of a group and of the references, which take turns.
 fn download_rates(references: &[Reference]) -> anyhow::Result<Vec<f64>> {
-    let group = Group::start()?;
+    let group = Members::start(&Setup::tftp())?;
     let tree = group.scratch().join("tree");
     let content = write_tree(&tree, DOWNLOADS)?;
     group.succeed(&["files", "import", &tree.to_string_lossy()])?;
-    let mut servers = vec![(
-        SocketAddr::from((Ipv4Addr::LOCALHOST, group.tftp_port())),
-        [0.0; ROUNDS],
-    )];
+    let mut servers = vec![(group.client_address()?, [0.0; ROUNDS])];
     for reference in references {
         content
             .chunks(FILE_BYTES)
@@ -101,7 +98,7 @@ fn download_rates(references: &[Reference]) -> anyhow::Result<Vec<f64>> {
 
 /// The time until all members are ready after an import, and that of three durable copies.
 fn import_seconds(files: usize) -> anyhow::Result<[f64; 2]> {
-    let group = Group::start()?;
+    let group = Members::start(&Setup::tftp())?;
     let tree = group.scratch().join("tree");
     write_tree(&tree, files)?;
     let began = now();
@@ -117,6 +114,6 @@ fn import_seconds(files: usize) -> anyhow::Result<[f64; 2]> {
     rustix::fs::sync();
     let (copies, began) = (began.elapsed(), now());
     group.succeed(&["files", "import", &tree.to_string_lossy()])?;
-    group.all_ready()?;
+    group.ready()?;
     Ok([began.elapsed().as_secs_f64(), copies.as_secs_f64()])
 }

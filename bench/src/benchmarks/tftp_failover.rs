@@ -10,15 +10,16 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::clock::{DEADLINE, eventually, now};
 use e2e::data::{MIB, random_bytes};
-use e2e::{Client, Group, Link, Proxy};
+use e2e::{Client, Link, Proxy, Setup};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
 use crate::reference::Reference;
 use crate::report::{milliseconds, percentile_ms, plot_distribution};
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 
 /// Measures how many downloads survive a failover, and how long they stall.
 #[derive(Args)]
@@ -120,7 +121,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 }
 
 fn results(size_mib: usize, trials: &[Trial]) -> anyhow::Result<Results> {
-    let mut results = Results::new(Layout::List, format!("The file had {size_mib} MiB. {LOCAL}"));
+    let mut results = Results::new(Layout::List, format!("The file had {size_mib} MiB. {DEPLOYED}"));
     for (server, case, event) in [
         (OURS, "server killed", Event::Killed),
         ("tftpd-hpa", "server killed", Event::ReferenceKilled),
@@ -150,7 +151,7 @@ fn pauses(trials: &[Trial], event: Event) -> Vec<Duration> {
 }
 
 fn quorate_trials(arguments: &Arguments, content: &[u8], rng: &mut StdRng) -> anyhow::Result<Vec<Trial>> {
-    let group = Group::start()?;
+    let mut group = Members::start(&Setup::tftp())?;
     group.put(NAME, content)?;
     let mut trials = Vec::new();
     let events = (0..arguments.downloads)
@@ -158,7 +159,7 @@ fn quorate_trials(arguments: &Arguments, content: &[u8], rng: &mut StdRng) -> an
         .chain((0..arguments.planned).map(|number| (Event::Transferred, number)));
     for (event, number) in events {
         let client = usual(number);
-        let trial = quorate_trial(&group, event, client, content, rng)?;
+        let trial = quorate_trial(&mut group, event, client, content, rng)?;
         println!("{event:?} {:3} {}", number + 1, summary(&trial));
         trials.push(trial);
     }
@@ -166,17 +167,17 @@ fn quorate_trials(arguments: &Arguments, content: &[u8], rng: &mut StdRng) -> an
 }
 
 fn quorate_trial(
-    group: &Group,
+    group: &mut Members,
     event: Event,
     client: Client,
     content: &[u8],
     rng: &mut StdRng,
 ) -> anyhow::Result<Trial> {
-    group.all_ready()?;
-    let leader = group.leader()?;
+    group.revive()?;
+    let leader = group.ready()?;
     let blocks = block_count(client, content);
     let at_block = rng.random_range(0..blocks * 9 / 10);
-    let proxy = Proxy::start(group.tftp_port(), Link::default())?;
+    let proxy = Proxy::start(group.port(), Link::default())?;
     let passed = proxy.at_block(at_block);
     let local = group.scratch().join("download");
     std::fs::remove_file(&local).ok();
@@ -187,7 +188,7 @@ fn quorate_trial(
     let since = now();
     match event {
         Event::Transferred => group.transfer()?,
-        _ => e2e::process::signal(e2e::group::pid(&leader)?, rustix::process::Signal::KILL)?,
+        _ => group.kill(leader),
     }
     let outcome = download.ends_identical(content, DOWNLOAD_WITHIN);
     let seen = proxy.conversation()?;

@@ -1,7 +1,7 @@
 //! Benchmark: TFTP throughput and CPU cost, compared with other TFTP servers in the same run.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use anyhow::Context;
 use clap::Args;
 use e2e::clock::now;
 use e2e::data::{MIB, ensure_identical, random_bytes};
-use e2e::group::pid;
 use e2e::process::{cpu_time, resident_bytes};
-use e2e::{Client, Group, GroupOptions};
+use e2e::{Client, Setup, Site as _};
 use serde_json::{Value, json};
 
+use crate::members::{DEPLOYED, Members};
 use crate::page::ResultWriter;
 use crate::reference::Reference;
-use crate::results::{LOCAL, Layout, OURS, Results};
+use crate::results::{Layout, OURS, Results};
 use crate::tftp_swarm::Swarm;
 use crate::throughput::Throughput;
 
@@ -89,13 +89,10 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     // Download into memory, so that the client's disk is not part of the measurement.
     let scratch = tempfile::tempdir_in("/dev/shm").context("creating a directory in /dev/shm")?;
     let watch = Duration::from_secs(arguments.idle);
-    let mut results = Results::new(Layout::Grid, LOCAL);
+    let mut results = Results::new(Layout::Grid, DEPLOYED);
     let (mut others, mut idle) = (BTreeMap::new(), Vec::new());
     for members in [3, 1] {
-        let group = Group::start_with(GroupOptions {
-            replicas: members,
-            ..GroupOptions::default()
-        })?;
+        let group = Members::start(&Setup::tftp().members(members))?;
         if members == 3 {
             idle.extend(watch_idle(&group, "before the downloads", watch)?);
         }
@@ -139,8 +136,8 @@ const FILE: &str = "throughput.bin";
 
 /// One file that clients download from a group and from other servers.
 struct Bench<'a> {
-    group: &'a Group,
-    members: u16,
+    group: &'a Members,
+    members: usize,
     references: &'a [Reference],
     content: Vec<u8>,
     rounds: usize,
@@ -160,7 +157,7 @@ impl Bench<'_> {
     fn case(&self, downloader: Downloader) -> anyhow::Result<(Throughput, BTreeMap<String, Throughput>)> {
         // The reference servers were already measured in the three-member run.
         let others = if self.members == 3 { self.references } else { &[] };
-        let ours = SocketAddr::from((Ipv4Addr::LOCALHOST, self.group.tftp_port()));
+        let ours = self.group.client_address()?;
         let mut sides = vec![Vec::new(); others.len() + 1];
         for round in 0..self.rounds {
             // Rotate the order, so that no server always runs on a warm machine.
@@ -222,34 +219,27 @@ impl Bench<'_> {
 }
 
 /// The total CPU time of all members.
-fn group_cpu_time(group: &Group) -> anyhow::Result<Duration> {
-    let members = group.statuses();
-    members
-        .iter()
-        .flatten()
-        .map(|member| cpu_time(pid(member)?))
-        .sum()
+fn group_cpu_time(group: &Members) -> anyhow::Result<Duration> {
+    group.pids().into_iter().map(cpu_time).sum()
 }
 
 /// Measures each member's CPU and memory usage while the group is idle.
 #[expect(clippy::cast_precision_loss, reason = "MiB for display")]
-fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<Value>> {
-    let members: Vec<_> = group.statuses().into_iter().flatten().collect();
-    let times =
-        || -> anyhow::Result<Vec<Duration>> { members.iter().map(|member| cpu_time(pid(member)?)).collect() };
+fn watch_idle(group: &Members, when: &str, watch: Duration) -> anyhow::Result<Vec<Value>> {
+    let pids = group.pids();
+    let times = || -> anyhow::Result<Vec<Duration>> { pids.iter().copied().map(cpu_time).collect() };
     let before = times()?;
     std::thread::sleep(watch);
     let after = times()?;
     let used = before.iter().zip(after).map(|(before, after)| after - *before);
-    members
-        .iter()
+    (1..)
         .zip(used)
         .map(|(member, used)| {
             Ok(json!({
                 "when": when,
-                "role": member.role,
+                "role": group.member_status(member)?.role,
                 "cpuPercent": used.div_duration_f64(watch) * 100.0,
-                "residentMib": resident_bytes(pid(member)?)? as f64 / MIB as f64,
+                "residentMib": resident_bytes(pids[member - 1])? as f64 / MIB as f64,
             }))
         })
         .collect()

@@ -30,7 +30,7 @@ pub struct RunningStore {
 }
 
 /// The quota of both stores: etcd's default.
-const QUOTA_BYTES: u64 = 2 << 30;
+pub const QUOTA_BYTES: u64 = 2 << 30;
 
 #[derive(Debug)]
 enum Processes {
@@ -66,6 +66,15 @@ impl RunningStore {
 
     /// Starts a cluster of etcd with its defaults.
     pub fn etcd(program: &Path, members: u16) -> anyhow::Result<Self> {
+        Self::etcd_cluster(program, members, false)
+    }
+
+    /// Like [`Self::etcd`], with TLS between the members. etcd generates their certificates.
+    pub fn etcd_with_peer_tls(program: &Path, members: u16) -> anyhow::Result<Self> {
+        Self::etcd_cluster(program, members, true)
+    }
+
+    fn etcd_cluster(program: &Path, members: u16, has_peer_tls: bool) -> anyhow::Result<Self> {
         ensure!(
             program.is_file(),
             "the etcd binary {} is missing: `e2e/run` and `bench/run` provide it",
@@ -77,7 +86,8 @@ impl RunningStore {
             .context("creating a directory")?;
         let first = free_run(2 * members)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let peer = |member: u16| url(first + members + member);
+        let peer_scheme = if has_peer_tls { "https" } else { "http" };
+        let peer = |member: u16| format!("{peer_scheme}://127.0.0.1:{}", first + members + member);
         let cluster: Vec<String> = (0..members)
             .map(|member| format!("m{member}={}", peer(member)))
             .collect();
@@ -89,7 +99,8 @@ impl RunningStore {
                 .arg("--data-dir")
                 .arg(directory.path().join(format!("m{member}")))
                 .args(["--initial-cluster", &cluster.join(",")])
-                .args(["--initial-cluster-state", "new"]);
+                .args(["--initial-cluster-state", "new"])
+                .args(has_peer_tls.then_some("--peer-auto-tls"));
             for (option, address) in [
                 ("--listen-client-urls", url(first + member)),
                 ("--advertise-client-urls", url(first + member)),

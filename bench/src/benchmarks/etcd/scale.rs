@@ -9,7 +9,6 @@ use anyhow::{Context, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use e2e::clock::now;
-use e2e::etcd::{RunningStore, Store};
 use e2e::process::cpu_time;
 use etcd_api::etcdserverpb::kv_client::KvClient;
 use etcd_api::etcdserverpb::{PutRequest, RangeRequest};
@@ -19,6 +18,7 @@ use tonic::transport::Channel;
 use super::{Tools, words};
 use crate::cost::written_bytes;
 use crate::results::{Recorder, Results};
+use crate::store::{Kind, Store};
 
 /// How long an idle group rests before it is measured, and how long it is measured.
 const IDLE: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(10)];
@@ -30,8 +30,8 @@ const FILLERS: [&str; 2] = ["--clients=100", "--conns=10"];
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
 /// Measures the stores without clients, all in the same seconds.
-pub(super) fn idle(stores: &[RunningStore], results: &mut Results) -> anyhow::Result<()> {
-    let cpu = |store: &RunningStore| {
+pub(super) fn idle(stores: &[Store<'_>], results: &mut Results) -> anyhow::Result<()> {
+    let cpu = |store: &Store<'_>| {
         store
             .pids
             .iter()
@@ -53,7 +53,7 @@ pub(super) fn idle(stores: &[RunningStore], results: &mut Results) -> anyhow::Re
 }
 
 /// Opens streams that each watch a key that is never written, spread over the members. They end when they are dropped.
-pub(super) fn idle_watchers(store: &RunningStore, count: usize) -> anyhow::Result<Vec<TcpStream>> {
+pub(super) fn idle_watchers(store: &Store<'_>, count: usize) -> anyhow::Result<Vec<TcpStream>> {
     let watch = |(number, port): (usize, &u16)| {
         let key = BASE64_STANDARD.encode(format!("idle/{number}"));
         let body = format!(r#"{{"create_request":{{"key":"{key}"}}}}"#);
@@ -90,7 +90,7 @@ fn fill(keys: usize, value_bytes: usize) -> Vec<String> {
 }
 
 /// Seconds that it takes to list a fresh store of this many keys in pages at one revision, as Kubernetes does.
-pub(super) fn paged_list(tools: &Tools, kind: Store, keys: usize) -> anyhow::Result<f64> {
+pub(super) fn paged_list(tools: &Tools, kind: Kind<'_>, keys: usize) -> anyhow::Result<f64> {
     let store = kind.start(3)?;
     tools.load(&store, &super::MANY, &fill(keys, 100))?;
     list(store.leader, keys)
@@ -122,7 +122,7 @@ fn list(port: u16, keys: usize) -> anyhow::Result<f64> {
 /// Fills a fresh store with values of 10 KB, saves a snapshot beside a writer, and restarts all members.
 pub(super) fn large_store(
     tools: &Tools,
-    kind: Store,
+    kind: Kind<'_>,
     keys: usize,
     mut figures: Recorder<'_>,
 ) -> anyhow::Result<()> {
@@ -147,7 +147,8 @@ pub(super) fn large_store(
         .sum::<anyhow::Result<_>>()?;
     let longest_put_tmpfs_ms = beside_save(tempfile::tempdir_in("/dev/shm")?)?;
     // The writer has added one key.
-    let listing = std::thread::spawn(move || list(store.leader, keys + 1));
+    let leader = store.leader;
+    let listing = std::thread::spawn(move || list(leader, keys + 1));
     let beside_list = runtime.block_on(longest_put(store.leader, || listing.is_finished()))?;
     listing.join().ok().context("listing")??;
 

@@ -4,20 +4,15 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 
 use anyhow::Context as _;
+use e2e::Setup;
 use e2e::adc::{Swarm, unlimited};
-use e2e::{Group, GroupOptions};
-use operator_api::ServiceKind;
 
 use super::{STEP_MAX, Steps};
+use crate::members::Members;
 
 pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
-    let group = Group::start_with(GroupOptions {
-        replicas: 1,
-        service: ServiceKind::Adc,
-        adc_options: Some(unlimited(1)),
-        ..GroupOptions::default()
-    })?;
-    let mut steps = Steps::of_group(&group)?;
+    let group = Members::start(&Setup::adc().members(1).options(unlimited(1)))?;
+    let mut steps = Steps::begin(group.pids())?;
     let import = |lines: usize, line: fn(usize) -> String| {
         let file = group.scratch().join("users.conf");
         std::fs::write(&file, String::from_iter((0..lines).map(line)))?;
@@ -25,7 +20,7 @@ pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
     };
     import(count / 4, |number| format!("ban_nick banned{number}\n"))?;
     steps.done("hub: ban 500 nicks")?;
-    let mut users = Swarm::new(vec![group.adc_port()], count / 4)?;
+    let mut users = Swarm::new(vec![group.port()], count / 4)?;
     users.log_in_all(100, STEP_MAX)?;
     steps.done("hub: log 500 users in; each gets the list of all")?;
     import(count / 4, |number| {
@@ -34,7 +29,7 @@ pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
     steps.done("hub: ban 500 networks")?;
     import(count, |number| format!("user_reg member{number}:password\n"))?;
     steps.done("hub: import 2,000 accounts")?;
-    (0..count / 10).try_for_each(|_| ping(group.adc_port()))?;
+    (0..count / 10).try_for_each(|_| ping(group.port()))?;
     steps.done("hub: greet 200 hub list pingers")?;
     Ok(steps)
 }

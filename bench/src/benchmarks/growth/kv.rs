@@ -1,7 +1,6 @@
 //! Growth of the key-value store: watches, keys, leases, users and lock waiters.
 
 use anyhow::Context;
-use e2e::etcd::Store;
 use etcd_api::etcdserverpb::auth_client::AuthClient;
 use etcd_api::etcdserverpb::kv_client::KvClient;
 use etcd_api::etcdserverpb::lease_client::LeaseClient;
@@ -18,11 +17,12 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::Steps;
+use crate::store::Kind;
 
 const REQUESTS_AT_ONCE: usize = 32;
 
 pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
-    let store = Store::Quorate.start(1)?;
+    let store = Kind::Quorate.start(1)?;
     let mut steps = Steps::begin(store.pids.clone())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -4,10 +4,11 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::ensure;
-use e2e::{Group, GroupOptions, eventually};
+use e2e::{Setup, eventually};
 use serde_json::json;
 
 use super::{STEP_MAX, Steps};
+use crate::members::Members;
 
 pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
     let scratch = tempfile::tempdir()?;
@@ -17,13 +18,10 @@ pub(super) fn measure(count: usize) -> anyhow::Result<Steps> {
     let names = || (0..count).map(|number| format!("{number:05}"));
     names().try_for_each(|name| fs::write(staged.join(&name), name))?;
     let sources = json!({"sources": [{"type": "directory", "name": "phones", "directory": source}]});
-    let group = Group::start_with(GroupOptions {
-        tftp_options: Some(sources),
-        ..GroupOptions::default()
-    })?;
-    let mut steps = Steps::of_group(&group)?;
+    let group = Members::start(&Setup::tftp().options(sources))?;
+    let mut steps = Steps::begin(group.pids())?;
     let download = |path: String, content: &str| {
-        let url = format!("tftp://127.0.0.1:{}/{path}", group.tftp_port());
+        let url = format!("tftp://127.0.0.1:{}/{path}", group.port());
         ensure!(
             Command::new("curl").args(["-s", &url]).output()?.stdout == content.as_bytes(),
             "{path} differs"
