@@ -11,6 +11,7 @@ pub(crate) mod http_throughput;
 pub(crate) mod kubernetes;
 pub(crate) mod kv;
 pub(crate) mod operator;
+pub(crate) mod size;
 pub(crate) mod slow;
 pub(crate) mod small_files;
 pub(crate) mod tftp_failover;

@@ -102,6 +102,19 @@ pub(crate) fn largest_resident_mib(pids: &[u32]) -> anyhow::Result<f64> {
     Ok(sizes.into_iter().max().unwrap_or_default() as f64 / f64::from(1 << 20))
 }
 
+/// The anonymous resident memory of the largest of the processes, in MiB. Unlike mapped files, the kernel cannot drop it.
+pub(crate) fn largest_anonymous_mib(pids: &[u32]) -> anyhow::Result<f64> {
+    let mut largest_kib: f64 = 0.0;
+    for pid in pids {
+        let path = format!("/proc/{pid}/status");
+        let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
+        let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+        let kib = line.context("no RssAnon")?.trim_end_matches("kB").trim();
+        largest_kib = largest_kib.max(kib.parse()?);
+    }
+    Ok(largest_kib / 1024.0)
+}
+
 /// Measures the latency of writing and syncing 512 bytes of a preallocated file in `directory`.
 pub(crate) fn sync_latency(directory: &Path) -> anyhow::Result<Percentiles> {
     let path = directory.join("sync-latency");
@@ -159,7 +172,7 @@ pub(crate) fn load_average() -> anyhow::Result<String> {
 
 /// The size of a binary, in MB (10^6 bytes).
 #[expect(clippy::cast_precision_loss, reason = "MB for display")]
-pub(crate) fn program_mb(path: &PathBuf) -> anyhow::Result<f64> {
+pub(crate) fn program_mb(path: &Path) -> anyhow::Result<f64> {
     let bytes = fs::metadata(path)
         .with_context(|| format!("looking at {}", path.display()))?
         .len();

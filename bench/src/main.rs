@@ -41,6 +41,7 @@ enum Command {
     Operator(benchmarks::operator::Arguments),
     Elections(benchmarks::elections::Arguments),
     Slow(benchmarks::slow::Arguments),
+    Size(benchmarks::size::Arguments),
     Compare(compare::Arguments),
 }
 
@@ -61,6 +62,7 @@ fn main() -> anyhow::Result<()> {
         Command::Operator(arguments) => benchmarks::operator::run(arguments),
         Command::Elections(arguments) => benchmarks::elections::run(arguments),
         Command::Slow(arguments) => benchmarks::slow::run(&arguments),
+        Command::Size(arguments) => benchmarks::size::run(arguments),
         Command::Compare(arguments) => compare::run(arguments),
     }
 }

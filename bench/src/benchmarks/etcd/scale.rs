@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
 use super::{Tools, words};
-use crate::cost::written_bytes;
+use crate::cost::{largest_anonymous_mib, largest_resident_mib, written_bytes};
 use crate::results::{Recorder, Results};
 use crate::store::{Kind, Store};
 
@@ -43,11 +43,14 @@ pub(super) fn idle(stores: &[Store<'_>], results: &mut Results) -> anyhow::Resul
     let before = stores.iter().map(cpu).collect::<anyhow::Result<Vec<_>>>()?;
     std::thread::sleep(IDLE[1]);
     for (store, before) in stores.iter().zip(before) {
-        results.of(store.kind.name(), "idle group").add(
-            "CPU time",
-            "ms/s",
-            (cpu(store)? - before).div_duration_f64(IDLE[1]) * 1e3,
-        );
+        results
+            .of(store.kind.name(), "idle group")
+            .add(
+                "CPU time",
+                "ms/s",
+                (cpu(store)? - before).div_duration_f64(IDLE[1]) * 1e3,
+            )
+            .add("memory of a member", "MiB", largest_resident_mib(&store.pids)?);
     }
     Ok(())
 }
@@ -128,6 +131,17 @@ pub(super) fn large_store(
 ) -> anyhow::Result<()> {
     let (mut store, runtime) = (kind.start(3)?, runtime()?);
     let filled = tools.load(&store, &FILLERS, &fill(keys, 10_000))?;
+    figures
+        .add(
+            "anonymous memory of a member",
+            "MiB",
+            largest_anonymous_mib(&store.pids)?,
+        )
+        .add(
+            "resident memory of a member",
+            "MiB",
+            largest_resident_mib(&store.pids)?,
+        );
     let beside_save = |file: tempfile::TempDir| {
         let mut save = tools.program("etcdctl");
         save.arg(format!("--endpoints=127.0.0.1:{}", store.leader));
