@@ -14,5 +14,6 @@ pub(crate) mod operator;
 pub(crate) mod size;
 pub(crate) mod slow;
 pub(crate) mod small_files;
+pub(crate) mod soak;
 pub(crate) mod tftp_failover;
 pub(crate) mod tftp_throughput;

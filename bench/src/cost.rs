@@ -16,7 +16,7 @@ use serde::Serialize;
 /// Number of `fdatasync` calls in a measurement of the disk.
 const SYNCS: u64 = 600;
 
-/// The unit of `/sys/dev/block/*/stat`, regardless of the disk's sector size.
+/// The unit of `/sys/dev/block/*/stat` and of a file's blocks, regardless of the disk's sector size.
 const SECTOR: u64 = 512;
 
 /// Raises the open-file limit, which the servers inherit and need for a thousand connections.
@@ -113,6 +113,21 @@ pub(crate) fn largest_anonymous_mib(pids: &[u32]) -> anyhow::Result<f64> {
         largest_kib = largest_kib.max(kib.parse()?);
     }
     Ok(largest_kib / 1024.0)
+}
+
+/// The number of a process's open file descriptors.
+pub(crate) fn descriptors(pid: u32) -> anyhow::Result<usize> {
+    let path = format!("/proc/{pid}/fd");
+    Ok(fs::read_dir(&path)
+        .with_context(|| format!("reading {path}"))?
+        .count())
+}
+
+/// The disk space that a file or a directory takes, in bytes. A file that vanishes meanwhile takes none.
+pub(crate) fn disk_bytes(path: &Path) -> u64 {
+    let own = fs::symlink_metadata(path).map_or(0, |metadata| metadata.blocks() * SECTOR);
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    own + entries.map(|entry| disk_bytes(&entry.path())).sum::<u64>()
 }
 
 /// Measures the latency of writing and syncing 512 bytes of a preallocated file in `directory`.

@@ -19,6 +19,7 @@ mod results;
 mod store;
 mod tftp_swarm;
 mod throughput;
+mod time_plot;
 
 use clap::Parser;
 
@@ -42,6 +43,7 @@ enum Command {
     Elections(benchmarks::elections::Arguments),
     Slow(benchmarks::slow::Arguments),
     Size(benchmarks::size::Arguments),
+    Soak(benchmarks::soak::Arguments),
     Compare(compare::Arguments),
 }
 
@@ -63,6 +65,7 @@ fn main() -> anyhow::Result<()> {
         Command::Elections(arguments) => benchmarks::elections::run(arguments),
         Command::Slow(arguments) => benchmarks::slow::run(&arguments),
         Command::Size(arguments) => benchmarks::size::run(arguments),
+        Command::Soak(arguments) => benchmarks::soak::run(arguments),
         Command::Compare(arguments) => compare::run(arguments),
     }
 }

@@ -1,7 +1,6 @@
 //! Benchmark: the key-value store compared with etcd, in the same run and with the same load generator.
 
 mod case;
-mod plot;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,8 +17,8 @@ use crate::page::ResultWriter;
 use crate::report::readable;
 use crate::results::{Layout, Results};
 use crate::store::{Kind, Store};
+use crate::time_plot::{Chart, plot_over_time};
 use case::{Case, KvMeasurement};
-use plot::plot_over_time;
 
 /// Compares the key-value store with etcd: 1 to 1,000 clients, fixed rates, memory, disk writes and CPU time.
 #[derive(Args)]
@@ -122,11 +121,11 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
         "rates": rates,
     });
     arguments.writer.save("kv", results)?;
-    let figures: Vec<_> = rates.iter().map(figure).collect();
-    if figures.is_empty() {
+    let charts: Vec<_> = rates.iter().map(chart).collect();
+    if charts.is_empty() {
         return Ok(());
     }
-    plot_over_time(&arguments.writer.results.join("kv-rates.svg"), &figures)
+    plot_over_time(&arguments.writer.results.join("kv-rates.svg"), &charts)
 }
 
 /// The main cases of the first group size, whose stores `filled` has filled.
@@ -330,13 +329,18 @@ fn plan(seconds: u64) -> Vec<(String, Load, Target)> {
     plan
 }
 
-fn figure(case: &Case) -> (String, Vec<(String, Vec<u64>)>) {
-    let series = case
-        .sides
-        .iter()
-        .map(|side| (side.store.clone(), side.by_second.clone()));
-    (
-        format!("{}, {} members", case.name, case.members),
-        series.collect(),
-    )
+fn chart(case: &Case) -> Chart {
+    let curve = |side: &KvMeasurement| {
+        let points = side
+            .by_second
+            .iter()
+            .enumerate()
+            .map(|(second, count)| (second as f64, *count as f64));
+        (side.store.clone(), points.collect())
+    };
+    Chart {
+        title: format!("{}, {} members", case.name, case.members),
+        unit: "responses per second",
+        curves: case.sides.iter().map(curve).collect(),
+    }
 }
