@@ -237,9 +237,12 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
     let keys = secret::Files::in_dir(&data_dir);
     let member = Listeners {
         leader: place.listen(kind.service_port()),
-        own: kind
-            .local_member_port_offset()
-            .map(|offset| place.listen(kind.client_port() + offset)),
+        own: kind.local_member_port_offset().map(|offset| {
+            let stated = service
+                .get("memberListen")
+                .and_then(|address| address.as_str()?.parse().ok());
+            stated.unwrap_or_else(|| place.listen(kind.client_port() + offset))
+        }),
         password_key_file: &keys.password_key,
     };
     service.remove("kind");
@@ -417,6 +420,19 @@ mod tests {
             seeds.addresses(),
             ["127.0.0.1:7402", "boot-2.example:7401", "boot-3.example:7"]
         );
+    }
+
+    #[test]
+    fn hub_listens_on_the_member_address_of_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("hub.json");
+        let fields = json!({
+            "seeds": ["127.0.0.1:7422"], "secretFile": secret(dir.path()),
+            "service": {"kind": "adc", "memberListen": "127.0.0.1:2222"},
+        });
+        std::fs::write(&file, fields.to_string()).unwrap();
+        let (config, _) = read(None, Some(&file), &serde_json::from_value(json!({})).unwrap()).unwrap();
+        assert_eq!(json!(config.service)["memberListen"], "127.0.0.1:2222");
     }
 
     #[test]
