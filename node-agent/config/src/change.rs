@@ -74,7 +74,7 @@ impl LiveConfig {
     /// Changes the options of one writer. Only the leader can call this, unless it is a dry run.
     pub async fn edit(&self, mut edit: EditConfig) -> Result<ConfigEdited, ChangeError> {
         if edit.is_member_file {
-            // The file also states what the members' files have dropped, whoever set it last.
+            // The file also states what the members' files have dropped, also if a command set it last.
             let files = self.compared();
             let differing = files
                 .found

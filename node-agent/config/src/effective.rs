@@ -207,7 +207,7 @@ fn cache_guards(own: &GroupConfig, group: &GroupConfig, stays: &dyn Fn(&str) -> 
 /// group's does.
 fn only_refuses(option: &str, own: &GroupConfig, group: &GroupConfig) -> bool {
     let is_kept = |rule: &Value| {
-        rule["to"].is_null() && rule["template"] != true || group.items(option).any(|other| other == rule)
+        rule["to"].is_null() && rule["template"].is_null() || group.items(option).any(|other| other == rule)
     };
     [USERS, CLIENT_HOSTS].contains(&option)
         || ReadRules::of(&own.only(option)).is_some() && own.items(option).all(is_kept)

@@ -47,7 +47,6 @@ pub use check::{Checked, ServiceCheck, usable_virtual_ips, virtual_ips};
 pub use effective::{Effective, Part};
 pub use effects::effects;
 pub use live::{LiveConfig, Reconfigure, Setup};
-pub use merge::{Comparison, Digests, Edit, Tally};
-pub use own_files::OwnFiles;
+pub use merge::{Comparison, Digests, Edit, OwnFiles, Tally};
 pub use restore::options_in_backup;
 pub use startup::timing;

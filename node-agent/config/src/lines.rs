@@ -7,21 +7,20 @@ use std::collections::BTreeMap;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
-use serde_saphyr::{DuplicateKeyPolicy, Spanned};
+use serde_saphyr::Spanned;
 
 /// The search stops at an object with more fields than any valid one has, because it validates once for each.
 pub(super) const FIELDS_MAX: usize = 100;
 
-/// The line, counted from 1, and the path of the innermost value in `text` that causes `error`. `validate` returns the error of a
-/// document. `None` if no single value causes it.
+/// The line, counted from 1, and the path of the innermost value that causes `error`. `validate` returns the
+/// error of a document. `None` if no single value causes it.
 pub(super) fn of_error(
-    text: &str,
+    mut outline: Outline,
     document: &Value,
     error: &str,
     validate: &dyn Fn(&Value) -> Option<String>,
 ) -> Option<(u64, String)> {
-    // JSON is YAML, so one parser finds the lines of both.
-    let (mut pointer, mut line, mut outline) = (String::new(), None, Outline::of(text)?);
+    let (mut pointer, mut line) = (String::new(), None);
     loop {
         // Validates the document with the value at `pointer` changed.
         let with = |change: &dyn Fn(&mut Value)| {
@@ -60,7 +59,11 @@ pub(super) fn of_error(
 }
 
 /// The path of the first field in a YAML `text` that has no value. A written `null` is one, except inside a list.
-pub(super) fn field_without_value(text: &str, fields: &Map<String, Value>) -> Option<String> {
+pub(super) fn field_without_value(
+    text: &str,
+    outline: Option<&Outline>,
+    fields: &Map<String, Value>,
+) -> Option<String> {
     fn below(value: &Value, outline: Option<&Outline>, text: &[char]) -> Option<String> {
         match value {
             Value::Null => Some(String::new()),
@@ -87,7 +90,7 @@ pub(super) fn field_without_value(text: &str, fields: &Map<String, Value>) -> Op
             }
         })
     }
-    among(fields, Outline::of(text).as_ref(), &Vec::from_iter(text.chars()))
+    among(fields, outline, &Vec::from_iter(text.chars()))
 }
 
 /// The methods of a visitor that accepts every scalar, and keeps none.
@@ -121,13 +124,7 @@ pub(crate) use visit_scalars;
 
 /// For each field or item of a value, by its name or index: its line, the characters up to the end of its key, and its outline.
 #[derive(Default)]
-struct Outline(BTreeMap<String, (u64, usize, Self)>);
-
-impl Outline {
-    fn of(text: &str) -> Option<Self> {
-        crate::syntax::yaml(text, DuplicateKeyPolicy::LastWins).ok()
-    }
-}
+pub(super) struct Outline(BTreeMap<String, (u64, usize, Self)>);
 
 impl<'de> Deserialize<'de> for Outline {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

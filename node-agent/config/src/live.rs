@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use super::check::ServiceCheck;
 use super::effective::{Effective, Part, Reading};
 use super::effects::{CLIENT_HOSTS, USERS};
-use super::own_files::OwnFiles;
+use super::merge::OwnFiles;
 use super::restore::{AddressHolder, export, restore};
 use super::startup::Hints;
 use super::version::Version;

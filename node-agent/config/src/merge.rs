@@ -1,6 +1,6 @@
 //! Decides what a member's files ask of its group. Pure.
 //!
-//! - The newest edit wins, whoever set the option before. The *baseline* tells an edit from a file that is merely stale.
+//! - The newest edit wins, also over a command. The *baseline* tells an edit from a file that is merely stale.
 //! - All edited options are one edit, which applies whole or not at all. Only changed credentials are edits of their own,
 //!   so that nothing holds up a revocation.
 //! - No edit takes away what its author has not seen, or lifts a restriction that its author has not stated.
@@ -46,6 +46,18 @@ pub(super) struct Facts<'a> {
     pub(super) revives: &'a dyn Fn(&str) -> bool,
     /// A digest that other members may see.
     pub(super) digest: &'a dyn Fn(&str) -> String,
+}
+
+/// The last comparison of the member's files with the group's configuration.
+#[derive(Debug, Default)]
+pub struct OwnFiles {
+    /// Its result.
+    pub found: Comparison,
+    /// The options that members compare while the group stores none.
+    pub running: Option<Digests>,
+    pub(super) config: GroupConfig,
+    /// The version that was compared; 0 if none was.
+    pub(super) version: u64,
 }
 
 /// How a member's files differ from its group's configuration.

@@ -15,22 +15,10 @@ use crate::credentials::revives;
 use crate::effective::{Part, Reading, read_own_files};
 use crate::effects::restricts_access;
 use crate::live::LiveConfig;
-use crate::merge::{Comparison, Digests, Edit, Facts, PER_MACHINE, compare, shared_digests};
+use crate::merge::{Digests, Edit, Facts, OwnFiles, PER_MACHINE, compare, shared_digests};
 use crate::version::Version;
 
 const BASELINE_FILE: &str = "config-baseline.json";
-
-/// The last comparison of the member's files with the group's configuration.
-#[derive(Debug, Default)]
-pub struct OwnFiles {
-    /// Its result.
-    pub found: Comparison,
-    /// The options that members compare while the group stores none.
-    pub running: Option<Digests>,
-    pub(super) config: GroupConfig,
-    /// The version that was compared; 0 if none was.
-    version: u64,
-}
 
 impl LiveConfig {
     /// How this member's files differ from the group's configuration.

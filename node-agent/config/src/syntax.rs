@@ -47,7 +47,7 @@ impl Parsed {
             bail!("{} must hold a JSON object or a YAML mapping", path.display());
         };
         // A slip of the indentation leaves `tokensFile:` or `users:` without a value, which would lift the restriction.
-        if is_yaml && let Some(name) = lines::field_without_value(&text, &fields) {
+        if is_yaml && let Some(name) = lines::field_without_value(&text, outline(&text).as_ref(), &fields) {
             bail!(
                 "{}: field {name} has no value: give it one, or remove it",
                 path.display()
@@ -70,7 +70,9 @@ impl Parsed {
         let fields = Value::from(self.fields.clone());
         let validate = |fields: &Value| validate(fields.clone()).map_err(|error| format!("{error:#}"));
         validate(&fields).map_err(|why| {
-            let place = lines::of_error(&self.text, &fields, &why, &|fields| validate(fields).err());
+            let place = outline(&self.text).and_then(|outline| {
+                lines::of_error(outline, &fields, &why, &|fields| validate(fields).err())
+            });
             let line = place
                 .as_ref()
                 .map_or_else(String::new, |(line, _)| format!(", line {line}"));
@@ -123,10 +125,12 @@ fn json<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Mistake> {
     })
 }
 
-pub(super) fn yaml<T: serde::de::DeserializeOwned>(
-    text: &str,
-    repeated: DuplicateKeyPolicy,
-) -> Result<T, Mistake> {
+/// JSON is YAML, so one parser finds the lines of both.
+fn outline(text: &str) -> Option<lines::Outline> {
+    yaml(text, DuplicateKeyPolicy::LastWins).ok()
+}
+
+fn yaml<T: serde::de::DeserializeOwned>(text: &str, repeated: DuplicateKeyPolicy) -> Result<T, Mistake> {
     // With strict booleans, `no` and `on` stay text (YAML 1.2). A snippet could quote a password from the next line.
     let mut options = serde_saphyr::Options::default();
     (options.strict_booleans, options.with_snippet) = (true, false);
