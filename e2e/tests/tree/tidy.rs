@@ -36,11 +36,12 @@ const PURE_IN_KV: &[&str] = &[
 ];
 
 /// The operator's pure files and folders. Each uses only those before it.
-const PURE_IN_OPERATOR: [&str; 8] = [
+const PURE_IN_OPERATOR: [&str; 9] = [
     "ip_family",
     "names",
     "kinds",
     "validate",
+    "lapses",
     "ownership",
     "plan",
     "build",

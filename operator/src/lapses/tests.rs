@@ -183,9 +183,14 @@ fn no_slip_in_a_resource_opens_access_or_loses_data_silently() {
 #[test]
 fn no_slip_in_a_members_file_opens_access_or_loses_data_silently() {
     let mut held = 0;
-    // These samples have every option.
-    for file in files("e2e/stored/cdc92fe8/config").map(|service| service.join("member.json")) {
-        let document: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    for file in files("e2e/stored/cdc92fe8/config") {
+        let read = |name| serde_json::from_slice::<Value>(&std::fs::read(file.join(name)).unwrap()).unwrap();
+        // The first sample has the machine's options, and the second has every other one.
+        let (mut document, every) = (read("member.json"), read("seeds.json"));
+        document["continuousBackup"] = every["continuousBackup"].clone();
+        for (name, value) in every["service"].as_object().unwrap() {
+            document["service"][name] = value.clone();
+        }
         let before = MemberConfig::deserialize(&document).unwrap();
         for (what, written) in slips(&document) {
             let Some(after) = MemberConfig::deserialize(&written)

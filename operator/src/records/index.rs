@@ -212,7 +212,10 @@ fn insert<R: Record>(groups: &mut ByGroup<R>, resource: Decoded<R>) -> Option<Gr
         observed: Instant::now(),
         error: None,
     });
-    let version = |resource: &Decoded<R>| (resource.uid(), resource.meta().generation);
+    let version = |resource: &Decoded<R>| {
+        let meta = resource.meta();
+        (resource.uid(), meta.generation, meta.deletion_timestamp.is_some())
+    };
     let new = version(&resource);
     let former = group.resources.insert(resource.name_any(), Arc::new(resource));
     former.is_none_or(|former| version(&former) != new).then_some(key)

@@ -82,6 +82,8 @@ fn obeys(value: &Value, keyword: &str, rule: &Value) -> bool {
         "x-kubernetes-preserve-unknown-fields" | "x-kubernetes-validations" => true,
         // Formats and the uniqueness of items are not checked.
         "format" | "uniqueItems" | "x-kubernetes-list-type" | "x-kubernetes-list-map-keys" => true,
+        // It only decides how server-side apply merges.
+        "x-kubernetes-map-type" => true,
         "$schema" | "title" | "description" | "default" | "definitions" => true,
         _ => panic!("this test does not know the keyword {keyword}"),
     }
