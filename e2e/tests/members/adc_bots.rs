@@ -168,7 +168,7 @@ fn read_token_with_the_name_of_a_bots_revoked_token_gets_none_of_its_calls() {
 fn response_waits_for_a_user_whom_a_failover_has_disconnected() -> anyhow::Result<()> {
     let (group, ann) = (start(json!({})), AdcIdentity::new("ann"));
     let token = eventually("a new bot", DEADLINE, || group.cli("adc bot add Dice"))?;
-    let _lost = log_in(group.adc_port(), &ann);
+    let _lost = log_in(group.adc_member_ports()[group.await_leader()? - 1], &ann);
     group.kill_leader()?;
     let message = json!({"to": "ann", "text": "six"});
     eventually("the message waits", DEADLINE, || {

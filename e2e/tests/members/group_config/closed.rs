@@ -71,7 +71,8 @@ fn members_start_without_dns_and_report_readiness() -> anyhow::Result<()> {
         systemd.recv(&mut message)?;
         ensure!(message.starts_with(b"READY=1\nSTATUS=started, and caught up"));
         machines.put(2, "menu", b"menu")?;
-        await_status(machines, 4, "the group survives 1 failure")
+        await_status(machines, 0, "the group survives 1 failure")?;
+        await_status(machines, 0, "a.test: this machine's edit of addresses is not in force")
     })
 }
 
