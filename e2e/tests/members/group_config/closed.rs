@@ -72,7 +72,11 @@ fn members_start_without_dns_and_report_readiness() -> anyhow::Result<()> {
         ensure!(message.starts_with(b"READY=1\nSTATUS=started, and caught up"));
         machines.put(2, "menu", b"menu")?;
         await_status(machines, 0, "the group survives 1 failure")?;
-        await_status(machines, 0, "a.test: this machine's edit of addresses is not in force")
+        await_status(
+            machines,
+            0,
+            "a.test: this machine's edit of addresses is not in force",
+        )
     })
 }
 

@@ -93,7 +93,10 @@ impl SourceSync {
             Copies::Same => {}
             Copies::Lagging => self.drift = Some(Drift::new(None, true)),
             Copies::Independent(file) => {
-                self.drift = Some(Drift::new(baseline::load(file.clone()).await, false));
+                // A source that was dropped starts afresh, or its former files would count as removed on purpose.
+                let is_known = self.records.exists() || !self.group_files().is_empty();
+                let stored = baseline::load(file.clone()).await.filter(|_| is_known);
+                self.drift = Some(Drift::new(stored, false));
                 self.baseline_file = Some(file.clone());
             }
         }
@@ -104,10 +107,6 @@ impl SourceSync {
         let Some(drift) = &mut self.drift else {
             return Vec::new();
         };
-        if group.is_empty() && !self.records.exists() {
-            // A source that was dropped starts afresh, or its former files would count as removed on purpose.
-            drift.baseline.iter_mut().for_each(Hashes::clear);
-        }
         let (differing, is_changed) = drift.compare(listing, group);
         if let (true, Some(file), Some(agreed)) = (is_changed, &self.baseline_file, &drift.baseline)
             && let Err(error) = baseline::store(file, agreed).await
