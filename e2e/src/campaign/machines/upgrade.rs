@@ -121,8 +121,12 @@ impl Rack<'_> {
             let [always, cancelled] =
                 DEVICES.map(|device| request(&server, &format!("devices/mac-{device}"), &[]));
             let (always, cancelled) = (always?.1, cancelled?.1);
+            // cdc92fe8 has its own loader for the local disk.
+            let is_local = ["# The firmware", "loaders/disk-"]
+                .iter()
+                .any(|part| cancelled.contains(part));
             ensure!(
-                always.contains("profiles/menu") && cancelled.contains("# The firmware"),
+                always.contains("profiles/menu") && is_local,
                 "{always}, {cancelled}"
             );
             Ok(())
