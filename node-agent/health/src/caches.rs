@@ -219,8 +219,8 @@ impl Caches {
         }
     }
 
-    /// The findings of a group that uses the log format `format`.
-    pub(super) fn findings(&self, format: u32) -> Vec<Finding> {
+    /// The findings of a group that uses the log format `format`, and whose members all read `of_members`.
+    pub(super) fn findings(&self, format: u32, of_members: u32) -> Vec<Finding> {
         let known = self.known.lock();
         let findings = known.iter().filter_map(|(name, heard)| match heard.age() {
             Some(_) if heard.may_report() => None,
@@ -234,7 +234,7 @@ impl Caches {
                 let problem = format!(
                     "the edge cache {name} runs an older version, so the features after log format {format} wait"
                 );
-                (heard.format < LOG_FORMAT).then(|| Reason::OlderCache.finding(problem))
+                (heard.format < of_members).then(|| Reason::OlderCache.finding(problem))
             }
             Some(_) => Some(Reason::CacheAlarm.finding(format!("the edge cache {name} needs help: {}", heard.problems))),
             None if name == LOST_NAMES => {
@@ -292,7 +292,7 @@ mod tests {
             );
             String::from_iter(
                 caches
-                    .findings(of_group)
+                    .findings(of_group, LOG_FORMAT)
                     .into_iter()
                     .map(|finding| finding.reason),
             )
@@ -311,13 +311,13 @@ mod tests {
         let file = StateFile::new(dir.path(), "edge-caches.json");
         assert!(
             Caches::from_file(Some(file.clone()))
-                .findings(LOG_FORMAT)
+                .findings(LOG_FORMAT, LOG_FORMAT)
                 .is_empty()
         );
         std::fs::write(file.path(), r#"["10.0."#).unwrap();
         let caches = Caches::from_file(Some(file));
-        assert_eq!(caches.findings(LOG_FORMAT).len(), 1);
+        assert_eq!(caches.findings(LOG_FORMAT, LOG_FORMAT).len(), 1);
         assert!(caches.forget(LOST_NAMES));
-        assert!(caches.findings(LOG_FORMAT).is_empty());
+        assert!(caches.findings(LOG_FORMAT, LOG_FORMAT).is_empty());
     }
 }

@@ -146,7 +146,7 @@ impl Monitor {
         for (id, ahead_ms) in node.wrong_clocks() {
             findings.extend(name(id).map(|name| Finding::wrong_clock(name, ahead_ms)));
         }
-        findings.extend(self.caches().findings(node.group_format()));
+        findings.extend(self.caches().findings(node.group_format(), node.members_format()));
         findings.extend(self.config_notices(&own.name));
         findings.extend(origin::ignored(&self.ignoring_restore(own)));
         if let Some(status) = &*self.backups().continuous().borrow() {
