@@ -99,14 +99,18 @@ impl Lost {
         self.0.to_string()
     }
 
-    /// Why the change is held; `None` if it opens nothing, or the resource as it is `stored` states it.
+    /// Why the change is held; `None` if it opens nothing, or the resource as it is `stored` states it: by the
+    /// annotation, by the field's value, or by `enabled: false` in the field's section.
     pub(crate) fn why_held(&self, stored: &Value) -> Option<String> {
         let mut meant = stored["metadata"]["annotations"][ANNOTATION]
             .as_str()
             .unwrap_or_default()
             .split(',');
         let Self(lapse) = self;
-        let is_stated = meant.any(|field| field.trim() == lapse.field) || lapse.is_stated_in(&stored["spec"]);
+        let (section, _) = lapse.field.split_once('.').unwrap_or_default();
+        let is_stated = meant.any(|field| field.trim() == lapse.field)
+            || lapse.is_stated_in(&stored["spec"])
+            || stored["spec"][section]["enabled"] == false;
         (lapse.opens && !is_stated).then(|| {
             format!(
                 "{}. If you mean that, add `{}` to the annotation {ANNOTATION}",

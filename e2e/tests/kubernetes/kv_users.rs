@@ -191,6 +191,7 @@ fn store_opens_only_by_the_annotation_also_after_its_resource_was_deleted() -> a
         await_store("add `tokens` to the annotation quorate.dev/open", 401)?;
 
         space.kubectl(&["delete", "kvcluster", "store", "--cascade=foreground"])?;
+        space.await_none("statefulsets", "")?;
         space.apply(&e2e::kubernetes::manifest(
             "KvCluster",
             "store",

@@ -233,6 +233,15 @@ fn explicit_value_or_annotation_lets_a_hub_open() {
 }
 
 #[test]
+fn disabling_the_network_policy_lets_its_sources_go() {
+    let lost = Lost(Lapse::new("networkPolicy.clientsFrom", "", true));
+    let held = |policy: Value| lost.why_held(&json!({"spec": {"networkPolicy": policy}}));
+    assert_eq!(held(json!({"enabled": false})), None);
+    assert!(held(json!({"enabled": true})).is_some());
+    assert!(held(json!({})).is_some());
+}
+
+#[test]
 fn item_that_loses_a_part_is_widened_and_one_that_is_changed_or_removed_is_not() {
     let peer = |labels: Value| json!({"namespaceSelector": {"matchLabels": labels}});
     let before = json!([peer(json!({"team": "a"})), {"ipBlock": {"cidr": "10.0.0.0/8"}}]);
