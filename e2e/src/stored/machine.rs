@@ -5,6 +5,7 @@
 
 mod formats;
 
+use std::ffi::OsString;
 use std::fs;
 use std::net::TcpStream;
 
@@ -19,8 +20,9 @@ use crate::adc::tls::{client_config, key_print};
 use crate::adc_user::AdcIdentity;
 use crate::clock::{DEADLINE, eventually};
 use crate::ipxe::Ticket;
-use crate::machines::Machines;
+use crate::machines::{Machines, RUN};
 use crate::namespace::run;
+use crate::program::{agent, agent_with_clock};
 use crate::{AdcUser, Site, curl};
 
 /// Where a group gets its data from.
@@ -48,11 +50,11 @@ fn is_restored(service: ServiceKind, origin: Origin) -> bool {
 
 /// Runs a group on the empty machine 1, and leaves every [`Origin`] of its data on that machine's disk.
 pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::Result<()> {
-    let disk = machines.disk(1);
+    let (disk, agent) = (machines.disk(1), [agent()?.into()]);
     fs::write(disk.join("key"), ARCHIVE_KEY)?;
     fs::write(disk.join("secret"), "the-secret-of-the-groups-in-e2e-stored")?;
     fs::create_dir(disk.join("continuous"))?;
-    start(machines, service, "")?;
+    start(machines, &agent, service, "")?;
     Stored(machines, service).await_archived()?;
     match service {
         ServiceKind::Tftp => store_profiles(machines)?,
@@ -74,30 +76,41 @@ pub fn store_machine(machines: &mut Machines, service: ServiceKind) -> anyhow::R
     let (data, in_log) = (machines.data(1), disk.join("in-log"));
     if is_restored(service, Origin::Snapshot) {
         fs::rename(data, in_log)?;
-        start_from(machines, service, Origin::Archive)?;
+        start_from(machines, &agent, service, Origin::Archive)?;
     } else {
         run("cp", &["-a", &data.to_string_lossy(), &in_log.to_string_lossy()])?;
-        start(machines, service, "")?;
+        start(machines, &agent, service, "")?;
         Stored(machines, service).compact()?;
     }
     machines.kill(1);
     Ok(fs::rename(disk.join(service.name()), disk.join("in-snapshot"))?)
 }
 
-/// Starts a group from the disk that [`store_machine`] left, and checks for everything, also after a restart.
+/// Starts a group from the disk that [`store_machine`] left, and checks for everything. After a restart with today's
+/// date, it checks for what never expires.
 pub fn check_machine(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
-    start_from(machines, service, origin)?;
+    let stored_then = agent_at_time_of_storing(machines)?;
+    start_from(machines, &stored_then, service, origin)?;
     let has_formats = machines.disk(1).join("segments").exists();
     if has_formats {
         Stored(machines, service).check(origin)?;
     }
     check(machines, service)?;
-    start(machines, service, "")?;
+    start(machines, &[agent()?.into()], service, "")?;
     check(machines, service).context("after a restart")?;
     if service == ServiceKind::Tftp {
         check_one_time_boot(machines, is_restored(service, origin), has_formats)?;
     }
     Ok(())
+}
+
+/// The agent, with its clock ten minutes after the disk was first written. Sessions expire after a day, and the trash
+/// after a week.
+fn agent_at_time_of_storing(machines: &Machines) -> anyhow::Result<Vec<OsString>> {
+    let age = fs::metadata(machines.disk(1).join("key"))?
+        .modified()?
+        .elapsed()?;
+    agent_with_clock(&format!("-{}", age.as_secs().saturating_sub(600)))
 }
 
 /// The pending boot starts once. After this agent's restore, it first waits for the administrator.
@@ -128,7 +141,12 @@ fn check_one_time_boot(machines: &Machines, waits: bool, has_tickets: bool) -> a
     boots_its_disk(machine).context("after the one-time boot")
 }
 
-fn start_from(machines: &mut Machines, service: ServiceKind, origin: Origin) -> anyhow::Result<()> {
+fn start_from(
+    machines: &mut Machines,
+    agent: &[OsString],
+    service: ServiceKind,
+    origin: Origin,
+) -> anyhow::Result<()> {
     let disk = machines.disk(1);
     let open = |name| fs::rename(disk.join(name), disk.join(service.name())).map(|()| String::new());
     let replay = |to: &str| format!("--archive {DISK}/segments --archive-key {DISK}/key --to {to}");
@@ -140,10 +158,15 @@ fn start_from(machines: &mut Machines, service: ServiceKind, origin: Origin) -> 
         Origin::Middle => replay(&format!("index:{}", fs::read_to_string(disk.join("middle"))?)),
         Origin::Latest => replay("latest"),
     };
-    start(machines, service, &options)
+    start(machines, agent, service, &options)
 }
 
-fn start(machines: &mut Machines, service: ServiceKind, options: &str) -> anyhow::Result<()> {
+fn start(
+    machines: &mut Machines,
+    agent: &[OsString],
+    service: ServiceKind,
+    options: &str,
+) -> anyhow::Result<()> {
     let own = match service {
         ServiceKind::Tftp => json!({"kind": service, "http": {"listen": "0.0.0.0:80"}}),
         _ => json!({"kind": service}),
@@ -154,7 +177,11 @@ fn start(machines: &mut Machines, service: ServiceKind, options: &str) -> anyhow
         own["continuousBackup"] = json!({"archive": archive, "lossSecondsMax": 1});
     }
     fs::write(machines.disk(1).join("member.json"), own.to_string())?;
-    machines.start_with(1, &Vec::from_iter(options.split_whitespace()))?;
+    machines.start_program(
+        1,
+        agent,
+        &Vec::from_iter(RUN.into_iter().chain(options.split_whitespace())),
+    )?;
     machines
         .await_whole()
         .map(drop)
