@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base::atomic::Fsync;
 use base::{blocking, small_file};
 
-use super::drift::Hashes;
+use super::held::Hashes;
 
 /// The first byte of the file. The rest is the map from paths to hashes, in postcard.
 const FORMAT: u8 = 1;

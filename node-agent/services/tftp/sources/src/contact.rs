@@ -1,15 +1,9 @@
 //! Keeps a source from removing or replacing files that it has not seen in its present directory or listing. Pure.
 //!
 //! On first contact, a difference says nothing about which side is right: the directory may be on a new disk, and the
-//! group may come from a backup. Each file that differs is held back until it changes in the source, the two agree, or
-//! an administrator accepts the difference.
+//! group may come from a backup. So each file that differs is [`Held`].
 
-use std::collections::BTreeMap;
-
-use tftp_files::path::FilePath;
-use tftp_files::state::ContentHash;
-
-use super::drift::Hashes;
+use super::held::{Hashes, Held};
 use super::plan::SourceListing;
 
 /// The files that one member holds back.
@@ -17,14 +11,7 @@ use super::plan::SourceListing;
 pub(super) struct Contact {
     /// The location and the last undelete for which `held` was chosen.
     basis: Option<(String, u64)>,
-    held: BTreeMap<FilePath, InSource>,
-}
-
-/// A file's version in the source on first contact.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InSource {
-    Unknown,
-    Known(Option<ContentHash>),
+    pub(super) held: Held,
 }
 
 impl Contact {
@@ -46,46 +33,22 @@ impl Contact {
             });
         if !continues {
             let unseen = group.keys().filter(|_| seen != Some(location));
-            self.held = unseen.map(|path| (path.clone(), InSource::Unknown)).collect();
+            self.held.0 = unseen.map(|path| (path.clone(), None)).collect();
         }
-        self.held
-            .retain(|path, first| match (group.get(path), listing.version_of(path)) {
-                (None, _) => false,
-                (Some(_), None) => true,
-                (Some(in_group), Some(now)) => {
-                    // A file that vanishes from the source has still not been seen there in the group's version.
-                    if *first == InSource::Unknown || now.is_none() {
-                        *first = InSource::Known(now);
-                    }
-                    *first == InSource::Known(now) && now != Some(*in_group)
-                }
-            });
-    }
-
-    pub(super) fn holds(&self, path: &FilePath) -> bool {
-        self.held.contains_key(path)
-    }
-
-    /// The files that are held back and known to differ.
-    pub(super) fn differing(&self) -> impl Iterator<Item = &FilePath> {
-        self.held
-            .iter()
-            .filter(|(_, first)| **first != InSource::Unknown)
-            .map(|(path, _)| path)
+        self.held.0.retain(|path, _| group.contains_key(path));
+        self.held.update(listing, group);
     }
 
     /// The location and the last undelete, once no file is held back.
     pub(super) fn established(&self) -> Option<&(String, u64)> {
-        self.basis.as_ref().filter(|_| self.held.is_empty())
-    }
-
-    pub(super) fn release(&mut self) {
-        self.held.clear();
+        self.basis.as_ref().filter(|_| self.held.0.is_empty())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tftp_files::path::FilePath;
+
     use super::*;
     use crate::drift::tests::{hashes, listing};
 
@@ -99,7 +62,7 @@ mod tests {
     /// The files that are held back if the group has `a1 b1 c1`, and has seen them at the location `old`.
     fn held(contact: &mut Contact, listing: &SourceListing) -> String {
         contact.update(listing, &hashes("a1 b1 c1"), Some("old"), 0);
-        contact.differing().map(FilePath::as_str).collect()
+        contact.held.differing().map(FilePath::as_str).collect()
     }
 
     #[test]
@@ -130,6 +93,6 @@ mod tests {
         let mut contact = Contact::default();
         contact.update(&at("old", "a1"), &hashes("a1"), Some("old"), 0);
         contact.update(&at("old", "a1"), &hashes("a1 b1"), None, 7);
-        assert!(contact.differing().map(FilePath::as_str).eq(["b"]));
+        assert!(contact.held.differing().map(FilePath::as_str).eq(["b"]));
     }
 }

@@ -2,17 +2,15 @@
 //!
 //! Each member remembers the version of each file on which its copy and the group last agreed: the baseline. If the
 //! group has moved on from the baseline, a difference is not a change that was made on this machine. The file is then
-//! held back until the two agree again, or until it is edited here.
+//! [`Held`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tftp_files::path::FilePath;
 use tftp_files::state::ContentHash;
 
+use super::held::{Hashes, Held};
 use super::plan::SourceListing;
-
-/// Files with their hashes.
-pub(super) type Hashes = BTreeMap<FilePath, ContentHash>;
 
 /// The state of one member's copy of a directory.
 #[derive(Debug, Default)]
@@ -23,8 +21,8 @@ pub(super) struct Drift {
     converges: bool,
     /// While this member leads: the files that existed when it took over, and that it has not hashed yet.
     undecided: Option<BTreeSet<FilePath>>,
-    /// The files that this leader leaves alone, each with its version in this member's copy.
-    held: BTreeMap<FilePath, Option<ContentHash>>,
+    /// The files that this leader leaves alone.
+    pub(super) held: Held,
 }
 
 impl Drift {
@@ -47,15 +45,8 @@ impl Drift {
             // A machine that joins may have an old copy, with files that the group has removed since.
             false => listing.files.keys().map(|path| (path.clone(), UNKNOWN)).collect(),
         });
-        let paths: BTreeSet<_> = listing
-            .files
-            .keys()
-            .chain(group.keys())
-            .chain(baseline.keys())
-            .cloned()
-            .collect();
         let mut differing = Vec::new();
-        for path in paths {
+        for path in all_paths(listing, group, baseline) {
             match listing.version_of(&path) {
                 None => {}
                 Some(own) if own != group.get(&path).copied() => differing.push(path),
@@ -69,15 +60,7 @@ impl Drift {
     /// On the leader, after [`Drift::compare`]: updates which files are held back.
     pub(super) fn decide(&mut self, listing: &SourceListing, group: &Hashes) {
         let Some(baseline) = &self.baseline else { return };
-        let all = || {
-            listing
-                .files
-                .keys()
-                .chain(group.keys())
-                .chain(baseline.keys())
-                .cloned()
-                .collect()
-        };
+        let all = || all_paths(listing, group, baseline);
         self.undecided.get_or_insert_with(all).retain(|path| {
             let Some(own) = listing.version_of(path) else {
                 return true;
@@ -89,34 +72,22 @@ impl Drift {
                 in_group != agreed
             };
             if is_outdated {
-                self.held.insert(path.clone(), own);
+                self.held.0.insert(path.clone(), None);
             }
             false
         });
-        self.held.retain(|path, held| {
-            let is_still_outdated = |own| own == *held && own != group.get(path).copied();
-            listing.version_of(path).is_none_or(is_still_outdated)
-        });
-    }
-
-    /// The files that the leader must neither import nor remove.
-    pub(super) fn held(&self) -> impl ExactSizeIterator<Item = &FilePath> {
-        self.held.keys()
-    }
-
-    pub(super) fn holds(&self, path: &FilePath) -> bool {
-        self.held.contains_key(path)
-    }
-
-    /// Stops holding files back until this member next takes over.
-    pub(super) fn release(&mut self) {
-        self.held.clear();
+        self.held.update(listing, group);
     }
 
     /// Call this when the member stops leading.
     pub(super) fn step_down(&mut self) {
-        (self.undecided, self.held) = (None, BTreeMap::new());
+        (self.undecided, self.held) = Default::default();
     }
+}
+
+fn all_paths(listing: &SourceListing, group: &Hashes, baseline: &Hashes) -> BTreeSet<FilePath> {
+    let known = group.keys().chain(baseline.keys());
+    listing.files.keys().chain(known).cloned().collect()
 }
 
 /// The baseline of a file whose history is unknown. No file has this hash.
@@ -150,7 +121,7 @@ pub(super) mod tests {
     fn held(drift: &mut Drift, own: &str, group: &str) -> String {
         drift.compare(&listing(own), &hashes(group));
         drift.decide(&listing(own), &hashes(group));
-        drift.held().map(FilePath::as_str).collect()
+        drift.held.differing().map(FilePath::as_str).collect()
     }
 
     fn follower_that_agreed_on(text: &str, converges: bool) -> Drift {
@@ -178,6 +149,13 @@ pub(super) mod tests {
         let mut drift = follower_that_agreed_on("a1 b1 c1", false);
         assert_eq!(held(&mut drift, "a1 b1 c1", "a2 b2 c2"), "abc");
         assert_eq!(held(&mut drift, "a3 b2 c1", "a2 b2 c2"), "c");
+    }
+
+    #[test]
+    fn outdated_file_that_vanishes_from_the_copy_stays_held() {
+        let mut drift = follower_that_agreed_on("a1", false);
+        assert_eq!(held(&mut drift, "a1", "a2"), "a");
+        assert_eq!(held(&mut drift, "", "a2"), "a");
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod directory;
 mod drift;
 mod file;
 mod follow;
+mod held;
 mod http;
 mod inotify;
 mod orphans;

@@ -5,7 +5,7 @@ use tftp_files::path::FilePath;
 use tftp_files::state::{SourceChange, SourceRecord};
 
 use super::contact::Contact;
-use super::drift::Hashes;
+use super::held::Hashes;
 use super::orphans::Orphans;
 use super::plan::SourceListing;
 use super::source::{Copies, Source};
@@ -85,7 +85,8 @@ impl Records {
 
     /// Describes the files that are held back since the first contact; `None` if there are none.
     pub(super) fn alarm(&self) -> Option<String> {
-        let (first, count) = (self.contact.differing().next()?, self.contact.differing().count());
+        let held = &self.contact.held;
+        let (first, count) = (held.differing().next()?, held.differing().count());
         Some(format!(
             "it lacks {count} of the group's files or has other versions of them, including {first}. The group keeps its \
              own, as after a restore, an undelete or a new disk: copy them into the source with `files export`"

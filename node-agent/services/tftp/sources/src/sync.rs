@@ -13,8 +13,9 @@ use tftp_files::state::{ContentHash, NewFile, TftpState};
 use tokio::time::Instant;
 
 use super::baseline;
-use super::drift::{Drift, Hashes};
+use super::drift::Drift;
 use super::file::SourceFile;
+use super::held::Hashes;
 use super::orphans::Orphans;
 use super::plan::{Plan, SourceListing, plan};
 use super::records::Records;
@@ -164,13 +165,10 @@ impl SourceSync {
         let is_overdue = self.is_lag_overdue();
         let drift = self.drift.as_mut()?;
         drift.decide(listing, &group);
-        if is_overdue || is_accepted {
-            drift.release();
-        }
-        plan.put.retain(|(path, _)| !drift.holds(path));
-        plan.remove.retain(|path| !drift.holds(path));
+        drift.held.spare(plan, is_overdue || is_accepted);
         let held = drift
-            .held()
+            .held
+            .differing()
             .filter(|path| plan.conflicts.binary_search(path).is_err());
         let alarm = outdated(Vec::from_iter(held).into_iter());
         self.differs_since = alarm
@@ -365,11 +363,7 @@ impl SourceSync {
             .replica
             .local(|state| plan(listing, &own, |path| self.has_other_owner(state, path)));
         let is_accepted = self.records.is_accepted();
-        if is_accepted {
-            self.records.contact.release();
-        }
-        plan.put.retain(|(path, _)| !self.records.contact.holds(path));
-        plan.remove.retain(|path| !self.records.contact.holds(path));
+        self.records.contact.held.spare(&mut plan, is_accepted);
         (plan, is_accepted)
     }
 
